@@ -13,7 +13,9 @@ const STEPS = {
 const CONTINUES = "The job continues if you close this dialog.";
 const STOPS = "Closing this dialog stops the restore. It is safe to repeat it.";
 const PREVIEW = { tried: "Nothing has been changed yet. This is what would happen:" };
-const SCHEDULE = { schedule: "A cron expression, such as 30 2 * * * Europe/Berlin. Leave empty for manual runs only." };
+const SCHEDULE = {
+  schedule: "Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin. Leave it empty to run only on request.",
+};
 const LOCATIONS = {
   directory: "An absolute path that is mounted on every host.", s3: "s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX",
   sftp: "sftp://USER@HOST/PATH",

@@ -17,7 +17,7 @@ def test_the_forms_set_every_kind_of_expectation_and_dismiss_a_miss(page, ann):
     expect(row(page, "invoices")).to_contain_text("collected within 4 hours")
 
     visit(page, "expectation?name=orders")
-    do(page, "Edit: orders", {"Cron expression": "* * * * * *", "Minimum file size": "1KiB"})
+    do(page, "Edit: orders", {"Schedule": "* * * * * *", "Minimum file size": "1KiB"})
     stored = ann.ask("GET", "/api/v1/expectations/orders").json
     assert (stored["by"], stored["min_bytes"], stored["holidays"]) == ("", 1024, ["12-25", "easter+1"])
 

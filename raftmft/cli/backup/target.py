@@ -15,6 +15,7 @@ from raftmft.cli.common.inputs import Size, passphrase
 from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.amounts import duration_text
+from raftmft.text.schedules import FORMS
 
 if TYPE_CHECKING:
     from raftmft.repository.storage.locations import Location
@@ -37,9 +38,7 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the options that `add` and `set` share. Their names are the fields of the request."""
     count = click.IntRange(0)
     for option in reversed([
-        click.option("--schedule", metavar="CRON",
-                     help="When to run, such as '*/15 * * * *' or '30 2 * * * Europe/Berlin' (UTC unless a zone is "
-                          "given), or 'off'."),
+        click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}, or 'none'."),
         click.option("--keep-last", type=count, metavar="N", help="Keep the latest N snapshots."),
         *(click.option(f"--keep-{name}", type=count, metavar="N",
                        help=f"Keep the newest snapshot of each of the last N {periods} that have one.")
@@ -57,8 +56,6 @@ def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def _body(settings: dict[str, Any], location: Location | None) -> dict[str, Any]:
     body = {name: value for name, value in settings.items() if value is not None}
-    if body.get("schedule", "").strip().lower() in ("off", "none"):
-        body["schedule"] = ""
     if location is not None:
         body |= {"location": location.url, "options": dict(location.options), "credentials": dict(location.secrets)}
     return body

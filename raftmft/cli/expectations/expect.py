@@ -16,6 +16,7 @@ from raftmft.cli.common.terms import given, print_terms
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
 from raftmft.text.amounts import duration_of, duration_text
 from raftmft.text.display import counted, one_line
+from raftmft.text.schedules import FORMS
 
 ROUTE = "/api/v1/expectations"
 MAX_HOLIDAY_FILE_BYTES = 2 << 20
@@ -43,8 +44,7 @@ _OPTIONS = (
     click.option("--user", metavar="NAME", help="The user who uploads the files; 'none' for anyone."),
     click.option("--by", metavar="HH:MM", help="The deadline as a time of day. Separate several with commas."),
     click.option("--days", metavar="DAYS", help="With --by: the days of the week, such as mon-fri.  [default: daily]"),
-    click.option("--schedule", metavar="CRON",
-                 help="Instead of --by: the deadlines as a cron expression, such as '0 6 1 * * Europe/Berlin'."),
+    click.option("--schedule", metavar="WHEN", help=f"Instead of --by: the deadlines as {FORMS}."),
     click.option("--zone", metavar="ZONE", help="The time zone, such as Europe/Berlin.  [default: UTC]"),
     click.option("--holiday", "--holidays", "holidays", multiple=True, metavar="DAY",
                  help="A day without deadlines, such as 2027-12-24, 12-25 (every year), 12-24..12-31, easter+1 or "

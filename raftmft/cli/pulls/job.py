@@ -16,6 +16,7 @@ from raftmft.cli.pulls import job_runs
 from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of, second
 from raftmft.text.amounts import duration_of, duration_text
 from raftmft.text.display import counted, one_line
+from raftmft.text.schedules import FORMS
 
 
 class _Period(Read):
@@ -41,10 +42,10 @@ _OPTIONS = (
     click.option("--user", metavar="NAME",
                  help="The user whose uploads the files become. That user's rights, quota and rules apply."),
     click.option("--to", metavar="DIRECTORY", help="The target directory, as that user sees it.  [default: /]"),
-    click.option("--every", metavar="DURATION", help="Run at this interval, such as 5m."),
-    click.option("--schedule", metavar="CRON",
-                 help="Instead of --every: a cron expression, such as '*/10 6-18 * * mon-fri Europe/Berlin'; "
-                      "'none' to run only with 'raftmft job run'."),
+    click.option("--every", metavar="DURATION",
+                 help="Run at this interval, such as 5m. Short for --schedule 'every 5m'."),
+    click.option("--schedule", metavar="WHEN",
+                 help=f"When to run: {FORMS}; 'none' to run only with 'raftmft job run'."),
     click.option("--stable-for", "stable_for_s", type=_Period(), metavar="DURATION",
                  help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]"),
     click.option("--marker", metavar="NAME",

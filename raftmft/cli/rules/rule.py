@@ -20,6 +20,7 @@ from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 from raftmft.errors import RaftmftError
 from raftmft.node.config.common.references import in_option
 from raftmft.text.display import one_line
+from raftmft.text.schedules import FORMS
 
 CONTACT_TIMEOUT_S = 90.0
 """Longer than the node's limit for one test."""
@@ -31,9 +32,7 @@ _OPTIONS = (
                       "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt and "
                       "encrypt. Repeat the option to run several in order. @FILE is replaced by the content of a file, "
                       "and @env:NAME by an environment variable."),
-    click.option("--schedule", metavar="CRON",
-                 help="When to run, as a cron expression with an optional time zone, such as '30 6 * * mon-fri "
-                      "Europe/Berlin'."),
+    click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}."),
     *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
                    help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")
       for what in ("user", "group", "folder")),

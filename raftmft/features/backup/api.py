@@ -27,13 +27,14 @@ from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.service import CLAIM, BackupService
-from raftmft.features.rules.model import runs
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.repository.storage.locations import Location
+from raftmft.text.schedules import FORMS
 
 TARGETS = f"{V1}/backup-targets"
 OWNERSHIP, SNAPSHOTS = "raftmft.features.backup.tasks.ownership", "raftmft.features.backup.tasks.snapshots"
@@ -58,7 +59,7 @@ _SETTINGS = (
                                "ssh_rsa for SFTP"),
     Field("credentials", "object", "access_key, secret_key and session_token for S3; key, key_passphrase and password "
                                    "for SFTP"),
-    Field("schedule", "text", "when to run, in cron syntax with an optional time zone; empty for never", most=200),
+    Field("schedule", "text", f"when to run: {FORMS}; empty for never", most=schedules.MAX_SCHEDULE_CHARS),
     *(Field(f"keep_{name}", "whole", f"how many {'of the latest' if name == 'last' else name} snapshots to keep; if "
                                      "all counts are 0, every snapshot is kept", high=MAX_KEPT)
       for name in GENERATIONS),
@@ -115,7 +116,7 @@ class BackupTargetsApi:
     async def _add(self, call: Call) -> Any:
         body, name = call.body, call.body["name"]
         location = self._location(body)
-        settings = _changed(TargetSettings(location.url, location.options), body)
+        settings = _changed(TargetSettings(location.url, location.options), body, self._machine.settings.level)
         if len(body["passphrase"]) < LEAST_PASSPHRASE_CHARS:
             raise BadRequest(f"the passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters")
         await self._epoch.barrier()
@@ -154,7 +155,8 @@ class BackupTargetsApi:
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
         body, target = call.body, self._access.require(call.path["name"])
-        settings, sealed, take_over = _changed(target.settings, body), target.sealed, body.get("take_over", False)
+        settings = _changed(target.settings, body, self._machine.settings.level)
+        sealed, take_over = target.sealed, body.get("take_over", False)
         if "location" in body:
             location, keys = self._location(body), self._access.unseal(target)[1]
             async with self._opened(location, keys) as agent:
@@ -220,7 +222,7 @@ class BackupTargetsApi:
         good = {"snapshot": target.good_snapshot, "time": iso(target.good_ms),
                 "age_s": max(0, now - target.good_ms) // 1000} if target.good_snapshot else None
         try:
-            next_ms = runs(settings.schedule, now) if settings.schedule else 0
+            next_ms = schedules.run_after(settings.schedule, now) if settings.schedule else 0
         except ValueError:
             next_ms = 0
         return {"name": target.name, "location": settings.location, "options": settings.options,
@@ -267,18 +269,20 @@ class BackupTargetsApi:
                 "progress": progress}
 
 
-def _changed(settings: TargetSettings, body: dict[str, Any]) -> TargetSettings:
+def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> TargetSettings:
     """Applies the fields of a request, other than the location. Raises BadRequest."""
     counts = {name: body.get(f"keep_{name}", settings.keep.get(name, 0)) for name in GENERATIONS}
-    settings = replace(settings, schedule=" ".join(body.get("schedule", settings.schedule).split()),
-                       keep={name: count for name, count in counts.items() if count},
-                       append_only=body.get("append_only", settings.append_only),
-                       bandwidth=body.get("bandwidth", settings.bandwidth))
     try:
-        if body.get("schedule", "").strip() and not runs(settings.schedule, now_ms()):
-            raise ValueError(f"the schedule '{settings.schedule}' never occurs")
+        schedule = schedules.schedule_of(body["schedule"]) if "schedule" in body else settings.schedule
+    except ValueError as error:
+        raise BadRequest(f"schedule: {error}") from None
+    try:
+        schedules.check_level(schedule, level)
     except ValueError as error:
         raise BadRequest(str(error)) from None
+    settings = replace(settings, schedule=schedule, keep={name: count for name, count in counts.items() if count},
+                       append_only=body.get("append_only", settings.append_only),
+                       bandwidth=body.get("bandwidth", settings.bandwidth))
     if 0 < settings.bandwidth < MIN_BANDWIDTH:
         raise BadRequest(f"the bandwidth must be at least {MIN_BANDWIDTH >> 10} KiB per second, or 0 for no limit")
     if settings.append_only and settings.keep:

@@ -17,7 +17,7 @@ from raftmft.core.backup.jobs import PRUNE, RUN, VERIFY, Job
 from raftmft.core.backup.registry import MAX_TARGETS
 from raftmft.core.backup.targets import Target
 from raftmft.core.machine.state_machine import Machine
-from raftmft.features.rules.model import runs
+from raftmft.node.runtime import schedules
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
@@ -128,8 +128,8 @@ def _deadline_ms(target: Target) -> int:
 @lru_cache(MAX_TARGETS)
 def _scheduled_deadline_ms(schedule: str, since_ms: int) -> int:
     try:
-        due_ms = runs(schedule, since_ms)
-        grace_ms = runs(schedule, due_ms) - due_ms
+        due_ms = schedules.run_after(schedule, since_ms)
+        grace_ms = schedules.run_after(schedule, due_ms) - due_ms
     except ValueError:  # This host does not know the time zone, so as the leader it would start no run.
         return since_ms + FIRST_BACKUP_MS + MAX_GRACE_MS
     return due_ms + min(max(grace_ms, MIN_GRACE_MS), MAX_GRACE_MS) if due_ms else since_ms + FIRST_BACKUP_MS

@@ -9,10 +9,10 @@ from raftmft.core.backup.jobs import PRUNE, RUN
 from raftmft.core.backup.targets import Target
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.model import runs
 from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
@@ -36,7 +36,7 @@ def due(target: Target, now: int) -> tuple[str, int] | None:
     if settings.keep and target.good_ms > target.pruned_ms and now >= target.pruned_ms + PRUNE_EVERY_MS:
         return PRUNE, now
     with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
-        if (scheduled := runs(settings.schedule, now + 1000, back=True)) > target.due_ms:
+        if (scheduled := schedules.last_run(settings.schedule, now)) > target.due_ms:
             return RUN, scheduled
     retry = target.failed_ms + RETRY_AFTER_MS
     return (RUN, retry) if 0 < target.failed_runs <= MAX_RETRIES and target.due_ms < retry <= now else None

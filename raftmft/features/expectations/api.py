@@ -29,6 +29,7 @@ from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.config.common.model import Fields
 from raftmft.node.config.impact import SHAPE, Amount, Impact
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -121,6 +122,7 @@ class ExpectationsApi:
         name = before.name if before else composed(call.body.pop("name"))
         try:
             spec = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
+            schedules.check_level(spec["schedule"], level)
             command = set_command(name, spec, before.version if before else 0, self._clock(), call.actor)
         except ValueError as error:
             raise BadRequest(str(error)) from None

@@ -13,6 +13,7 @@ from raftmft.features.expectations.model import Expectation, changed
 from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.runtime import schedules
 from raftmft.text.display import counted
 
 KIND, SECTION = "expectation", "expectations"
@@ -40,6 +41,7 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> Fields:
     if plan.stored.level < EXPECTED_FILES:
         raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
     present, spec = plan.stored.expectations.get(name), changed({}, given)
+    schedules.check_level(spec["schedule"], plan.stored.level)
     if present is None or spec != present.spec:
         plan.add(Phase.EXPECTATIONS, set_command(name, spec, present.version if present else 0, plan.now_ms,
                                                  plan.actor))

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import cache
 from typing import Annotated, Any, ClassVar
-from zoneinfo import ZoneInfo, available_timezones
+from zoneinfo import ZoneInfo
 
 from pydantic import Field
 
@@ -14,12 +13,13 @@ from raftmft.core.expectations.records import DATE_PLACEHOLDERS, MAX_COUNT, PLAC
 from raftmft.core.expectations.registry import MAX_PERIOD_S
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import bytes_of, text_of
-from raftmft.features.rules.model import runs
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.config.common.values import Flag, Size, Text
+from raftmft.node.runtime import schedules
 from raftmft.text.display import clipped
 from raftmft.text.holidays import WEEKDAYS, holidays_of
+from raftmft.text.schedules import FORMS
 
 MAX_TIMES, MAX_DATE_OFFSET = 24, 366
 _TIME = re.compile(r"([0-9]{1,2})(?:[:.h]?([0-5][0-9]))?(?::00)? ?(am|pm)?")
@@ -79,27 +79,6 @@ def days_of(text: str) -> str:
     return f"{names[0]}-{names[-1]}" if 2 < len(days) == max(days) - min(days) + 1 else ",".join(names)
 
 
-@cache
-def _zones() -> dict[str, str]:
-    return {name.lower(): name for name in available_timezones() - {"localtime"}}
-
-
-def zone_of(text: str) -> str:
-    """Reads the name of a time zone, in any case."""
-    if (zone := _zones().get(text.lower().replace(" ", "_") or "utc")) is None:
-        raise ValueError(f"there is no time zone {clipped(text, 64)}; write it like Europe/Berlin")
-    return zone
-
-
-def _schedule(text: str) -> str:
-    words = text.split()
-    has_zone = len(words) > 5 and words[-1][0].isalpha() and ("/" in words[-1] or words[-1].lower() in _zones())
-    zone = [zone_of(words.pop())] if has_zone else []
-    if not runs(" ".join(words), 0):
-        raise ValueError(f"the schedule '{clipped(text, 64)}' has no deadline")
-    return " ".join([*words, *zone])
-
-
 def _offset(text: str) -> int:
     if not re.fullmatch(r"[+-]?[0-9]{1,4}", text):
         raise ValueError(f"give a number of days, like -1 for the day before, not '{clipped(text, 40)}'")
@@ -129,9 +108,8 @@ class Expectation(Resource):
         "", description="the deadline as a time of day, like 06:00, or several separated by commas")
     days: Annotated[Text, _optional(days_of)] = Field(
         "", description="with by: the days of the week, like mon-fri; default: every day")
-    schedule: Annotated[str, Field(max_length=256), _optional(_schedule)] = Field(
-        "", description="instead of by: the deadlines as a cron expression, like 0 6 1 * * Europe/Berlin")
-    zone: Annotated[Text, _optional(zone_of, "UTC")] = Field(
+    schedule: values.Schedule = Field("", description=f"instead of by: the deadlines as {FORMS}")
+    zone: Annotated[Text, _optional(schedules.zone_of, "UTC")] = Field(
         "UTC", description="the time zone of the deadlines and holidays, like Europe/Berlin; default: UTC")
     holidays: Annotated[list[Text], Field(max_length=MAX_TEXTS), values.from_texts(holidays_of)] = Field(
         [], description="days without deadlines, each like 2027-12-24, 12-25, 12-24..12-31, easter+1 or 05-last-mon")
@@ -153,8 +131,8 @@ def changed(before: Fields, given: Fields) -> Fields:
     fields, defaults = Expectation.read(given), Expectation.defaults()
     resets = {name: defaults[name] for field, names in _REPLACES.items() if fields.get(field) for name in names}
     spec = defaults | before | resets | fields
-    cron, _, zone = spec["schedule"].rpartition(" ")
-    if zone.lower() in _zones():
+    cron, zone = schedules.split_zone(spec["schedule"])
+    if zone:
         if fields.get("zone", "UTC") not in ("UTC", zone):
             raise ValueError(f"the schedule has the time zone {zone}, but zone is {spec['zone']}; give only one")
         spec |= {"schedule": cron, "zone": zone}
@@ -166,7 +144,7 @@ def _check(spec: Fields, defaults: Fields) -> None:
     if not spec["folder"] and not spec["user"]:
         raise ValueError("an expectation needs a folder, a user, or both")
     if sum(bool(spec[field]) for field in _REPLACES) != 1:
-        raise ValueError("an expectation needs exactly one of a time of day (--by), a cron expression (--schedule) "
+        raise ValueError("an expectation needs exactly one of a time of day (--by), a schedule (--schedule) "
                          "and a time for collection (--collect-within)")
     if spec["collect_s"] and (unused := [field for field in _DEADLINE_FIELDS if spec[field] != defaults[field]]):
         raise ValueError(f"{unused[0].removesuffix('_s')} applies only to deadlines, not to a time for collection")

@@ -1,8 +1,8 @@
 """Computes the deadlines of an expectation from its spec. Times are Unix milliseconds.
 
 A deadline at a fixed hour follows the wall clock, and occurs exactly once on each of its days. If daylight saving time
-skips its time, it is at the moment when the clocks change. If its time is repeated, it is at the first occurrence. A
-schedule for every hour follows elapsed time instead.
+skips its time, it is at the moment when the clocks change. If its time is repeated, it is at the first occurrence. An
+interval, and a schedule for every hour, follow elapsed time instead.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from cronsim import CronSim
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.expectations.records import PLACEHOLDER, Period
 from raftmft.node.config.common.model import Fields
+from raftmft.node.runtime import schedules
 from raftmft.text.holidays import is_holiday
 
 MAX_HOLIDAYS_IN_A_ROW = 800
@@ -88,6 +89,8 @@ class Schedule:
         return 0
 
     def _run(self, expression: str, moment_ms: int, back: bool) -> int:
+        if schedules.is_interval(expression):
+            return schedules.last_run(expression, moment_ms - 1) if back else schedules.run_after(expression, moment_ms)
         start = self._local(moment_ms + 999 if back else moment_ms)
         if expression.split()[-4] == "*":  # every hour
             times = (1000 * int(run.timestamp()) for run in CronSim(expression, start, reverse=back))

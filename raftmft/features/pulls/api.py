@@ -84,7 +84,7 @@ class PullJobsApi:
         before = await known_job(machine, self._epoch, call.path["name"]) if call.path else None
         name = before.name if before else call.body.pop("name")
         try:
-            settings = changed(before.settings if before else None, call.body)
+            settings = changed(before.settings if before else None, call.body, machine.settings.level)
         except ValueError as error:
             raise BadRequest(str(error)) from None
         self._check(settings, before, names_user="user" in call.body)

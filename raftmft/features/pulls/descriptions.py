@@ -13,8 +13,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import REFUSED, FileRecord
 from raftmft.core.pulls.runs import DONE, Run
-from raftmft.features.pulls.health import INCOMPLETE, JobHealth
-from raftmft.features.pulls.schedule import next_run
+from raftmft.features.pulls.health import INCOMPLETE, JobHealth, next_run
 from raftmft.features.pulls.service import PullService
 from raftmft.node.host.clock import now_ms
 from raftmft.text.amounts import size_text

@@ -55,7 +55,7 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
-    settings = changed(None, given)
+    settings = changed(None, given, plan.stored.level)
     _check_connection(plan, settings)
     target = target_of(settings, afterwards)
     if target is None and (present is None or present.settings.user != settings.user):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
 
@@ -9,13 +10,28 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.locations import moved_text
 from raftmft.core.pulls.runs import DONE, FAILED, Run
-from raftmft.features.pulls.schedule import next_run
 from raftmft.features.pulls.targets import Target, current_target
+from raftmft.node.runtime import schedules
 
 NEW, OK, INCOMPLETE, BROKEN, DISABLED = "new", "ok", "incomplete", "broken", "disabled"
 FAILING_AFTER_RUNS = 3
 NEXT_CHANCE_MS = 15 * 60_000
 """A job that has failed less often needs attention only if it does not run again within this time."""
+
+
+def next_run(job: Job, now_ms: int) -> int:
+    """Returns when the job is due next, which may be in the past, or 0 if it never is. Times are Unix milliseconds.
+
+    After an outage, only the most recent missed run is due.
+    """
+    if not job.settings.enabled or not job.settings.schedule:
+        return 0
+    with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
+        if (missed := schedules.last_run(job.settings.schedule, now_ms)) > job.due_ms:
+            return missed
+        coming = schedules.run_after(job.settings.schedule, max(now_ms, job.due_ms))
+        return min(filter(None, (coming, job.retry_ms)), default=0)
+    return 0
 
 
 class JobHealth:

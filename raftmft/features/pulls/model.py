@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.levels import PULL_JOBS
 from raftmft.core.pulls.jobs import (
     DEFAULT_STABLE_FOR_S,
     MAX_TEXT_CHARS,
@@ -17,46 +17,16 @@ from raftmft.core.pulls.jobs import (
     InvalidSetting,
     JobSettings,
 )
-from raftmft.features.expectations.model import zone_of
-from raftmft.features.rules.model import runs
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag
-from raftmft.text.amounts import duration_of
-from raftmft.text.display import clipped
+from raftmft.node.runtime import schedules
+from raftmft.text.schedules import FORMS
 
 _SETTING_OF = {"from": "source", "to": "target", "names": "patterns"}
 """The fields that have another name in JobSettings."""
 _FIELD_OF = {setting: field for field, setting in _SETTING_OF.items()}
-_UNITS = ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
-_NO_SCHEDULE = ("", "none", "off", "never")
-_CRON_FIELDS = 5
-_ZONE = re.compile(r"utc|[a-z_]+(/[a-z][\w+-]*)+", re.IGNORECASE)
-
-
-def schedule_of(text: str) -> str:
-    """Reads an interval, like "5m" or "every 2 hours", or a cron expression. Returns "" for "none"."""
-    words = text.split()
-    if " ".join(words).lower() in _NO_SCHEDULE:
-        return ""
-    if len(words) > _CRON_FIELDS and _ZONE.fullmatch(words[-1]):
-        words[-1] = zone_of(words[-1])
-    schedule = " ".join(words)
-    with suppress(ValueError):
-        if words[0].lower() == "every" or len(words) < _CRON_FIELDS:
-            return _interval(re.sub("(?i)^every", "", schedule).strip())
-        if runs(schedule, 0):
-            return schedule
-    raise ValueError(f"'{clipped(schedule, 64)}' is not a schedule like 'every 5m' or "
-                     "'30 6 * * mon-fri Europe/Berlin'")
-
-
-def _interval(text: str) -> str:
-    if not (seconds := duration_of(f"1{text}" if text.isalpha() else text)):  # "every hour"
-        raise ValueError(text)
-    unit_s, unit = next(one for one in _UNITS if seconds % one[0] == 0)
-    return f"every {seconds // unit_s}{unit}"
 
 
 def _remote_directory(text: str) -> str:
@@ -122,9 +92,7 @@ class PullJob(Resource):
         "", description="the user whose uploads the files become")
     to: Annotated[_Text, _text(_target_directory), Form(emptied="/")] = Field(
         "/", description="the target directory, as the user sees it; default: /")
-    schedule: Annotated[str, Field(max_length=256), _text(schedule_of), Form(emptied="none")] = Field(
-        "", description="an interval like every 5m, or a cron expression like 30 6 * * mon-fri Europe/Berlin; "
-                        "default: the job runs only on request")
+    schedule: values.Schedule = Field("", description=f"{FORMS}; default: the job runs only on request")
     after: Annotated[Literal["keep", "delete", "move"], _text(str.lower)] = Field(
         "keep", description="what happens to the remote file once it is stored here; default: keep")
     move_to: Annotated[_Text, _text(_move_directory), Form(emptied="none")] = Field(
@@ -148,7 +116,7 @@ def fields_in(settings: JobSettings) -> Fields:
     return {field: getattr(settings, _SETTING_OF.get(field, field)) for field in PullJob.fields()}
 
 
-def changed(before: JobSettings | None, given: Fields) -> JobSettings:
+def changed(before: JobSettings | None, given: Fields, level: int) -> JobSettings:
     """Returns the settings that result from giving fields to a job, or to a new one. Raises ValueError."""
     fields = PullJob.read(given)
     resets = {"move_to": ""} if fields.get("after", MOVE) != MOVE else {}
@@ -161,6 +129,7 @@ def changed(before: JobSettings | None, given: Fields) -> JobSettings:
         raise ValueError("--after move needs --move-to, the directory on the server that files are moved to")
     if spec["after"] != MOVE and spec["move_to"]:
         raise ValueError(f"--move-to needs --after move, but after is {spec['after']}; give both, or omit --move-to")
+    schedules.check_level(spec["schedule"], level, interval_level=PULL_JOBS)
     settings = JobSettings(**{_SETTING_OF.get(field, field): value for field, value in spec.items()})
     try:
         settings.check()

@@ -8,10 +8,11 @@ from contextlib import suppress
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.commands import PullAssign, PullBegin
 from raftmft.errors import RaftmftError
-from raftmft.features.pulls.schedule import next_run
-from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S, UNKNOWN_ZONE_PAUSE_MS
+from raftmft.features.pulls.health import next_run
+from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
@@ -72,7 +73,7 @@ class PullScheduler:
             if pulls.unfinished(job.id) is None:
                 if not 0 < (next_ms := next_run(job, now)) <= now:
                     is_scheduled = job.settings.enabled and job.settings.schedule
-                    return next_ms or (now + UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
+                    return next_ms or (now + schedules.UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
                 if len(pulls.assignments()) >= MAX_UNFINISHED_RUNS:
                     raise RaftmftError("too many runs are in progress")
                 await self._epoch.execute(PullBegin(job.name, self.choose_member(), next_ms))

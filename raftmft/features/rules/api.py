@@ -36,6 +36,7 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -158,7 +159,7 @@ class RulesApi:
         draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
         errors += self._missing_connections(call.body.get("steps", ()))
         schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")
-        due = schedule and resources.runs(schedule, now_ms())
+        due = schedule and schedules.run_after(schedule, now_ms())
         warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
                                                   *specs.warnings_of(draft.spec, sealer)]
         return {"errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
@@ -232,7 +233,7 @@ class RulesApi:
         return RuleChecker(self._machine, self._settings)
 
     def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
-        due = rule.spec["schedule"] and rule.spec["enabled"] and resources.runs(rule.spec["schedule"], now_ms())
+        due = rule.spec["schedule"] and rule.spec["enabled"] and schedules.run_after(rule.spec["schedule"], now_ms())
         return {"name": rule.name, **rule.spec, **(specs.OPTIONAL | rule.spec),
                 "actions": [action["line"] for action in rule.spec["actions"]],
                 "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),

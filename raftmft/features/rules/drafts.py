@@ -9,7 +9,7 @@ from typing import Any
 
 from raftmft.features.rules import specs, steps
 from raftmft.features.rules.actions.base import Invalid
-from raftmft.features.rules.model import Rule, runs
+from raftmft.features.rules.model import Rule
 from raftmft.features.rules.specs import Spec, Wanted
 from raftmft.node.keys.vault import Sealer
 
@@ -50,10 +50,7 @@ async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: 
     draft = Draft()
     for name in (name for name in given if name != "steps"):
         try:
-            value = Rule.read({name: given[name]})[name]
-            if name == "schedule" and value:
-                runs(value, 0)
-            draft.fields[name] = value
+            draft.fields[name] = Rule.read({name: given[name]})[name]
         except ValueError as error:
             draft.errors.append(Invalid(str(error), name))
     if "steps" in given:

@@ -8,11 +8,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import UTC, datetime
 from typing import Annotated, ClassVar, NamedTuple
-from zoneinfo import ZoneInfo
 
-from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
@@ -29,6 +26,7 @@ from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.config.common.values import Flag, Size, Text
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
+from raftmft.text.schedules import FORMS
 
 KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
@@ -41,10 +39,6 @@ _KNOWN_TO = {SCHEDULE: (), "member-down": (), BACKUP_FAILED: (), "expiry": ("use
 """The conditions that can apply to each trigger that has no file, and to inspection, which does not depend on the
 protocol so that a user cannot avoid it by choosing another.
 """
-
-
-def _schedule(text: str) -> str:
-    return "" if text == "none" else " ".join(text.split())
 
 
 def _protocols(text: str) -> str:
@@ -94,8 +88,7 @@ class Rule(Resource):
     actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
                        Form(option="--do {}"), REQUIRED] = Field(
         [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
-    schedule: Annotated[str, Field(max_length=256), AfterValidator(_schedule), Form(emptied="none"), ADVANCED] = Field(
-        "", description="for the trigger schedule: a cron expression, like 30 6 * * mon-fri Europe/Berlin")
+    schedule: Annotated[values.Schedule, ADVANCED] = Field("", description=f"for the trigger schedule: {FORMS}")
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
         100, description="the maximum number of attempts for an action; default: 100")
     parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE, ADVANCED] = Field(
@@ -182,21 +175,6 @@ class Action(NamedTuple):
             raise Invalid(f"{self.name}: {error}", option) from None
 
 
-def runs(schedule: str, moment_ms: int, *, back: bool = False) -> int:
-    """Returns the time of the next run after a moment, or with `back` of the last run before it, in milliseconds.
-
-    Returns 0 if there is no such run. Raises ValueError if the schedule is invalid.
-    """
-    words = schedule.split()
-    try:
-        zone = ZoneInfo(words.pop()) if len(words) > 5 and words[-1][0].isalpha() and (
-            "/" in words[-1] or words[-1] == "UTC") else UTC
-        found = next(CronSim(" ".join(words), datetime.fromtimestamp(moment_ms // 1000, zone), reverse=back), None)
-    except (CronSimError, KeyError, ValueError, OSError):
-        raise ValueError(f"'{clipped(schedule, 64)}' is not a schedule like '30 6 * * mon-fri Europe/Berlin'") from None
-    return int(found.timestamp()) * 1000 if found else 0
-
-
 def conditions_of(trigger: str) -> Sequence[str]:
     """Returns the conditions that can apply to a trigger."""
     return _KNOWN_TO.get(trigger, _CONDITIONS)
@@ -208,8 +186,6 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
         raise Invalid(f"a rule needs one or more of the triggers {', '.join(TRIGGERS)}", "on")
     if (SCHEDULE in spec["on"]) != bool(spec["schedule"]):
         raise Invalid("--on schedule and --schedule must be used together", "schedule")
-    if spec["schedule"]:
-        runs(spec["schedule"], 0)
     if 0 < spec["max_bytes"] < spec["min_bytes"]:
         raise Invalid("the minimum size is larger than the maximum size", "min_bytes")
     _check_inspection(spec, {action.name for action in actions})

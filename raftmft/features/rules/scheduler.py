@@ -27,8 +27,8 @@ from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.health import PROBLEMS, health_of
-from raftmft.features.rules.model import runs
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
@@ -37,7 +37,6 @@ from raftmft.wakeups import beat
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
 TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
-UNKNOWN_ZONE_PAUSE_MS = 60_000
 SOON_MS = 14 * 86_400_000
 DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
 """Seconds without a Raft acknowledgment until a member's events move: if gossip reports it dead, and otherwise."""
@@ -101,9 +100,9 @@ class RuleScheduler:
             return 0
         try:
             if (run := due_run(self._machine, rule, now)) is None:
-                return runs(rule.spec["schedule"], now)
+                return schedules.run_after(rule.spec["schedule"], now)
         except ValueError:  # A time zone that this host does not know must not stop the node.
-            return now + UNKNOWN_ZONE_PAUSE_MS
+            return now + schedules.UNKNOWN_ZONE_PAUSE_MS
         await self._epoch.execute(run)
         return now
 
@@ -158,7 +157,7 @@ class RuleScheduler:
 
 def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
     """Returns the rule's latest scheduled run, unless it has been started. Raises ValueError for an unknown zone."""
-    last, subject = runs(rule.spec["schedule"], now + 1000, back=True), f"{SCHEDULE} {rule.version}"
+    last, subject = schedules.last_run(rule.spec["schedule"], now), f"{SCHEDULE} {rule.version}"
     is_due = last > max(rule.since_ms, machine.events.mark(rule.name, subject))
     return Happened(rule.name, SCHEDULE, subject, last, _text(last)) if is_due else None
 

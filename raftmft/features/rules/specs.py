@@ -33,6 +33,7 @@ from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Ru
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import Reference, Values
 from raftmft.node.keys.vault import Sealer
+from raftmft.node.runtime import schedules
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults()
@@ -96,6 +97,10 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
         raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
     if level < CONFINED_LINKS and spec["restorable"] != OPTIONAL["restorable"]:
         raise ValueError(f"the setting restorable: {not_yet(CONFINED_LINKS, level)}")
+    try:
+        schedules.check_level(spec["schedule"], level)
+    except ValueError as error:
+        raise Invalid(str(error), "schedule") from None
     check_rule(spec, actions)
     for name, default in OPTIONAL.items():
         if spec[name] == default:

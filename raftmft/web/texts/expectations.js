@@ -15,7 +15,7 @@ export const EXPECTATIONS = {
   },
   labels: {
     file_names: "File names", arrives_in: "In folder", sender: "From user", by_time: "Deadline", weekdays: "Days",
-    time_zone: "Time zone", holidays: "Holidays", holiday_file: "Holiday calendar", cron: "Cron expression",
+    time_zone: "Time zone", holidays: "Holidays", holiday_file: "Holiday calendar", cron: "Schedule",
     window_s: "Window", min_count: "Minimum number of files", least_bytes: "Minimum file size",
     date_offset: "Date offset", collect_s: "Collect within", unchecked: "Disabled",
     expected: "Expected", due_when: "When", arrivals: "Progress", next_deadline: "Next deadline",
@@ -31,7 +31,7 @@ export const EXPECTATIONS = {
     holidays: "Days without deadlines, one per line: 2027-12-24, 12-25 for every year, 12-24..12-31, easter+1 or "
       + "05-last-mon.",
     holiday_file: "An iCalendar file (.ics), or a list of dates. Its days are added to the holidays.",
-    cron: "Instead of a deadline and days. Example: 0 6 1 * * for 06:00 on the first of each month.",
+    cron: "Instead of a deadline and days. Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin.",
     window_s: "Only files within this time before a deadline count. Example: 6h. Default: since the previous deadline.",
     min_count: "Default: 1.",
     least_bytes: "Smaller files do not count. Example: 1KiB.",

@@ -44,7 +44,7 @@ export const RULES = {
     },
     labels: { users: "Users", groups: "Groups", names: "File names", networks: "Client networks", enabled: "Enabled" },
     hints: {
-      schedule: "Minute, hour, day, month and weekday, as in cron, and optionally a time zone. The default is UTC.",
+      schedule: "Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin. The default time zone is UTC.",
       names: "Patterns such as *.csv,!tmp*. A leading ! excludes names.",
       networks: "Example: 192.0.2.0/24,2001:db8::/32",
       protocols: "Enter a list of sftp, https, ftps and pull.",

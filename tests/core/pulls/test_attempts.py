@@ -14,7 +14,7 @@ from raftmft.core.pulls.records import FORGET_AFTER_MS
 from raftmft.features.pulls import attempt, listing, planning, recorder
 from raftmft.features.pulls.dry_run import dry_run
 from raftmft.features.pulls.fetcher import Progress
-from raftmft.features.pulls.schedule import next_run
+from raftmft.features.pulls.health import next_run
 from raftmft.files.errors import Refused
 from raftmft.files.failures import reason_of
 from raftmft.node.runtime.errors import value_of

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import WEB_ACCESS
+from raftmft.core.levels import PULL_JOBS, WEB_ACCESS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
@@ -73,13 +73,13 @@ def problems(cluster: Cluster) -> dict[str, str]:
     ({"names": ["*.xml", "! test*"]}, "names", "*.xml,!test*"), ({"after": "Delete"}, "after", "delete"),
     ({"stable_for_s": "2 min"}, "stable_for_s", 120)])
 def test_settings_are_read_as_people_write_them(given, field, value):
-    assert fields_in(changed(None, BASE | given))[field] == value
+    assert fields_in(changed(None, BASE | given, PULL_JOBS))[field] == value
 
 
 def test_a_job_that_stops_moving_files_loses_its_destination():
-    moving = changed(None, BASE | {"after": "move", "move_to": "done"})
-    assert changed(moving, {"names": "*.xml"}).move_to == "done"
-    assert changed(moving, {"after": "delete"}).move_to == ""
+    moving = changed(None, BASE | {"after": "move", "move_to": "done"}, PULL_JOBS)
+    assert changed(moving, {"names": "*.xml"}, PULL_JOBS).move_to == "done"
+    assert changed(moving, {"after": "delete"}, PULL_JOBS).move_to == ""
 
 
 async def test_mistakes_are_refused_with_the_next_step(cluster):

@@ -5,7 +5,6 @@ The period is the last one that had ended at the event's time, so a retry sends 
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from email.mime.multipart import MIMEMultipart
@@ -20,6 +19,7 @@ from raftmft.features.transfers.reports import formats
 from raftmft.features.transfers.reports.periods import DAY, PERIODS, WEEK, period_of, zone_of
 from raftmft.features.transfers.reports.totals import report_of
 from raftmft.node.egress.errors import Failed
+from raftmft.node.runtime import schedules
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped, one_line
 
@@ -48,9 +48,7 @@ def _destination(options: Options, facts: Facts) -> str:
 def _zone(options: Options, job: Job) -> str:
     """The default is the schedule's zone. In another one, the last day may not have ended yet when the rule runs."""
     rule = job.machine.rules.all.get(job.facts["rule"])
-    with suppress(ValueError):
-        return options["zone"] or zone_of(rule.spec["schedule"].rpartition(" ")[2] if rule else "UTC").key
-    return "UTC"  # the schedule ends with its day of the week
+    return options["zone"] or schedules.split_zone(rule.spec["schedule"] if rule else "")[1] or "UTC"
 
 
 def _time_ms(facts: Facts) -> int:
