@@ -6,7 +6,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TypeVar
 
-from raftmft.core.levels import BASELINE, LEVEL
+from raftmft.core.levels import BASELINE, CONFINED_LINKS, LEVEL
 from raftmft.core.members.commands import Bootstrap
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -106,6 +106,14 @@ class Settings:
     def level(self) -> int:
         """The current feature level (levels.py)."""
         return self.get(LEVEL, BASELINE)
+
+    @property
+    def schedule_ms(self) -> int:
+        """The time that is recorded for schedules and their runs.
+
+        From level 13 it is the entry's timestamp, because the state's time stands still after a clock was ahead.
+        """
+        return self._state.stamp_ms if self.level >= CONFINED_LINKS else self._state.now_ms
 
     def raise_level(self, level: int) -> None:
         """Stores a new feature level."""

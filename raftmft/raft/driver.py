@@ -198,6 +198,12 @@ class RaftDriver:
         """The number of callers that are waiting for a read barrier."""
         return len(self._deadlines)
 
+    def cluster_time_ms(self) -> int:
+        """Returns the time with which the leader would stamp an entry now. Other members return their own clock."""
+        replica = self._replica
+        voters = replica.engine.configuration.voters
+        return replica.clocks.stamp_ms(voters, replica.member, patches.monotonic()) or replica.clocks.own_ms()
+
     def want_members(self, listed: Collection[str], ready: Collection[str], surplus: Collection[str] = ()) -> None:
         """See Replica.want_members."""
         self._replica.want_members(listed, ready, surplus)

@@ -22,6 +22,7 @@ from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import ContentLacking, RepositoryError
 from raftmft.repository.facts import Facts, decode_packs, encode_packs
+from raftmft.repository.generations import MAX_CLOCK_SKEW_MS
 from raftmft.repository.idlists import IdList, IdListWriter
 from raftmft.repository.records import SNAPSHOT
 from raftmft.repository.repository import PackBuffer, Repository
@@ -98,7 +99,8 @@ class SnapshotDraft:
                         (self._buffer if send_now else self._blocks).add(block_id, block)
         self._state = size, self._list_of(piece_ids, depth=1)
 
-    def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = ()) -> Snapshot:
+    def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = (),
+               clock_ms: int = 0) -> Snapshot:
         """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
 
         Raises ContentLacking otherwise, after which the caller may begin another draft. Raises NotOwner if the
@@ -110,6 +112,8 @@ class SnapshotDraft:
                  "state_list": self._state[1], "content_list": self._list_of(self._content_pieces, depth=1),
                  "missing_list": self._list_of(sorted(excused), depth=0),
                  "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
+        if 0 < clock_ms < info.time_ms - MAX_CLOCK_SKEW_MS:
+            value["clock_ms"] = clock_ms
         snapshot = decode_snapshot(snapshot_id, value)
         repository.check_identity()
         repository.check_owner(info.cluster_id)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Mapping
 from dataclasses import astuple, dataclass
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 MAX_CLOCK_SKEW_MS = 5 * 60_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -31,8 +32,9 @@ class Keep:
     monthly: int = 0
 
 
-def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str], now_ms: int) -> set[str]:
-    """Returns the ids of the snapshots to keep, given the time of each.
+def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str], now_ms: int,
+           order: Callable[[str], Any] | None = None) -> set[str]:
+    """Returns the ids of the snapshots to keep, given the time of each. `order` sorts ids by age if those times cannot.
 
     The generations are filled from the good snapshots alone. One that is `not_good` is kept in addition, for as long as
     it would be kept if it were good. A snapshot from the future is kept and fills no generation, because it would
@@ -41,7 +43,7 @@ def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str]
     if not any(astuple(keep)):
         return set(times_ms)
     past = sorted(((time_ms, name) for name, time_ms in times_ms.items() if time_ms <= now_ms + MAX_CLOCK_SKEW_MS),
-                  reverse=True)
+                  key=lambda one: order(one[1]) if order else one, reverse=True)
     future = times_ms.keys() - {name for _, name in past}
     good = [(time_ms, name) for time_ms, name in past if name not in not_good]
     return future | _generations(good, keep) | _generations(past, keep).intersection(not_good)

@@ -36,7 +36,7 @@ from raftmft.repository.parallel import batches
 from raftmft.repository.prune_scope import Scope
 from raftmft.repository.records import INDEX, RETIRED, SNAPSHOT
 from raftmft.repository.repository import PackBuffer, Repository
-from raftmft.repository.snapshots import Snapshot, matching_id, read_snapshots, snapshot_ids, time_of
+from raftmft.repository.snapshots import Snapshot, matching_id, rank_of, read_snapshots, snapshot_ids, time_of
 from raftmft.repository.usage import Progress, Usage, no_progress, raise_if_request_failed
 from raftmft.text.display import counted
 
@@ -164,17 +164,19 @@ class _Prune:
         if in_use := forgotten.intersection(protected):
             raise RepositoryError(f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
                                   "backup, or when the restore from it has finished")
-        times_ms, not_good = {}, set()
+        times_ms, ranks, not_good = {}, {}, set()
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
             if name not in forgotten:
-                times_ms[name] = time_of(name)
+                times_ms[name] = found.clock_ms if isinstance(found, Snapshot) else time_of(name)
+                ranks[name] = rank_of(name, found)
             if not isinstance(found, Snapshot) or found.missing:
                 not_good.add(name)
             self._progress("reading snapshots", done, len(self._ids))
         marked: set[str] = set()
         # A kept snapshot may turn out to have lost data, and must then not displace an older one that is intact.
         while True:
-            kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms) | (times_ms.keys() & protected)
+            kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms, order=ranks.get)
+            kept |= times_ms.keys() & protected
             if kept <= marked:
                 break
             self._damaged.update(self._mark_kept(sorted(kept - marked)))

@@ -52,7 +52,11 @@ class SnapshotInfo:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A stored snapshot. It references `chunks` chunks, and it is *incomplete* if `missing` is not 0."""
+    """A stored snapshot. It references `chunks` chunks, and it is *incomplete* if `missing` is not 0.
+
+    The time in `id` and `info` is the state's time, which keeps snapshots in order, but stands still after a clock was
+    ahead. `clock_ms` is what the cluster's clocks showed.
+    """
 
     id: str
     info: SnapshotInfo
@@ -63,6 +67,7 @@ class Snapshot:
     content_list: IdList = field(repr=False)
     missing_list: IdList = field(repr=False)
     sealed_key: bytes = field(repr=False)
+    clock_ms: int
 
 
 def snapshot_ids(repository: Repository) -> list[str]:
@@ -129,7 +134,7 @@ def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snap
         matches = ids if as_of_ms is None else [name for name in ids if time_of(name) <= as_of_ms]
         if not matches:
             raise NoSnapshot(f"{repository} has no snapshot from that time or earlier; the oldest one is {ids[0]}")
-    chosen = _latest(repository, matches)
+    chosen = latest_id(repository, matches)
     try:
         snapshot = read_snapshot(repository, chosen)
     except (ObjectDamaged, ObjectMissing) as error:
@@ -189,17 +194,21 @@ def cluster_key_of(repository: Repository, snapshot: Snapshot) -> bytes:
     return repository.keys.unseal(SNAPSHOT.prefix + snapshot.id, snapshot.sealed_key)
 
 
-def _latest(repository: Repository, ids: list[str]) -> str:
-    """Returns the newest of these sorted ids. One that cannot be read is assumed to be the newest of its time.
+def rank_of(snapshot_id: str, found: Snapshot | ObjectDamaged) -> tuple[int, float, str]:
+    """Returns a key that sorts snapshots by age. One that cannot be read is assumed to be the newest of its time.
 
     Times are equal while a cluster's clock stands still, which it does after a host's clock has been set back.
     """
-    def order(result: tuple[str, Snapshot | ObjectDamaged]) -> float:
-        return result[1].info.index if isinstance(result[1], Snapshot) else math.inf
+    return time_of(snapshot_id), found.info.index if isinstance(found, Snapshot) else math.inf, snapshot_id
 
+
+def latest_id(repository: Repository, ids: list[str]) -> str:
+    """Returns the newest of these sorted ids."""
     stamp = ids[-1].partition("-")[0]
     tied = [name for name in ids if name.startswith(stamp)]
-    return ids[-1] if len(tied) == 1 else max(read_snapshots(repository, tied), key=order, default=ids[-1:])[0]
+    if len(tied) == 1:
+        return ids[-1]
+    return max((rank_of(*result) for result in read_snapshots(repository, tied)), default=(0, 0, ids[-1]))[-1]
 
 
 def new_id(time_ms: int) -> str:
@@ -222,4 +231,4 @@ def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
     return Snapshot(snapshot_id, SnapshotInfo(**details), typed(value["chunks"], int), typed(value["missing"], int),
                     typed(value["state_bytes"], int), IdList.decode(value["state_list"]),
                     IdList.decode(value["content_list"]), IdList.decode(value["missing_list"]),
-                    typed(value["sealed_key"], bytes))
+                    typed(value["sealed_key"], bytes), typed(value.get("clock_ms", time_of(snapshot_id)), int))

@@ -161,7 +161,8 @@ class Node(Components):
             *self.backups.tasks(),
             *self.restoring.tasks(),
             *self.pulls.tasks(),
-            Task("expected-files", ExpectationScheduler(self.state, self.epoch, self.is_leader).run),
+            Task("expected-files",
+                 ExpectationScheduler(self.state, self.epoch, self.is_leader, self.driver.cluster_time_ms).run),
         ]
 
     async def _abandon_disk_wait(self) -> None:

@@ -29,6 +29,7 @@ const KINDS = {
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "banned-proxies": ["bad", page("options")],
   "gc-disagreements": ["bad", page("health")],
+  clock: ["warn"],
   authority: ["warn", page("certificates")],
   unchecked: ["warn"],
   syslog: ["warn", page("audit")],

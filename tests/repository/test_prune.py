@@ -59,6 +59,25 @@ def test_incomplete_and_future_snapshots_displace_no_good_ones() -> None:
     assert kept_hours([1, 2, 3, 900, 901], Keep(last=2), now=3) == [2, 3, 900, 901]
 
 
+@pytest.mark.parametrize("keep, expected", [(Keep(last=3), [1, 7, 8, 9]), (Keep(daily=3), [1, 5, 7, 9])])
+def test_a_clock_that_was_ahead_does_not_change_which_later_snapshots_are_kept(
+        tmp_path: Path, keep: Keep, expected: list[int]) -> None:
+    """The second snapshot is 20 days ahead, and the state's time stands still from then on."""
+    clock_hours = [0, 20 * DAY, *range(DAY, 5 * DAY, 12)]
+    with closing(repository_in(new_storage())) as repository:
+        ids = [back_up(repository, tmp_path, blobs([number]), number and 20 * DAY, index=1 + number,
+                       clock_ms=START_MS + hour * HOUR_MS).id for number, hour in enumerate(clock_hours)]
+        assert sorted(map(ids.index, prune(repository, keep, now_ms=START_MS + 5 * DAY * HOUR_MS).kept)) == expected
+
+
+def test_the_last_snapshots_are_kept_even_if_the_clock_was_behind(tmp_path: Path) -> None:
+    with closing(repository_in(new_storage())) as repository:
+        ids = [back_up(repository, tmp_path, blobs([number]), min(number, 2), index=1 + number,
+                       clock_ms=START_MS - 20 * DAY * HOUR_MS * (number > 2) + number * HOUR_MS).id
+               for number in range(9)]
+        assert prune(repository, Keep(last=2), now_ms=START_MS + DAY * HOUR_MS).kept == sorted(ids[-2:])
+
+
 def history(folder: Path) -> MemoryStorage:
     """Keeping the last two snapshots leaves packs that are unused, mostly unused, and fully used."""
     storage = new_storage()

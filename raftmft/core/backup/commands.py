@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FULL_BACKUPS, Command, command
+from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Command, command
 
 
 @command(200, FULL_BACKUPS)
@@ -86,3 +86,13 @@ class BackupClaimed(Command):
     """Records that a recovered or restored cluster has become the owner of a target's repository. Value: {}."""
 
     target: str
+
+
+@command(207, CONFINED_LINKS)
+class BackupRewind(Command):
+    """Follows a clock that was set back: the target's schedule continues from `due_ms` at the latest, and its other
+    times are limited to the entry's timestamp. Value: {}.
+    """
+
+    target: str
+    due_ms: int

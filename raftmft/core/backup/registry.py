@@ -17,6 +17,7 @@ from raftmft.core.backup.commands import (
     BackupCancel,
     BackupClaimed,
     BackupEnd,
+    BackupRewind,
     BackupTargetRemove,
     BackupTargetSet,
 )
@@ -48,7 +49,8 @@ class Backups:
         self._members = members
         self.handlers: Handlers = {
             BackupTargetSet: self._set, BackupTargetRemove: self._remove, BackupClaimed: self._claimed,
-            BackupBegin: self._begin, BackupAssign: self._assign, BackupEnd: self._end, BackupCancel: self._cancel}
+            BackupBegin: self._begin, BackupAssign: self._assign, BackupEnd: self._end, BackupCancel: self._cancel,
+            BackupRewind: self._rewind}
 
     # --- queries ---------------------------------------------------------------------------------
     def targets(self) -> list[Target]:
@@ -96,7 +98,7 @@ class Backups:
         if not command.base:
             self._check_new(name)
             self._rows("INSERT INTO backup_targets (name, version, settings, sealed, owner, added_ms, due_ms, "
-                       "pruned_ms) VALUES (?1, 0, '', x'', '', ?2, ?2, ?2)", name, state.now_ms)
+                       "pruned_ms) VALUES (?1, 0, '', x'', '', ?2, ?2, ?2)", name, self._settings.schedule_ms)
         else:
             self._check_change(self._require(name), command.base, settings)
         self._rows("UPDATE backup_targets SET version = ?, settings = ?, sealed = ? WHERE name = ?",
@@ -123,12 +125,13 @@ class Backups:
             raise Refuse(Code.INVALID, "append-only cannot be turned off; remove the target and add it again, which "
                                        "needs its passphrase")
         if settings.schedule != target.settings.schedule:
-            self._rows("UPDATE backup_targets SET due_ms = ? WHERE name = ?", self._state.now_ms, target.name)
+            self._rows("UPDATE backup_targets SET due_ms = ? WHERE name = ?", self._settings.schedule_ms, target.name)
         if settings.keep != target.settings.keep or settings.append_only:
             # A prune that has already begun would delete by the previous settings.
             self._cancel_jobs([job for job in self.jobs(target.name) if job.kind == PRUNE],
                               "the target's settings were changed")
-            self._rows("UPDATE backup_targets SET pruned_ms = ? WHERE name = ?", self._state.now_ms, target.name)
+            self._rows("UPDATE backup_targets SET pruned_ms = ? WHERE name = ?",
+                       self._settings.schedule_ms, target.name)
 
     def _remove(self, command: BackupTargetRemove) -> dict[str, Any]:
         target = self._require(command.name)
@@ -146,6 +149,12 @@ class Backups:
             self._audit.admin(f"backup target {target.name}: taken over from the cluster id {target.owner}")
         return {}
 
+    def _rewind(self, command: BackupRewind) -> dict[str, Any]:
+        limited = ", ".join(f"{name} = min({name}, ?1)" for name in ("added_ms", "pruned_ms", "good_ms", "failed_ms"))
+        self._rows(f"UPDATE backup_targets SET {limited}, due_ms = min(due_ms, ?2) WHERE name = ?3",
+                   self._state.stamp_ms, command.due_ms, self._require(command.target).name)
+        return {}
+
     def _require(self, name: str) -> Target:
         if (target := self.target(name)) is None:
             raise Refuse(Code.NOT_FOUND, no_target(name))
@@ -155,7 +164,7 @@ class Backups:
     def abandon_jobs(self) -> None:
         """Cancels all unfinished jobs. A restored state contains the job that was backing it up."""
         self._rows(f"UPDATE backup_jobs SET state = ?, ended_ms = ?, error = 'the cluster was restored' WHERE {_OPEN}",
-                   CANCELLED, self._state.now_ms)
+                   CANCELLED, self._settings.schedule_ms)
 
     def _begin(self, command: BackupBegin) -> dict[str, Any]:
         state, target, kind = self._state, self._require(command.target), command.kind
@@ -182,7 +191,7 @@ class Backups:
         self._rows("INSERT INTO backup_jobs (id, target, kind, actor, member, epoch, attempt, state, began_ms, "
                    "arguments) VALUES (?, ?, ?, ?, ?, ?, 1, ?, ?, ?)", state.index, target.name, kind,
                    clipped(command.actor), command.member, self._members.epoch(command.member),
-                   WAITING if unfinished else RUNNING, state.now_ms, command.arguments)
+                   WAITING if unfinished else RUNNING, self._settings.schedule_ms, command.arguments)
         self._audit.admin(f"backup {kind} {target.name}: job {state.index} "
                           f"{'is due by its schedule' if command.due_ms else 'was requested'}", actor=command.actor)
         return {"job": state.index}
@@ -200,7 +209,7 @@ class Backups:
         job, error = self._current(command.job, command.attempt), clipped(command.error, MAX_LINE_CHARS)
         _check_object(command.result)
         self._rows("UPDATE backup_jobs SET state = ?, ended_ms = ?, error = ?, result = ? WHERE id = ?",
-                   FAILED if error else DONE, self._state.now_ms, error, command.result, job.id)
+                   FAILED if error else DONE, self._settings.schedule_ms, error, command.result, job.id)
         self._update_health(self._require(job.target), job, command, error)
         ending = f"failed: {error}" if error else f"succeeded: {clipped(command.summary, MAX_LINE_CHARS)}"
         self._audit.admin(f"backup {job.kind} {job.target}: job {job.id} {ending}", actor=job.actor, member=job.member)
@@ -211,7 +220,7 @@ class Backups:
         errors = {kind: text for kind in KINDS if (text := error if kind == job.kind else target.errors.get(kind))}
         changes: dict[str, object] = {"errors": json.dumps(errors), "failures": target.failures + bool(error)}
         if job.kind == RUN:
-            changes |= ({"failed_runs": target.failed_runs + 1, "failed_ms": self._state.now_ms} if error else
+            changes |= ({"failed_runs": target.failed_runs + 1, "failed_ms": self._settings.schedule_ms} if error else
                         {"failed_runs": 0})
         if command.good_snapshot is not None:
             changes |= {"good_snapshot": command.good_snapshot, "good_ms": command.good_ms}
@@ -229,7 +238,7 @@ class Backups:
         unfinished = [job for job in candidates if not job.is_over]
         for job in unfinished:
             self._rows("UPDATE backup_jobs SET state = ?, ended_ms = ?, error = ? WHERE id = ?",
-                       CANCELLED, self._state.now_ms, reason, job.id)
+                       CANCELLED, self._settings.schedule_ms, reason, job.id)
             self._audit.admin(f"backup {job.kind} {job.target}: job {job.id} was cancelled: {reason}", actor=actor)
         if unfinished:
             self._advance(unfinished[0].target)

@@ -248,6 +248,11 @@ class Machine:
         return self._state.now_ms
 
     @property
+    def stamp_ms(self) -> int:
+        """The timestamp of the last entry, which may be before the state's time, or 0 if none was applied yet."""
+        return self._state.stamp_ms
+
+    @property
     def is_bootstrapped(self) -> bool:
         """True once the cluster has been created, and `settings` has its name, keys and number of copies."""
         return self.settings.is_bootstrapped

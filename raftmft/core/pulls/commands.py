@@ -5,7 +5,7 @@ A command with `run` and `attempt` is rejected unless that attempt is the curren
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, Command, command
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Command, command
 
 
 @command(360, PULL_JOBS)
@@ -126,3 +126,13 @@ class PullMark(Command):
     attempt: int
     mark: str
     keys: tuple[bytes, ...]
+
+
+@command(370, CONFINED_LINKS)
+class PullRewind(Command):
+    """Follows a clock that was set back: the job's schedule continues from `due_ms` at the latest, and its other times
+    are limited to the entry's timestamp. Value: {}.
+    """
+
+    job: str
+    due_ms: int

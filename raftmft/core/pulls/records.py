@@ -17,6 +17,7 @@ from raftmft.core.pulls.files import FAILED, HELD, REMOVED, SKIPPED, STORED, TAK
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
 from raftmft.core.pulls.store import PullStore
+from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -34,8 +35,8 @@ DELETE_AT_ONCE = 2000
 class FileRecords:
     """Applies PullNote and PullMark, and writes records for the other handlers."""
 
-    def __init__(self, state: State, store: PullStore, resumable: ResumableUploads) -> None:
-        self._state, self._store, self._resumable = state, store, resumable
+    def __init__(self, state: State, settings: Settings, store: PullStore, resumable: ResumableUploads) -> None:
+        self._state, self._settings, self._store, self._resumable = state, settings, store, resumable
         self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark}
 
     def put(self, job: Job, file: RemoteFile, state: str, *, detail: str = "", target: str = "",
@@ -44,8 +45,10 @@ class FileRecords:
         size = file.size if size is None else size
         key = file.key(job.settings.connection)
         self._store.rows("DELETE FROM pull_files WHERE job = ? AND key = ?", job.id, key)  # REPLACE fires no trigger
+        # A failure's time determines its pauses, whereas other times are compared with that of a restore.
+        time_ms = self._settings.schedule_ms if state == FAILED else self._state.now_ms
         record = FileRecord(job.id, key, self._state.index, file.path, size, file.mtime, file.marker, state,
-                            clipped(detail, MAX_LINE_CHARS), target, digest, self._state.now_ms, 0, 0)
+                            clipped(detail, MAX_LINE_CHARS), target, digest, time_ms, 0, 0)
         self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(record))})", *record)
 
     def check_space(self, job: Job) -> None:
@@ -69,7 +72,7 @@ class FileRecords:
     def count_taken(self, job: int, size: int) -> None:
         """Adds a published file to the totals of a job."""
         self._store.rows("UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "
-                         "taken_ms = ? WHERE id = ?", size, self._state.now_ms, job)
+                         "taken_ms = ? WHERE id = ?", size, self._settings.schedule_ms, job)
 
     def abandon(self, job: Job, keys: list[bytes], why: str) -> None:
         """Deletes the job's partial uploads of these files."""
@@ -88,7 +91,7 @@ class FileRecords:
 
     def _note(self, command: PullNote) -> dict[str, Any]:
         job, _ = self._store.current(command.run, command.attempt)
-        file, now_ms = decoded(command.file), self._state.now_ms
+        file, now_ms = decoded(command.file), self._settings.schedule_ms
         if command.state not in (TAKEN, SKIPPED, FAILED):
             raise Refuse(Code.INVALID, "a file cannot be given this state")
         key = file.key(job.settings.connection)

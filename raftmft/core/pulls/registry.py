@@ -24,6 +24,7 @@ from raftmft.core.pulls.commands import (
     PullJobRemove,
     PullJobSet,
     PullLogin,
+    PullRewind,
 )
 from raftmft.core.pulls.files import HELD
 from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, JobSettings
@@ -62,7 +63,8 @@ class PullJobs:
         connections.on_redirect = self._redirected
         self.handlers: Handlers = {
             PullJobSet: self._set, PullJobRemove: self._remove, PullForget: self._forget, PullBegin: self._begin,
-            PullAssign: self._assign, PullEnd: self._end, PullCancel: self._cancel, PullLogin: self._login}
+            PullAssign: self._assign, PullEnd: self._end, PullCancel: self._cancel, PullLogin: self._login,
+            PullRewind: self._rewind}
 
     # --- jobs ------------------------------------------------------------------------------------
     def _redirected(self, connection: str) -> None:
@@ -85,7 +87,7 @@ class PullJobs:
         self._settings.put(LAST_JOB, number)
         self._store.rows("INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms, location) "
                          "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6, ?7)", number, command.name, self._state.index,
-                         settings.encode(), self._uid_of(settings.user), self._state.now_ms,
+                         settings.encode(), self._uid_of(settings.user), self._settings.schedule_ms,
                          command.location or self._location_of(settings))
         return {}
 
@@ -140,7 +142,7 @@ class PullJobs:
         if (uid, location, _placement(settings)) != (job.uid, job.location, _placement(old)):
             self._records.abandon(job, self._store.partials(job), "the job was changed")
         if (settings.schedule, settings.enabled) != (old.schedule, old.enabled):
-            self._update(job, due_ms=self._state.now_ms, retry_ms=0, retries=0)
+            self._update(job, due_ms=self._settings.schedule_ms, retry_ms=0, retries=0)
         self._update(job, version=self._state.index, settings=settings.encode(), uid=uid, location=location)
         return {}
 
@@ -166,6 +168,14 @@ class PullJobs:
         self._audit.admin(f"job forget {job.name}: {path}", actor=command.actor)
         self._restart(job, "a file was forgotten")  # the run may be about to delete the file on the server
         return {"files": count}
+
+    def _rewind(self, command: PullRewind) -> Value:
+        job, now_ms = self._store.require(command.job), self._state.stamp_ms
+        due_ms = min(job.due_ms, command.due_ms)
+        self._update(job, due_ms=due_ms, retry_ms=min(job.retry_ms, max(now_ms, due_ms) + RETRY_PAUSES_MS[0]),
+                     added_ms=min(job.added_ms, now_ms), succeeded_ms=min(job.succeeded_ms, now_ms),
+                     taken_ms=min(job.taken_ms, now_ms))
+        return {}
 
     def _update(self, job: Job, **columns: object) -> None:
         self._store.rows(f"UPDATE pull_jobs SET {', '.join(f'{name} = ?' for name in columns)} WHERE id = ?",
@@ -195,7 +205,8 @@ class PullJobs:
                          retries=job.retries + 1 if command.due_ms == job.retry_ms else 0)
         self._store.rows("INSERT INTO pull_runs (id, job, actor, is_manual, member, epoch, attempt, state, began_ms) "
                          "VALUES (?, ?, ?, ?, ?, ?, 1, ?, ?)", state.index, job.id, clipped(command.actor),
-                         not command.due_ms, command.member, self._members.epoch(command.member), RUNNING, state.now_ms)
+                         not command.due_ms, command.member, self._members.epoch(command.member), RUNNING,
+                         self._settings.schedule_ms)
         return {"run": state.index}
 
     def _login(self, command: PullLogin) -> Value:
@@ -227,7 +238,7 @@ class PullJobs:
 
     def _end(self, command: PullEnd) -> Value:
         job, run = self._store.current(command.run, command.attempt)
-        error, now_ms = clipped(command.error, MAX_LINE_CHARS), self._state.now_ms
+        error, now_ms = clipped(command.error, MAX_LINE_CHARS), self._settings.schedule_ms
         try:
             report = Report.decode(command.report)
         except (ValueError, TypeError, RecursionError):
@@ -268,7 +279,7 @@ class PullJobs:
     def _close(self, job: Job, run: Run, state: str, error: str, report: Report) -> None:
         """Ends a run and its session, and forgets the oldest runs."""
         self._store.rows("UPDATE pull_runs SET state = ?, ended_ms = ?, error = ?, report = ? WHERE id = ?",
-                         state, max(1, self._state.now_ms), error, report.encode(), run.id)
+                         state, max(1, self._settings.schedule_ms), error, report.encode(), run.id)
         self._store.rows("DELETE FROM pull_runs WHERE id IN (SELECT id FROM pull_runs WHERE job = ? "
                          "ORDER BY id DESC LIMIT -1 OFFSET ?)", job.id, MAX_ENDED_RUNS)
         self._sessions.end_by_source(job.session_source, "the run has ended")

@@ -22,7 +22,7 @@ class PullsDomain:
     def __init__(self, context: Context, fs: FsDomain, resumable: ResumableUploads, inspection: Inspection,
                  members: Members, sessions: Sessions, connections: Connections, inner: Handlers) -> None:
         self.store = store = PullStore(context.state, context.settings)
-        self.records = records = FileRecords(context.state, store, resumable)
+        self.records = records = FileRecords(context.state, context.settings, store, resumable)
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
         inspection.on_release = records.released
         inspection.on_refusal = records.refused

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, Command, command
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EVENT_ORDER, EXPECTED_FILES, Command, command
 
 
 @command(130, AUTOMATION)
@@ -88,3 +88,13 @@ class EventRetry(Command):
     events: tuple[int, ...]
     drop: bool = False
     actor: str = ""
+
+
+@command(136, CONFINED_LINKS)
+class RuleRewind(Command):
+    """Follows a clock that was set back: the rule's schedule continues from `due_ms` at the latest. The time of its
+    last run is kept as the mark of the subject REWOUND (triggers.py). Value: {}.
+    """
+
+    rule: str
+    due_ms: int

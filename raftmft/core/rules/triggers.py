@@ -24,7 +24,7 @@ from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.names import bytes_of
 from raftmft.core.protocols import PULL
-from raftmft.core.rules.commands import Happened
+from raftmft.core.rules.commands import Happened, RuleRewind
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.store import SCHEDULE as SCHEDULE
@@ -45,6 +45,8 @@ INSPECT = "inspect"
 TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE, SCHEDULE)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
+REWOUND = "schedule rewound"
+"""The subject whose mark is the time of a rule's last scheduled run before the clock was set back."""
 
 
 class UploadObserver(Protocol):
@@ -80,7 +82,7 @@ class Triggers:
         self._fresh, self.uploads = namespace.fresh, UploadEvents(state, namespace, registry, events)
         self.find_observer: Callable[[], UploadObserver | None] = lambda: None
         self._synced = 0  # the ID of the upload that is being published without a CLOSE, or 0
-        self.handlers: Handlers = {Happened: self.happened}
+        self.handlers: Handlers = {Happened: self.happened, RuleRewind: self._rewind}
 
     @cached_property
     def observer(self) -> UploadObserver | None:
@@ -185,6 +187,17 @@ class Triggers:
             is_past = command.trigger == SCHEDULE and command.mark <= self._events.mark(rule.name, command.subject)
             if not is_past and self._events.set_mark(rule.name, command.subject, command.mark) and command.mark:
                 self._events.add(rule, command.trigger, facts)
+        return {}
+
+    def _rewind(self, command: RuleRewind) -> dict[str, Any]:
+        if (rule := self._registry.all.get(command.rule)) is not None:
+            subject = f"{SCHEDULE} {rule.version}"
+            if (mark := self._events.mark(rule.name, subject)) > command.due_ms:
+                self._events.set_mark(rule.name, REWOUND, mark)
+                self._events.set_mark(rule.name, subject, command.due_ms)
+            self._state.db.execute("UPDATE rules SET since_ms = min(since_ms, ?) WHERE name = ?",
+                                   (command.due_ms, rule.name))
+            self._registry.all.forget()
         return {}
 
     def beginning(self, handler: Handler) -> Handler:

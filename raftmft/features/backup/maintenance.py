@@ -33,7 +33,7 @@ async def prune(machine: Machine, epoch: Epoch, job: Job, target: Target, agent:
         "keep": target.settings.keep, "protected": protected, "cluster_id": machine.settings.cluster_id,
         "dry_run": job.arguments.get("dry_run", False), "forget": job.arguments.get("forget", []), "spared": spared,
         "incremental": job.arguments.get("incremental", False),
-        "now_ms": max(now_ms(), machine.now_ms)},  # Snapshots have the state's time, which may be ahead of the clock.
+        "now_ms": machine.stamp_ms or now_ms()},
         {"fence": fence, "progress": progress.report})
     summary = (f"{'would remove' if report['dry_run'] else 'removed'} {counted(report['removed'], 'snapshot')} and "
                f"{size_text(max(0, report['freed_bytes']))}, keeping {counted(report['kept'], 'snapshot')} in "
@@ -65,6 +65,8 @@ async def verify(machine: Machine, job: Job, target: Target, agent: Agent, progr
             raise
         return replace(interim, error=f"{interim.error}; this one failed: {error}")
     good_snapshot, good_ms = report.pop("good")
+    if good_snapshot == target.good_snapshot:
+        good_ms = target.good_ms  # which is corrected if the snapshot was made with a clock that was ahead
     summary = (f"{counted(report['snapshots'], 'snapshot')} in {size_text(report['stored_bytes'])}, of which "
                f"{size_text(report['read_bytes'])} was read")
     return JobResult(_first_of(report["problems"]), summary, report, good_snapshot, good_ms,

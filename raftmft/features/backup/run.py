@@ -97,6 +97,7 @@ class BackupRun:
             self._progress.begin("copying the state")
             await node.epoch.barrier(timed=True)
             key_name, key = node.machine.settings.key, node.keys.present()
+            clock_ms = node.machine.stamp_ms
             term, callbacks = node.driver.status().term, {"chunk": node.uploader.chunk}
             async with node.snapshotter.pinned() as image:  # Other work waits for the pin, hence the normal priority.
                 damaged = await agent.call(f"{PLANNING}:read_state", {
@@ -115,7 +116,7 @@ class BackupRun:
                 await self._send_all(plan["chunks"], plan["bytes"])
         self._progress.begin("saving the snapshot")
         saved: dict[str, Any] | None = await agent.call(f"{PLANNING}:commit", {
-            "cluster_key": key, "missing": self._missing, "is_last_try": is_last,
+            "cluster_key": key, "missing": self._missing, "is_last_try": is_last, "clock_ms": clock_ms,
             "bytes_per_s": self._target.settings.bandwidth})
         return saved
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from raftmft.core.backup.commands import BackupAssign, BackupBegin
+from raftmft.core.backup.commands import BackupAssign, BackupBegin, BackupRewind
 from raftmft.core.backup.jobs import PRUNE, RUN
 from raftmft.core.backup.targets import Target
+from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
-from raftmft.node.host.clock import now_ms
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -42,6 +42,13 @@ def due(target: Target, now: int) -> tuple[str, int] | None:
     return (RUN, retry) if 0 < target.failed_runs <= MAX_RETRIES and target.due_ms < retry <= now else None
 
 
+def rewind(target: Target, now: int) -> BackupRewind | None:
+    """Returns the command that corrects a target's times, if they were recorded with a clock that was ahead."""
+    due_ms = schedules.rewound(target.settings.schedule, target.due_ms, now)
+    is_ahead = schedules.is_ahead(max(target.added_ms, target.pruned_ms, target.good_ms, target.failed_ms), now)
+    return BackupRewind(target.name, due_ms) if is_ahead or due_ms != target.due_ms else None
+
+
 class BackupScheduler:
     """Runs on every member, and acts only on the leader."""
 
@@ -55,7 +62,7 @@ class BackupScheduler:
             if self._driver.status().role == "leader":
                 with suppress(RaftmftError):  # The next round checks everything again.
                     await self._reassign()
-                    await self._begin_due()
+                    await self.begin_due(self._driver.cluster_time_ms())
 
     def coordinator(self, target: str, gone: frozenset[str] = frozenset()) -> str:
         """Chooses the member for a job: preferably the previous one, whose cache is current. Raises RaftmftError."""
@@ -77,10 +84,14 @@ class BackupScheduler:
             if row is None or row.epoch != job.epoch or row.id in gone:
                 await self._epoch.execute(BackupAssign(job.id, job.attempt, self.coordinator(job.target, gone)))
 
-    async def _begin_due(self) -> None:
+    async def begin_due(self, now: int) -> None:
+        """Starts the jobs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
         backups = self._machine.backups
         for target in backups.targets():
-            if (job := due(target, now_ms())) is None or self._machine.settings.is_paused:
+            if self._machine.settings.level >= CONFINED_LINKS and (command := rewind(target, now)) is not None:
+                await self._epoch.execute(command)
+                continue
+            if (job := due(target, now)) is None or self._machine.settings.is_paused:
                 continue
             if all(running.target != target.name for running in backups.running()):
                 kind, due_ms = job

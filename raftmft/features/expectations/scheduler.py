@@ -39,10 +39,11 @@ MAX_TICKS = 10
 
 
 class ExpectationScheduler:
-    """Runs on every member, and acts only while `is_leader` returns True."""
+    """Runs on every member, and acts only while `is_leader` returns True. `clock` returns Unix milliseconds."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, is_leader: Callable[[], bool]) -> None:
-        self._machine, self._epoch, self._is_leader = state.machine, epoch, is_leader
+    def __init__(self, state: ReplicatedState, epoch: Epoch, is_leader: Callable[[], bool],
+                 clock: Callable[[], int] = now_ms) -> None:
+        self._machine, self._epoch, self._is_leader, self._clock = state.machine, epoch, is_leader, clock
         self._expectations = state.machine.expectations
         self._changed = trio.Event()
         self._clock_checked_ms = 0
@@ -59,7 +60,7 @@ class ExpectationScheduler:
                 await self._changed.wait()
             elif self._is_leader():
                 with suppress(RaftmftError):  # The next round checks everything again.
-                    await self.look(now_ms())
+                    await self.look(self._clock())
 
     async def look(self, now: int) -> None:
         """Proposes what is due at `now`, in Unix milliseconds. A paused cluster does so when it is resumed."""

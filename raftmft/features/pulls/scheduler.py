@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from contextlib import suppress
 
+from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pulls.commands import PullAssign, PullBegin
+from raftmft.core.pulls.commands import PullAssign, PullBegin, PullRewind
+from raftmft.core.pulls.jobs import Job
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls.health import next_run
 from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
-from raftmft.node.host.clock import now_ms
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -21,6 +22,13 @@ from raftmft.wakeups import beat
 LOOK_EVERY_S = 1.0
 MAX_UNFINISHED_RUNS = 1000
 """While the cluster has this many runs, further due jobs wait, and then start in the order of their due times."""
+
+
+def rewind(job: Job, now: int) -> PullRewind | None:
+    """Returns the command that corrects a job's times, if they were recorded with a clock that was ahead."""
+    due_ms = schedules.rewound(job.settings.schedule, job.due_ms, now)
+    is_ahead = schedules.is_ahead(max(job.added_ms, job.succeeded_ms, job.taken_ms), now)
+    return PullRewind(job.name, due_ms) if is_ahead or due_ms != job.due_ms else None
 
 
 class PullScheduler:
@@ -37,7 +45,7 @@ class PullScheduler:
             if self._driver.status().role == "leader" and not self._machine.settings.is_paused:
                 with suppress(RaftmftError):  # The next round checks everything again.
                     await self._reassign()
-                    await self.begin_due(now_ms())
+                    await self.begin_due(self._driver.cluster_time_ms())
             else:
                 self._timetable.clear()
 
@@ -70,7 +78,9 @@ class PullScheduler:
         async def visit(name: str) -> int:
             if (job := pulls.job(name)) is None:
                 return 0
-            if pulls.unfinished(job.id) is None:
+            if self._machine.settings.level >= CONFINED_LINKS and (command := rewind(job, now)) is not None:
+                await self._epoch.execute(command)
+            elif pulls.unfinished(job.id) is None:
                 if not 0 < (next_ms := next_run(job, now)) <= now:
                     is_scheduled = job.settings.enabled and job.settings.schedule
                     return next_ms or (now + schedules.UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
@@ -79,4 +89,4 @@ class PullScheduler:
                 await self._epoch.execute(PullBegin(job.name, self.choose_member(), next_ms))
             return now  # the end of the run may add a retry
 
-        await self._timetable.visit_due(now, visit)
+        await self._timetable.visit_due(now, visit, level=self._machine.settings.level)

@@ -17,17 +17,17 @@ import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.paging import paged
 from raftmft.core.rules.actions.commands import TombstonesExpire
-from raftmft.core.rules.commands import EventsTake, Happened
+from raftmft.core.rules.commands import EventsTake, Happened, RuleRewind
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.store import triggers_of
-from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, SCHEDULE
+from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWOUND, SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.health import PROBLEMS, health_of
-from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.timetable import Timetable
@@ -37,6 +37,7 @@ from raftmft.wakeups import beat
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
 TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
+ON_TIME_MS = 60_000
 SOON_MS = 14 * 86_400_000
 DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
 """Seconds without a Raft acknowledgment until a member's events move: if gossip reports it dead, and otherwise."""
@@ -64,7 +65,7 @@ class RuleScheduler:
             await beat(LOOK_EVERY_S)
             if self._machine.rules.exist or not self._machine.tombstones.is_empty():
                 with suppress(RaftmftError):  # The next round checks everything again.
-                    await self.look(now_ms())
+                    await self.look(self._driver.cluster_time_ms())
 
     async def look(self, now: int) -> None:
         """Proposes the events that are due at `now`, in Unix milliseconds."""
@@ -82,7 +83,7 @@ class RuleScheduler:
             self._ends_at = trio.current_time() + ENDS_EVERY_S
             await self._report_expiries(now, leads)
         if leads and machine.rules.has(SCHEDULE):
-            await self._timetable.visit_due(now, partial(self._start_run, now))
+            await self._timetable.visit_due(now, partial(self._start_run, now), level=machine.settings.level)
         else:
             self._timetable.clear()
         if leads:
@@ -99,11 +100,11 @@ class RuleScheduler:
         if rule is None or SCHEDULE not in triggers_of(rule.spec):
             return 0
         try:
-            if (run := due_run(self._machine, rule, now)) is None:
+            if (command := rewind(self._machine, rule, now) or due_run(self._machine, rule, now)) is None:
                 return schedules.run_after(rule.spec["schedule"], now)
         except ValueError:  # A time zone that this host does not know must not stop the node.
             return now + schedules.UNKNOWN_ZONE_PAUSE_MS
-        await self._epoch.execute(run)
+        await self._epoch.execute(command)
         return now
 
     def _deaths(self, gone: set[str]) -> Iterator[Happened]:
@@ -156,10 +157,26 @@ class RuleScheduler:
 
 
 def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
-    """Returns the rule's latest scheduled run, unless it has been started. Raises ValueError for an unknown zone."""
-    last, subject = schedules.last_run(rule.spec["schedule"], now), f"{SCHEDULE} {rule.version}"
-    is_due = last > max(rule.since_ms, machine.events.mark(rule.name, subject))
-    return Happened(rule.name, SCHEDULE, subject, last, _text(last)) if is_due else None
+    """Returns the rule's latest scheduled run, unless it has been started. Raises ValueError for an unknown zone.
+
+    The run that preceded a rewind is repeated only if the clock reaches its time again. If the clock jumps past it
+    instead, the clock was behind in between, and that run was the real one.
+    """
+    last = schedules.last_run(rule.spec["schedule"], now)
+    if last <= _mark(machine, rule) or (now > last + ON_TIME_MS and last == machine.events.mark(rule.name, REWOUND)):
+        return None
+    return Happened(rule.name, SCHEDULE, f"{SCHEDULE} {rule.version}", last, _text(last))
+
+
+def rewind(machine: Machine, rule: Rule, now: int) -> RuleRewind | None:
+    """Returns the command that corrects a rule's mark, if it was recorded with a clock that was ahead."""
+    mark = _mark(machine, rule)
+    due_ms = schedules.rewound(rule.spec["schedule"], mark, now)
+    return RuleRewind(rule.name, due_ms) if due_ms != mark and machine.settings.level >= CONFINED_LINKS else None
+
+
+def _mark(machine: Machine, rule: Rule) -> int:
+    return max(rule.since_ms, machine.events.mark(rule.name, f"{SCHEDULE} {rule.version}"))
 
 
 def _text(moment: int) -> str:

@@ -19,6 +19,7 @@ from raftmft.features.pulls.health import JobSummary
 from raftmft.node.api.outages import COUNTS, DIRECTORY, INSPECTOR, PROXY, Outage, Outages
 from raftmft.node.members.status import BrokenRule
 from raftmft.server.attention.configuration import Problems
+from raftmft.server.doctor.clock import clock_problem
 from raftmft.text.ages import age_text
 from raftmft.text.display import clipped, counted
 
@@ -53,7 +54,8 @@ def attention(machine: Machine, outages: Outages, broken: Problems, now_ms: int,
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
             *_broken_rules(broken.rules), *_broken_expectations(broken.expectations), *_syslog(machine),
-            *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages), *_unchecked(broken.unchecked)]
+            *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages),
+            *_clock(machine, now_ms), *_unchecked(broken.unchecked)]
 
 
 def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator[Entry]:
@@ -206,6 +208,11 @@ def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[Entry]:
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
         yield Entry("gc-disagreements", len(names), f"Wrong reference counts were found on {_named('member', names)}. "
                     "They are no longer used to delete content.", "raftmft gc status")
+
+
+def _clock(machine: Machine, now_ms: int) -> Iterator[Entry]:
+    if problem := clock_problem(machine, now_ms):
+        yield Entry("clock", 1, f"{problem[0].upper()}{problem[1:]}.", "raftmft doctor")
 
 
 def _named(noun: str, names: Collection[str]) -> str:

@@ -41,7 +41,7 @@ export const OVERVIEW = {
       "banned-proxies": ["Reverse proxy", "Show the options"],
       "gc-disagreements": ["Reference counts", "Show storage health"],
       "broken-rules": ["Broken rules", "Show the rule"], "blocked-symlinks": ["Symbolic links", "Show blocked links"],
-      authority: ["Cluster CA", "Show certificates"], unchecked: ["Still checking"],
+      authority: ["Cluster CA", "Show certificates"], clock: ["Clock"], unchecked: ["Still checking"],
       backups: ["Backups", "Show backups"], paused: ["Paused", "Show backups"],
     },
   },

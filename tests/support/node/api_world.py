@@ -43,6 +43,7 @@ class World:
     """A bootstrapped cluster's state, and an epoch that applies what it is given."""
 
     number = 1
+    now_ms = NOW_MS
 
     def __init__(self, folder: Path) -> None:
         machine = Machine(str(folder / "state.db"), encode_outcome=encode_outcome, decode_outcome=decode_outcome)
@@ -57,7 +58,7 @@ class World:
         """One committed entry."""
         envelope = decode_envelope(encode_envelope(c.Envelope(command)))
         with first_raise.remembered(self.machine) if isinstance(command, c.FeatureRaise) else nullcontext():
-            (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, NOW_MS, envelope)])
+            (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, self.now_ms, envelope)])
         return outcome
 
     def ok(self, command: c.Command) -> dict[str, Any]:

@@ -7,6 +7,7 @@ import random
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from blake3 import blake3
@@ -110,7 +111,8 @@ def block_ids(state: Path) -> bytes:
 
 
 def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
-            state: bytes | None = None, missing: Collection[bytes] = (), piece_ids: int = 1000) -> Snapshot:
+            state: bytes | None = None, missing: Collection[bytes] = (), piece_ids: int = 1000,
+            clock_ms: int = 0, index: int = 0) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
     repository.refresh()
     repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
@@ -119,7 +121,8 @@ def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], ho
     for piece in batches(chunks, piece_ids):
         draft.add_contents(b"".join(piece))
     draft.add_state(folder / "state", block_ids(folder / "state"))
-    return draft.commit(info_at(START_MS + int(hour * HOUR_MS)), CLUSTER_KEY, missing=missing)
+    info = info_at(START_MS + int(hour * HOUR_MS))
+    return draft.commit(replace(info, index=index or info.index), CLUSTER_KEY, missing=missing, clock_ms=clock_ms)
 
 
 def restored(repository: Repository, folder: Path, snapshot: Snapshot) -> dict[bytes, bytes]:

@@ -165,7 +165,7 @@ def needed(task: Task, prefixes: list[bytes]) -> list[bytes]:
 
 
 def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bool,
-           bytes_per_s: int) -> dict[str, Any] | None:
+           bytes_per_s: int, clock_ms: int = 0) -> dict[str, Any] | None:
     """Stores the state, and saves the snapshot. `missing` are the chunks that no member could supply.
 
     Unless this is the last try, nothing is saved and None is returned if the snapshot would not be complete.
@@ -179,11 +179,11 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     if made.copy is not None:
         made.draft.add_state(made.copy, made.block_ids, send_now=True)
     try:
-        snapshot = made.draft.commit(info, cluster_key, missing=missing)
+        snapshot = made.draft.commit(info, cluster_key, missing=missing, clock_ms=clock_ms)
     except ContentLacking:
         if is_last_try:
             raise
         return None
-    return {"snapshot": snapshot.id, "time_ms": info.time_ms, "index": info.index, "users": info.users,
+    return {"snapshot": snapshot.id, "time_ms": snapshot.clock_ms, "index": info.index, "users": info.users,
             "files": info.files, "file_bytes": info.file_bytes, "audit_head": info.audit_head,
             "missing_chunks": snapshot.missing, "state_bytes": made.draft.written_bytes}

@@ -11,7 +11,7 @@ from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.facts import forget_facts
 from raftmft.repository.generations import Keep
 from raftmft.repository.prune import prune
-from raftmft.repository.snapshots import matching_id, snapshot_ids, time_of
+from raftmft.repository.snapshots import latest_id, matching_id, read_snapshot, snapshot_ids
 from raftmft.repository.verify import verify
 
 MAX_DAMAGED = 1000
@@ -52,6 +52,8 @@ def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict
                     expected=[good] if good else [],
                     on_damage=lambda problem, suspects: task.ask("damage", problem, suspects[-MAX_DAMAGED:],
                                                                  good in suspects))
-    newest = max(set(ids) - {*report.affected, *report.incomplete}, default="")
-    return {**reports.of_verification(report), "good": (newest, time_of(newest) if newest else 0),
+    intact = sorted(set(ids) - {*report.affected, *report.incomplete})
+    newest = latest_id(repository, intact) if intact else ""
+    good_ms = read_snapshot(repository, newest).clock_ms if newest else 0
+    return {**reports.of_verification(report), "good": (newest, good_ms),
             "damaged": report.affected[-MAX_DAMAGED:]}
