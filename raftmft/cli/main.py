@@ -77,6 +77,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
     "Diagnostics": {
         "doctor": ("raftmft.cli.cluster.doctor", "doctor", "Check this host and its connections to other members."),
         "check": ("raftmft.cli.cluster.check", "check", "Check that stored content has enough copies."),
+        "task": ("raftmft.cli.cluster.task", "task", "Show the background work of the members."),
         "gc": ("raftmft.cli.cluster.gc", "gc", "Show and check the deletion of unneeded content."),
         "scrub": ("raftmft.cli.cluster.scrub", "scrub", "Show or start the checking of content on disk."),
         "bench": ("raftmft.cli.load.bench", "bench", "Benchmark a cluster with real SFTP sessions."),

@@ -114,6 +114,7 @@ class Repairer:
                  budget: RateBudget | None = None,
                  left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None) -> None:
         self._left_to_restore = left_to_restore
+        self.on_pass: Callable[[], None] = lambda: None
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
         self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
@@ -240,6 +241,7 @@ class Repairer:
             if self.caught_up:
                 await trio.sleep(self._settle_s)
             await self.look(horizon)
+            self.on_pass()
             with trio.move_on_after(self._retry_s if self.missing else self._period_s):
                 await self._wake.wait()
             self._wake = trio.Event()

@@ -53,6 +53,8 @@ class Snapshotter:
         """Held while the checkpoint is changed, and while it must not change."""
         self._stream: Stream | None = None
         self._furthest_part, self._transfer_ends_at = -1, float("-inf")
+        self.on_round: Callable[[], None] = lambda: None
+        self.on_error: Callable[[Exception], None] = lambda error: None
 
     async def run(self) -> None:
         """Runs until it is cancelled. Cancellation waits for a running thread.
@@ -68,8 +70,10 @@ class Snapshotter:
                 except (StateFailed, ProgramTooOld):
                     raise
                 except (OSError, RaftmftError) as error:
+                    self.on_error(error)
                     logger.error("cannot save the state, so the log keeps growing: %s", error)
                     await trio.sleep(AGAIN_S)
+                self.on_round()
                 await beat(LOOK_EVERY_S)
 
     async def _delete_segments(self) -> None:

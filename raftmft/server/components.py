@@ -130,7 +130,7 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.members.worker_peers import WorkerPeers
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.node.runtime.tasks import TaskRunner
+from raftmft.node.runtime.tasks import TaskRunner, note_error, note_run
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.failures import Failures
@@ -283,6 +283,7 @@ class Components:
         self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, self._checkpoint,
                                          self.logged.sync)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.checkpointer, self.pool.get)
+        self.repairer.on_pass, self.snapshotter.on_round, self.snapshotter.on_error = note_run, note_run, note_error
         self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
                                shares=self.deduplicator.shares, forwarding=self.forwarding)
         self.prefaces = PrefaceGuard(placeholder_key, self.me)

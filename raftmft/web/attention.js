@@ -16,6 +16,7 @@ const KINDS = {
   "failing-inspectors": ["bad", oneOrAll("rule", "rules"), "operator"],
   directory: ["bad", oneOrAll("directory", "directories"), "admin"],
   "missed-files": ["bad", (name) => href(name ? "expectation" : "expectations", { name, state: "open" })],
+  "failing-tasks": ["bad"],
   "broken-jobs": ["bad", oneOrAll("job", "jobs")],
   "failing-jobs": ["bad", oneOrAll("job", "jobs")],
   "failed-job-files": ["warn", oneOrAll("job", "jobs")],

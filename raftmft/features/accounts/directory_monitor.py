@@ -13,6 +13,7 @@ import trio
 from raftmft.node.api.outages import DIRECTORY, Outage, Outages
 from raftmft.node.auth.directory.accounts import Directories
 from raftmft.node.auth.directory.servers import Health
+from raftmft.node.runtime.tasks import note_run
 
 CHECK_EVERY_S, PAUSE_S = 10.0, 1.0
 REFUSED_CHECK_EVERY_S = 1800.0
@@ -48,6 +49,7 @@ class DirectoryMonitor:
                 self._failing[name] = trio.current_time() + CHECK_EVERY_S
                 if not self._is_paused():
                     await self._directories.check(name)
+            note_run()
             await trio.sleep(PAUSE_S)
 
     def _note(self, name: str, health: Health) -> None:

@@ -25,6 +25,7 @@ from raftmft.node.chunks.cpu_throttle import WORK_SHARE
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 
 log = logging.getLogger(__name__)
 
@@ -52,8 +53,10 @@ class Expirer:
                 if self._expiry.period_s and self._leads() and await self._step():
                     pause_s, last_error = min(pause_s, (trio.current_time() - began_s) / WORK_SHARE), ""
             except (RaftmftError, Rejected, OSError) as error:
+                note_error(error)
                 if last_error != (last_error := str(error)):
                     log.warning("cannot remove old audit records, will retry: %s", error)
+            note_run()
             with trio.move_on_after(pause_s):
                 await self._changed.wait()
 

@@ -22,6 +22,7 @@ from raftmft.node.chunks.cpu_throttle import WORK_SHARE
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 
 log = logging.getLogger(__name__)
 
@@ -64,10 +65,12 @@ class Packer:
             try:
                 await self._pack(keep)
             except (RaftmftError, Rejected, OSError) as error:
+                note_error(error)
                 if last_error != (last_error := str(error)):
                     log.warning("cannot pack old audit records, will retry: %s", error)
                 await trio.sleep(AGAIN_S)
             took = trio.current_time() - began
+            note_run()
             await trio.sleep(min(MAX_REST_S, took / WORK_SHARE - took))
 
     def _applied(self, *_: object) -> None:

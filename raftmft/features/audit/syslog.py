@@ -41,6 +41,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.outbound import tls
 from raftmft.text.addresses import address_of
 from raftmft.text.display import clipped
@@ -107,7 +108,9 @@ class Sender:
                     through = await self._round(receiver)
                 await self._epoch.value(SyslogSent(receiver.version, through))
                 retry_s = FIRST_RETRY_S
+                note_run()
             except (RaftmftError, Rejected, SealBroken, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
+                note_error(error)
                 await self._report_error(receiver, _reason(error))
                 await trio.sleep(retry_s)
                 retry_s = min(2 * retry_s, MAX_RETRY_S)

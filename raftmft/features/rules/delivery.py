@@ -27,6 +27,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.backoff import delay_ms
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import contain, note_run
 
 log = logging.getLogger(__name__)
 
@@ -103,6 +104,8 @@ class Delivery:
                     await self._report(event, await self._attempt(event))
         except RaftmftError:
             await trio.sleep(LOOK_EVERY_S)
+        except Exception as error:
+            await self._fail(number, contain(error, f"event {number} of rule {rule}"))
         finally:
             self._running[rule].discard(number)
             if not self._running[rule]:
@@ -110,6 +113,12 @@ class Delivery:
             self._started -= 1
             self._ended.set()
             self._wake_for(rule)
+        note_run()
+
+    async def _fail(self, number: int, text: str) -> None:
+        """Fails an event after a bug outside its action. Trying again could repeat an action without end."""
+        if (event := self._machine.events.get(number)) is not None and event.member == self._me:
+            await self._report(event, EventAttempt(event.id, event.turn, text))
 
     async def _attempt(self, event: Event) -> EventAttempt:
         spec, least_ms = self._machine.rules.spec_of(event.version), 0
@@ -126,9 +135,8 @@ class Delivery:
             answer = getattr(error, "answer", "")
             is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)
             least_ms = int(min(1000 * getattr(error, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
-        except Exception:  # A crash would stop each member that takes over the event, one after another.
-            log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
-                          extra=fields(index=event.facts["index"]))
+        except Exception as error:
+            contain(error, f"event {event.id} of rule {event.rule}", index=event.facts["index"])
             text, is_final = "internal error; see the log of the member that ran the event", False
         failure = EventAttempt(event.id, event.turn, text[:500], answer=sanitized(text))
         if attempt is not None:

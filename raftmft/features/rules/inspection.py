@@ -7,7 +7,6 @@ applies.
 
 from __future__ import annotations
 
-import logging
 import math
 import secrets
 from collections.abc import AsyncIterator, Callable
@@ -38,10 +37,9 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.backoff import delay_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import contain, note_run
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
-
-log = logging.getLogger(__name__)
 
 MAX_WAITING = 128
 """The limit on clients that wait for a verdict. Each occupies one of a worker's limited concurrent requests."""
@@ -123,19 +121,21 @@ class InspectionRunner:
             self._wake.set()
 
     async def _inspect_pending(self, number: int) -> None:
-        inspection = self._machine.inspection
         with suppress(RaftmftError):
             await self._epoch.barrier()
-            if (row := inspection.pending.get(number)) is not None:
-                case = inspection.case_of_pending(row)
-                try:  # Without an inspector, nothing reads the content, and a lost file could replace a good one.
+            if (row := self._machine.inspection.pending.get(number)) is not None:
+                try:
+                    case = self._machine.inspection.case_of_pending(row)
+                    # Without an inspector, nothing reads the content, and a lost file could replace a good one.
                     await self._contents.require(case.content, f"held file {number}")
+                    verdict = await self.judge(case)
                 except RaftmftError as error:
                     verdict = Verdict((), "storage", str(error), is_doubt=True)
-                else:
-                    verdict = await self.judge(case)
+                except Exception as error:
+                    verdict = Verdict((), "inspection", contain(error, f"the inspection of held file {number}"), True)
                 if not verdict.is_doubt or verdict.text != row.error:
                     await self._epoch.execute(HeldVerdict(number, verdict))
+        note_run()
         failures = self._backoff.get(number, (0, 0.0))[0] + 1  # Dropped once the file is not pending.
         self._backoff[number] = failures, trio.current_time() + min(delay_ms(failures) / 1000, MAX_DELAY_S)
         self._running.discard(number)
@@ -162,8 +162,8 @@ class InspectionRunner:
         except (Objection, Failed, RaftmftError, OSError) as error:
             reason = clipped(str(error).encode(errors="replace").decode())
             return Verdict((), rule.name, reason, not isinstance(error, Objection))
-        except Exception:  # A crash would stop each member that takes over the file.
-            log.exception("an inspector of rule %s failed with an internal error", rule.name)
+        except Exception as error:
+            contain(error, f"an inspector of rule {rule.name}")
             return Verdict((), rule.name, "internal error; see the member's log", True)
         return None
 

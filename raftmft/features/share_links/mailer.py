@@ -31,6 +31,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.tasks import note_run
 from raftmft.wire.worker.https_logins import UNAVAILABLE
 
 log = logging.getLogger(__name__)
@@ -109,6 +110,7 @@ class CodeMailer:
                                 extra=fields(reason=reason))
             finally:
                 self._waiting.discard((request.link, request.email))
+            note_run()
 
     async def _send(self, request: CodeRequest) -> None:
         if (action := mail_action(self._machine)) is None:

@@ -40,6 +40,7 @@ from raftmft.features.transfers.terms import PackFilter
 from raftmft.features.transfers.timeline import timeline_of
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
 
@@ -318,6 +319,7 @@ class Transfers:
             await self._try_gaps()
             if self._backlog() >= BACKGROUND_RECORDS:
                 await self._index_backlog()
+            note_run()
 
     def _backlog(self) -> int:
         return self._machine.audit_archive.records - (self._done or 0)

@@ -21,6 +21,7 @@ import msgpack
 import trio
 
 from raftmft.cluster.links import PeerLinks
+from raftmft.node.runtime.tasks import note_run
 from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE, unpack
 
@@ -133,6 +134,7 @@ class Outages:
             self._working.clear()
             for member in self._links.connected() if self._may_send() else ():
                 self._links.send(member, MESSAGE, body)
+            note_run()
             await trio.sleep(PAUSE_S)
 
     def _receive(self, member: str, body: bytes) -> None:

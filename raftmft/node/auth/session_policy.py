@@ -13,6 +13,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.protocols import NOT_ALLOWED, PULL
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.workers.workers import Workers
 from raftmft.wakeups import beat
 
@@ -43,6 +44,7 @@ async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
     while True:
         await beat(LOOK_EVERY_S)
         protocols = await check_sessions(machine, workers, protocols)
+        note_run()
 
 
 async def check_sessions(machine: Machine, workers: Workers, known: dict[int, str | None]) -> dict[int, str | None]:

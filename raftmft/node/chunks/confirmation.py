@@ -24,6 +24,7 @@ from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.text.display import counted
 from raftmft.wakeups import beat
 
@@ -59,12 +60,14 @@ class Confirmation:
                 await self.confirm(horizon)
                 self._last_error = ""
             except RaftmftError as error:
+                note_error(error)
                 if str(error) != self._last_error:
                     count = len(self._logged.unconfirmed)
                     log.warning("the Raft log cannot be compacted yet, because it has the only copies of up to %s: %s",
                                 counted(count, "small file"), error, extra=fields(count=count))
                 self._last_error = str(error)
             horizon = self._applied()
+            note_run()
             await beat(ROUND_S)
 
     async def confirm(self, horizon: int) -> None:

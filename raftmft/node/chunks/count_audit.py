@@ -26,6 +26,7 @@ from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCou
 from raftmft.node.chunks.tally import PARTS, Tally
 from raftmft.node.host import jsonfile
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.tasks import note_run
 from raftmft.text.display import counted
 
 log = logging.getLogger(__name__)
@@ -80,6 +81,7 @@ class CountAudit:
                 await self._wake.wait()
             if not self.report.is_wanted:
                 await self._discard_recount()
+            note_run()
 
     async def begin(self) -> None:
         """Starts an audit unless one is in progress or the counts are not in use."""

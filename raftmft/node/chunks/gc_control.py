@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-import trio
-
-from raftmft.cluster.links import UNKNOWN_REQUEST, PeerLinks
-from raftmft.errors import RaftmftError
+from raftmft.cluster.links import PeerLinks
 from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.sweep import Sweeper
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.asking import MemberRequest
 
 OPERATION = "gc.control"
 STATUS, AUDIT, CANCEL, REBUILD = "status", "audit", "cancel", "rebuild"
@@ -24,9 +22,9 @@ class GcControl:
     """Reports and manages garbage collection."""
 
     def __init__(self, me: str, links: PeerLinks, counts: ReferenceCounts, audit: CountAudit, sweeper: Sweeper) -> None:
-        self._me, self._links, self._counts, self._audit, self._sweeper = me, links, counts, audit, sweeper
+        self._counts, self._audit, self._sweeper = counts, audit, sweeper
         self._actions = {STATUS: None, AUDIT: audit.begin, CANCEL: audit.cancel, REBUILD: audit.rebuild}
-        links.handle(OPERATION, self._answer)
+        self._request = MemberRequest(me, links, OPERATION, self._answer, NEEDS_UPGRADE)
 
     def numbers(self) -> dict[str, float]:
         """Returns this member's metrics."""
@@ -36,20 +34,8 @@ class GcControl:
 
     async def ask(self, action: str, members: Collection[str]) -> dict[str, Any]:
         """Performs the action on these members. Returns the status of each, or the text of its error."""
-        found: dict[str, Any] = {}
-        question, limit_s = {"action": action}, STATUS_LIMIT_S if action == STATUS else ACTION_LIMIT_S
-
-        async def ask(member: str) -> None:
-            try:
-                found[member] = await (self._answer(member, question) if member == self._me else
-                                       self._links.request(member, OPERATION, question, timeout_s=limit_s))
-            except RaftmftError as error:
-                found[member] = NEEDS_UPGRADE if UNKNOWN_REQUEST in str(error) else str(error)
-
-        async with trio.open_nursery() as nursery:
-            for member in members:
-                nursery.start_soon(ask, member)
-        return found
+        limit_s = STATUS_LIMIT_S if action == STATUS else ACTION_LIMIT_S
+        return await self._request.ask_all(members, {"action": action}, limit_s)
 
     async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
         if (action := self._actions[args["action"]]) is not None:

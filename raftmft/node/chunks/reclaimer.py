@@ -16,6 +16,7 @@ import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
@@ -87,6 +88,7 @@ class Reclaimer:
                 await self._tidy(is_idle=is_idle)
                 await self._reclaim()
             await trio.to_thread.run_sync(self._storage.usage)  # keeps the reported usage up to date
+            note_run()
 
     async def _reclaim(self) -> None:
         try:

@@ -29,6 +29,7 @@ from raftmft.node.chunks.count_file import CountFile, QueueSize, Referenced
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.tally import STEP_KEYS, Tally, Unexpanded
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
 
@@ -127,6 +128,7 @@ class ReferenceCounts:
                 if not self.obstacle and (self._must_rebuild or self._file is not None and self._lags(self._file)):
                     with suppress(RaftmftError):  # the next pass reports it
                         await self.catch_up()
+                note_run()
         finally:
             self._is_running = False
             with trio.CancelScope(shield=True):

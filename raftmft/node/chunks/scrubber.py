@@ -28,6 +28,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.store import walk
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import MAX_SEGMENT, Location
@@ -170,8 +171,10 @@ class Scrubber:
                     await self._end_round()
                 await self._save()
             except (RaftmftError, OSError) as error:
+                note_error(error)
                 log.warning("the scrub failed and will continue in a minute: %s", error)
                 await trio.sleep(RETRY_S)
+            note_run()
 
     async def _save(self) -> None:
         self._saved_damage = self._storage.damaged

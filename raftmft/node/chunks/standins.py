@@ -30,6 +30,7 @@ from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import ManifestsSince, Repairer
 from raftmft.core.members import placement
+from raftmft.node.runtime.tasks import note_run
 from raftmft.wakeups import beat
 
 LOOK_EVERY_S = 5.0
@@ -85,6 +86,7 @@ class StandIns:
                     await self._look()
                 elif self._marker.losses:  # the members have returned
                     await self._queue.delete()
+                note_run()
                 await beat(LOOK_EVERY_S)
 
     async def _look(self) -> None:

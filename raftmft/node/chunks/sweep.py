@@ -67,6 +67,7 @@ from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCou
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location
@@ -207,12 +208,14 @@ class Sweeper:
                     quiet = 0 if found or has_surplus or self._has_more else quiet + 1
                     self.last_error = ""
                 except (RaftmftError, OSError) as error:
+                    note_error(error)
                     if str(error) != self.last_error:
                         log.info("garbage collection is postponed: %s", error)
                     self.last_error = str(error)
                     await trio.sleep(AGAIN_S)
                 took = trio.current_time() - began
                 await trio.sleep(max(0.0 if self._has_more else PAUSE_S, took / WORK_SHARE - took))
+            note_run()
 
     @property
     def is_paused(self) -> bool:

@@ -27,6 +27,7 @@ from raftmft.node.host.allocator import trim_heap
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
@@ -191,4 +192,6 @@ class PlanFinisher:
                 try:
                     await _finish(self._epoch, plan)
                 except (Rejected, OutcomeUnknown) as error:
+                    note_error(error)
                     log.warning("a large change could not be finished: %s", error)
+            note_run()

@@ -33,6 +33,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir, SeedDamaged
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wire.frames import FrameError, unpack
 
 log = logging.getLogger(__name__)
@@ -192,7 +193,9 @@ class SpareUpdater:
                 if present != self._copied and await trio.to_thread.run_sync(write_spare, self._data_dir, others):
                     self._copied = present
             except OSError as error:
+                note_error(error)
                 log.info("the spare copy of this member's identity files could not be updated (%s); retrying",
                          error.strerror or error)
+            note_run()
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._kicked.wait()

@@ -30,6 +30,7 @@ from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, resealed
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -97,7 +98,9 @@ class ClusterKeys:
                 elif self.needs_vault():
                     await self._execute(first(self._state.machine.settings, self.present()))
             except RaftmftError as error:
+                note_error(error)
                 log.info("the rotation of the cluster key is postponed: %s", error)
+            note_run()
             await beat(LOOK_EVERY_S)
 
     # --- the current key ----------------------------------------------------------------------------------------------

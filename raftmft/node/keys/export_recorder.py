@@ -15,6 +15,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.export_receipts import Receipt, list_receipts, read_receipt
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -30,8 +31,10 @@ async def record_key_exports(me: str, data_dir: DataDir, settings: Settings, epo
                 for path in await trio.to_thread.run_sync(list_receipts, data_dir, abandon_on_cancel=True):
                     await _record(path, me, settings, epoch)
         except (RaftmftError, OSError) as error:
+            note_error(error)
             log.info("a key export cannot be recorded yet: %s", error)
             await trio.sleep(RETRY_AFTER_S)
+        note_run()
         await beat(LOOK_EVERY_S)
 
 

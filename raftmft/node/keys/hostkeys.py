@@ -36,6 +36,7 @@ from raftmft.node.keys.vault import HOST_KEY
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
 
@@ -113,7 +114,9 @@ class HostKeys:
                         await self.change(LEAD)
                         log.warning("the overlap period has ended; clients now see only the new SSH host keys")
                 except RaftmftError as error:
+                    note_error(error)
                     log.info("the change of the host keys is postponed: %s", error)
+            note_run()
             await beat(LOOK_EVERY_S)
 
 

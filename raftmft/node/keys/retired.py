@@ -15,6 +15,7 @@ import trio
 from raftmft.cluster.keyring import KeyRing, KeysLost, RingKey
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import sync_folder
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -54,9 +55,11 @@ class RetiredKeys:
                     self._ring = KeyRing(self._path, ())
                     await trio.to_thread.run_sync(sync_folder, self._path.parent)
             except (RaftmftError, OSError) as error:
+                note_error(error)
                 log.warning("the previous cluster key stays in %s until the state is saved: %s", self._path, error)
                 self._due.set()
                 await trio.sleep(RETRY_S)
+            note_run()
 
 
 def read_retired(path: Path) -> tuple[RingKey, ...]:

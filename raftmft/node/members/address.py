@@ -19,6 +19,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat
 
@@ -53,11 +54,14 @@ class Address:
                     await self._epoch.value(MemberSet(row.id, here.advertise, here.peer_port, here.gossip_port,
                                                       here.sftp_port))
                 except RaftmftError as error:
+                    note_error(error)
                     log.warning("cannot register the new address with the cluster yet: %s", error)
             if has_zone_to_tell and row is not None and self._level() >= ENCRYPTION:
                 try:
                     await self._epoch.value(MemberZone(row.id, here.zone, is_first=True))
                     has_zone_to_tell = False
                 except RaftmftError as error:
+                    note_error(error)
                     log.info("cannot register the zone with the cluster yet: %s", error)
+            note_run()
             await beat(LOOK_EVERY_S)

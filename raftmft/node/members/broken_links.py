@@ -22,6 +22,7 @@ from raftmft.cluster.links import PeerLinks, RequestFailed
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.tasks import note_run
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
 
@@ -60,6 +61,7 @@ class BrokenLinks:
                 with trio.move_on_after(HAND_OVER_LIMIT_S):
                     await self._driver.hand_over(successor)
                 await trio.sleep(PAUSE_S)
+            note_run()
 
     async def _successor(self, lost: set[str]) -> str | None:
         """Returns the voter that reaches the most members, if those include all that this one does and a lost one."""

@@ -22,6 +22,7 @@ from raftmft.core.machine.row_slices import Tables, digest_slices
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 from raftmft.raft.replica import RaftStatus
 from raftmft.wire.digests import decode_claims, encode_claims
 
@@ -116,6 +117,7 @@ class Divergence:
                             self.link_up(member)
                     for difference in self._comparison.judge(voters):
                         self._tell(difference)
+                    note_run()
                     await trio.sleep(0.1)  # digests arrive in bursts
         finally:
             self._state.machine.on_point = None

@@ -23,6 +23,7 @@ from raftmft.core.commands import Bootstrap, Envelope, ExpireMember, FeatureRais
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.voters import Candidate, VoterPolicy
 from raftmft.wakeups import beat
@@ -51,7 +52,9 @@ class LeaderDuties:
                 try:
                     await self._act()
                 except RaftmftError as error:
+                    note_error(error)
                     log.info("a leader task is postponed: %s", error)
+            note_run()
             await beat(LOOK_EVERY_S)
 
     def nominate(self, member: str) -> None:

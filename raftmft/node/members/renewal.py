@@ -38,6 +38,7 @@ from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.keys.authority import Authority
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wire.joining import RenewRequest, statement
 from raftmft.wire.token import SECRET_BYTES, JoinToken
 
@@ -71,8 +72,10 @@ class Renewal:
                 async with self._one_at_a_time:  # a renewal in progress lists a certificate that is not in use yet
                     await self._retire_others()
             except (RaftmftError, OSError) as error:
+                note_error(error)
                 log.warning("certificate maintenance is postponed: %s", error)
                 pause_s = RETRY_S
+            note_run()
             await trio.sleep(pause_s)
 
     def warn_if_expired(self) -> bool:

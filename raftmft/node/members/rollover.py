@@ -19,6 +19,7 @@ from raftmft.node.keys.vault import AUTHORITY_KEY
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.wakeups import next_beat
 
 log = logging.getLogger(__name__)
@@ -65,10 +66,12 @@ class Rollover:
                 await self.step()
                 complaint = ""
             except (RaftmftError, OSError) as error:
+                note_error(error)
                 if str(error) != complaint:
                     log.warning("the rotation of the cluster's CA is postponed: %s", complaint := str(error))
                 await trio.sleep(RETRY_S)
                 continue
+            note_run()
             with trio.move_on_at(deadline):
                 await self._changed.wait()
 

@@ -10,6 +10,7 @@ import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
 Item = TypeVar("Item")
@@ -49,6 +50,7 @@ class Batcher(Generic[Item]):
             await trio.sleep_until(self._due)
             self._wake = trio.Event()
             await self.finish()
+            note_run()
 
     async def finish(self) -> None:
         """Sends the items that are waiting now, and keeps those that cannot be sent.

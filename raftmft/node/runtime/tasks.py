@@ -20,6 +20,7 @@ from pathlib import PurePath
 import trio
 
 from raftmft.errors import MemberRemoved, ProgramTooOld, PromisesLost, RaftmftError
+from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.raft.checkpoint import StateFailed
 from raftmft.raft.journal import JournalFailed
@@ -106,16 +107,22 @@ def note_run() -> None:
         reporter.set_state(RUNNING)
 
 
-def contain(error: Exception, subject: str) -> str:
+def note_error(error: Exception) -> None:
+    """Records an operational error that the calling task handles itself, for example by trying again later."""
+    if (reporter := _CURRENT.get()) is not None:
+        reporter.set_error(str(error) or type(error).__name__)
+
+
+def contain(error: Exception, subject: str, index: int | None = None) -> str:
     """Logs an unexpected exception in `subject`, records it for the calling task, and returns a one-line description.
 
     Raises the exception again if it must stop the node. The description omits the message of a bug's exception, which
-    could quote a secret, because the viewer role can read it.
+    could quote a secret, because the viewer role can read it. `index` is a Raft index for the log.
     """
     causes = _causes(error)
     if any(map(_is_fatal, causes)):
         raise error
-    log.error("%s failed with an internal error", subject, exc_info=error)
+    log.error("%s failed with an internal error", subject, exc_info=error, extra=fields(index=index))
     if isinstance(first := causes[0], RaftmftError):
         text = str(first)
     else:
@@ -201,7 +208,7 @@ class TaskRunner:
                     raise
                 if clipped(str(error)) != reporter.record.last_error:
                     log.info("the task %s is postponed: %s", task.name, error)
-                reporter.set_error(str(error))
+                note_error(error)
                 reporter.set_state(RUNNING)
             else:
                 note_run()

@@ -26,6 +26,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import meters
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.services.failure_limits import Failed, FailureLimiter
 from raftmft.node.services.files import own_session
 from raftmft.node.workers.workers import Worker
@@ -88,6 +89,7 @@ class Failures:
             if not self._is_failing:
                 self._limiter.release_due(trio.current_time())
             await self._commit()
+            note_run()
             await trio.sleep(PAUSE_S)
 
     async def end_session(self, session: int) -> None:

@@ -17,6 +17,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.workers.workers import Worker
@@ -61,6 +62,7 @@ class Logouts:
             before, unserved = unserved, self._unserved()
             if orphans := before & unserved:
                 await self._end_orphans(sorted(orphans))
+            note_run()
 
     def _unserved(self) -> set[int]:
         """Returns this member's sessions that no worker serves, and drops the reasons of those that have ended."""

@@ -18,6 +18,7 @@ from raftmft.core.identity.credentials.bans import Network, covers, parse_host, 
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.logs.lines import fields
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.workers.workers import Workers
 
 log = logging.getLogger(__name__)
@@ -91,6 +92,7 @@ class Evictions:
                     del self._sessions[session]
                 else:
                     self._sessions[session] = looks - 1, reason
+            note_run()
 
     async def _end_connections(self) -> None:
         """Closes the connections from banned addresses that have not logged in yet."""

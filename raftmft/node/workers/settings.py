@@ -20,6 +20,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.control import Settings
 from raftmft.wire.worker.ftp import FtpConfig
@@ -90,6 +91,7 @@ class WorkerSettings:
             await self._changed.wait()
             self._changed = trio.Event()
             await self.settled()
+            note_run()
 
     def _applied(self, _: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
         if any(outcome.ok for outcome in outcomes):

@@ -70,6 +70,7 @@ from raftmft.server.admin.metrics import Metrics
 from raftmft.server.admin.resume import ResumeApi
 from raftmft.server.admin.scrub import ScrubApi
 from raftmft.server.admin.status import status_of
+from raftmft.server.admin.tasks import TasksApi
 from raftmft.server.admin.usage import UsageApi
 
 
@@ -117,6 +118,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *RecreationApi(node.recreation).operations(),
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
+        *TasksApi(node.seed.me, node.links, machine, node.tasks).operations(),
         *GcApi(node.gc, machine).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
         *AuditApi(state, epoch, node.audit_service.reader, node.transfers.pack_filter).operations(),

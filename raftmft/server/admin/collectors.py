@@ -18,6 +18,7 @@ from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.features.backup.health import OVERDUE, health_of
 from raftmft.features.pulls.health import JobSummary
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.tasks import FAILING
 from raftmft.server.admin.context import NodeContext
 from raftmft.server.admin.status import status_of
 from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIMED_OUT
@@ -69,6 +70,8 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         "routing_host_ratio": activity.host_percent / 100, "routing_quota_ratio": activity.quota_percent / 100,
         "routing_lag_seconds": activity.lag_ms / 1000,
         **{metric: counts.get(kind, 0) for metric, kind in ATTENTION.items()},
+        "tasks_failing": sum(record.state == FAILING for record in node.tasks.records.values()),
+        "task_failures": sum(record.failures for record in node.tasks.records.values()),
         "inspector_failures": node.outages.inspector_failures,
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
         "voters": len(facts.voters), "voters_alive": sum(facts.states.get(one) == "alive" for one in facts.voters),

@@ -48,6 +48,7 @@ from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import TaskRunner
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.ftp_logins import FtpLogins
 from raftmft.node.workers.settings import WorkerSettings
@@ -119,6 +120,7 @@ class NodeContext(Protocol):
     faults: Faults
     doctor: Doctor
     outages: Outages
+    tasks: TaskRunner
     configuration_monitor: ConfigurationMonitor
     symlink_monitor: SymlinkMonitor
     had_crashed: bool

@@ -7,7 +7,6 @@ A kind is reported as *unchecked* before its first walk ends, after a failed one
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable, Iterable
@@ -26,8 +25,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.status import BrokenRule
 from raftmft.node.runtime.state import ReplicatedState
-
-log = logging.getLogger(__name__)
+from raftmft.node.runtime.tasks import contain, note_run
 
 T = TypeVar("T")
 MAX_CHECKED_AT_ONCE = 50
@@ -99,11 +97,12 @@ class _Checks(Generic[T]):
             self._changed = trio.Event()
             try:
                 cpu_s = await self._walk() if self._few_names() is None else 0
-            except Exception:  # Every member checks the same items, so a crash would stop all of them.
-                log.exception("the configuration could not be checked, so the status may be outdated")
+            except Exception as error:  # The other kinds of item are still checked.
+                contain(error, "a check of the configuration")
                 self._overdue_s = -math.inf
                 self.request_walk()
                 cpu_s = MIN_PAUSE_S
+            note_run()
             await trio.sleep(max(MIN_PAUSE_S, PAUSE_FACTOR * cpu_s))
             with trio.move_on_after(REPEAT_AFTER_S):
                 await self._changed.wait()

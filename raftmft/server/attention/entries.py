@@ -16,7 +16,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, Delayed
 from raftmft.features.pulls.health import JobSummary
-from raftmft.node.api.outages import COUNTS, DIRECTORY, INSPECTOR, PROXY, Outage, Outages
+from raftmft.node.api.outages import COUNTS, DIRECTORY, INSPECTOR, PROXY, TASK, Outage, Outages
 from raftmft.node.members.status import BrokenRule
 from raftmft.server.attention.configuration import Problems
 from raftmft.server.doctor.clock import clock_problem
@@ -50,7 +50,7 @@ def attention(machine: Machine, outages: Outages, broken: Problems, now_ms: int,
     backlog = machine.backlog
     return [*_banned_proxies(machine, outages, now_ms),
             *_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
-            *_pull_jobs(broken.jobs),
+            *_failing_tasks(machine, outages), *_pull_jobs(broken.jobs),
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
             *_broken_rules(broken.rules), *_broken_expectations(broken.expectations), *_syslog(machine),
@@ -95,6 +95,16 @@ def _directory_text(machine: Machine, name: str, by_member: Mapping[str, Outage]
     if down:
         return f"The LDAP directory {name} is unavailable to {members}, so its users cannot log in there."
     return f"A server of the LDAP directory {name} is unavailable to {members}."
+
+
+def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[Entry]:
+    if failing := dict(sorted(outages.of(TASK).items())):
+        names = {row.id: row.name for row in machine.members.list()}
+        members = sorted({names.get(member, member) for by_member in failing.values() for member in by_member})
+        outage = next(iter(next(iter(failing.values())).values()))
+        yield Entry("failing-tasks", len(failing), f"The background {_named('task', failing)} failed on "
+                    f"{_named('member', members)}, and will be retried: {_error(outage.error)}", "raftmft task list",
+                    _only(failing))
 
 
 def _missed_files(machine: Machine) -> Iterator[Entry]:

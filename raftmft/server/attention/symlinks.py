@@ -14,6 +14,7 @@ from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 
 MIN_PAUSE_S, MAX_PAUSE_S, PAUSE_FACTOR = 1.0, 3600.0, 50
 SCAN_PAUSE_S = 1.0
@@ -46,6 +47,7 @@ class SymlinkMonitor:
                 count += finding is not None
                 await trio.lowlevel.checkpoint()
             self.blocked = count
+            note_run()
             await trio.sleep(min(MAX_PAUSE_S, max(MIN_PAUSE_S, PAUSE_FACTOR * (trio.current_time() - began_s))))
             with trio.move_on_after(RECOUNT_EVERY_S if count else float("inf")):
                 await self._changed.wait()

@@ -35,7 +35,7 @@ export const OVERVIEW = {
       "missed-files": ["Missed files", "Show missed files"],
       "broken-expectations": ["Expected files", "Show the expectation"],
       "broken-jobs": ["Broken jobs", "Show the job"], "failing-jobs": ["Failing jobs", "Show the job"],
-      "failed-job-files": ["Remote files", "Show the job"],
+      "failed-job-files": ["Remote files", "Show the job"], "failing-tasks": ["Background tasks"],
       "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
       "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
       "banned-proxies": ["Reverse proxy", "Show the options"],

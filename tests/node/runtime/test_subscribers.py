@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from raftmft.core.commands import BanRemove, Command, Envelope, Mkdir, NoOp
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.node.runtime.state import ReplicatedState
@@ -28,3 +30,23 @@ def test_a_subscriber_gets_the_entries_of_its_types_with_their_outcomes(tmp_path
     apply(BanRemove("10.0.0.0/8"))
     state.machine.close()
     assert calls == [("mkdir", [1, 3], [1, 3]), ("all", [1, 2, 3], [1, 2, 3]), ("all", [4], [4]), ("ban", [4], [4])]
+
+
+async def test_only_the_callback_of_a_feature_may_fail_without_stopping_the_node(tmp_path: Path) -> None:
+    state = ReplicatedState(Machine(str(tmp_path / "s"), encode_outcome=encode_outcome, decode_outcome=decode_outcome))
+    later: list[object] = []
+
+    def fail(*_: object) -> None:
+        raise KeyError("bug")
+
+    state.subscribe(fail)
+    state.subscribe(lambda entries, _: later.extend(entries))
+    with pytest.raises(KeyError):
+        state.apply_batch([Entry(1, 0, Envelope(NoOp()))])
+    fail.__module__ = "raftmft.features.pulls.service"
+    for index in (2, 3):
+        state.apply_batch([Entry(index, 0, Envelope(NoOp()))])
+    state.machine.close()
+    assert len(later) == 2
+    with pytest.raises(KeyError):
+        await state.raise_feature_errors()

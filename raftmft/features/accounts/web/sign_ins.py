@@ -31,6 +31,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.services.https.logins import Verified
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker.accounts import SignInByPassword, SignOut
@@ -133,3 +134,4 @@ class SignIns:
             if self._next_expiry_ms <= now_ms():
                 with suppress(RaftmftError):  # it is tried again
                     await self._epoch.execute(UserSignInsExpire())
+            note_run()

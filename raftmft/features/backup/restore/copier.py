@@ -32,6 +32,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.backup.restore.source import Advance, BackupSource
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_run
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken, StoreFull
 
@@ -123,6 +124,7 @@ class Copier:
             self._share.is_done = True
             self.next_done.set()
             self.next_done = trio.Event()
+            note_run()
 
     def _conditions(self) -> tuple[int, int]:
         return self._state.machine.settings.placement, self._marker.losses

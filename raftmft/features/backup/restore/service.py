@@ -26,6 +26,7 @@ from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped, counted
 
@@ -68,7 +69,9 @@ class RestoreService:
             try:
                 await self._end_if_done()
             except RaftmftError as error:
+                note_error(error)
                 log.info("the restore of content cannot be ended yet: %s", error)
+            note_run()
             with trio.move_on_after(ASK_EVERY_S):
                 await done.wait()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import secrets
 import sqlite3
 from collections.abc import Callable
@@ -29,9 +28,8 @@ from raftmft.features.retention.file_restore.source import OpenSource, Source
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.tasks import contain
 from raftmft.node.services.inspector import Inspector
-
-log = logging.getLogger(__name__)
 
 PLANNING, PLANNED, RUNNING, FINISHED, FAILED = "planning", "planned", "running", "finished", "failed"
 START_LIMIT_S = 900.0
@@ -133,8 +131,8 @@ class RestoreJob:
             return describe(error, f"the plan in {self._services.directory}", if_disk="check the disk's free space")
         if isinstance(error, OSError):
             return f"the plan cannot be stored in {self._services.directory} ({error}); check the disk's free space"
-        log.error("the restore of %s failed with an internal error", self.request.path, exc_info=error)
-        return "internal error; see the node's log"
+        assert isinstance(error, Exception)
+        return contain(error, f"the restore of {self.request.path}")
 
     async def _blocking(self, function: Callable[..., _T], *values: Any) -> _T:
         async with self._lock:
@@ -224,6 +222,8 @@ class RestoreJob:
                 actor=self.request.actor))
         except (RaftmftError, sqlite3.Error) as error:
             self.error = self.error or f"the end of the restore could not be recorded: {error}"
+        except Exception as error:
+            self.error = self._reason(error)
 
     def _title(self) -> str:
         places = self.places

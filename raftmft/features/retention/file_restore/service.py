@@ -15,6 +15,7 @@ from raftmft.features.retention.file_restore.job import FAILED, FINISHED, Restor
 from raftmft.features.retention.file_restore.source import OpenSource
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.tasks import note_run
 
 MAX_JOBS = 8
 """The number of restores that a node keeps. A new one replaces the oldest that has ended."""
@@ -84,6 +85,7 @@ class FileRestores:
 
     async def _keep(self, job: RestoreJob, forgotten: trio.Event) -> None:
         await job.run()
+        note_run()
         with trio.move_on_after(KEEP_S):
             await forgotten.wait()
         self.forget(job)

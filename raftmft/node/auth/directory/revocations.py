@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.accounts import Directories
+from raftmft.node.runtime.tasks import note_run
 from raftmft.node.workers.workers import Workers
 from raftmft.wakeups import beat
 
@@ -32,6 +33,7 @@ async def end_revoked_sessions(directories: Directories, workers: Workers) -> No
                 log.info("ending session %d: %s", session, reason,
                          extra=fields(reason=reason, **workers.about(session)))
                 await workers.kill_session(session, reason)
+        note_run()
 
 
 async def revoked_among(directories: Directories, users: Iterable[str]) -> dict[str, str]:

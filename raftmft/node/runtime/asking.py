@@ -1,0 +1,44 @@
+"""Sends one request to several members at the same time, which may include this one."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
+
+import trio
+
+from raftmft.cluster.links import UNKNOWN_REQUEST, PeerLinks
+from raftmft.errors import RaftmftError
+
+
+class MemberRequest:
+    """A request on the control links, which `answer(member, args)` handles on this member.
+
+    `needs_upgrade` is the error for a member whose version does not know the request.
+    """
+
+    def __init__(self, me: str, links: PeerLinks, operation: str,
+                 answer: Callable[[str, dict[str, Any]], Awaitable[Any]], needs_upgrade: str = "") -> None:
+        self._me, self._links, self._operation = me, links, operation
+        self._answer, self._needs_upgrade = answer, needs_upgrade
+        links.handle(operation, answer)
+
+    async def ask(self, member: str, args: dict[str, Any], limit_s: float) -> Any:
+        """Returns the member's answer, which the caller must validate, or the text of its error."""
+        try:
+            return await (self._answer(member, args) if member == self._me else
+                          self._links.request(member, self._operation, args, timeout_s=limit_s))
+        except RaftmftError as error:
+            return self._needs_upgrade if UNKNOWN_REQUEST in str(error) else str(error)
+
+    async def ask_all(self, members: Iterable[str], args: dict[str, Any], limit_s: float) -> dict[str, Any]:
+        """Returns the result of `ask` for each member."""
+        found: dict[str, Any] = {}
+
+        async def ask(member: str) -> None:
+            found[member] = await self.ask(member, args, limit_s)
+
+        async with trio.open_nursery() as nursery:
+            for member in members:
+                nursery.start_soon(ask, member)
+        return found
