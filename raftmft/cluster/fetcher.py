@@ -3,7 +3,8 @@
 Members are asked one at a time in rendezvous order, so the owners come first and every member is asked before a chunk
 is reported as lost. The received data is hashed on this node. Wrong data is logged and treated as no answer.
 
-While a restored cluster copies its content from a backup, that backup is asked after the members (node/restore/).
+While a restored cluster copies its content from a backup, that backup is asked after the members
+(features/backup/restore/).
 """
 
 from __future__ import annotations

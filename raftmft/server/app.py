@@ -15,8 +15,6 @@ import trio
 from raftmft import __version__
 from raftmft.coordination.swim import Load
 from raftmft.errors import ConfigError, MemberRemoved
-from raftmft.features.expectations.scheduler import ExpectationScheduler
-from raftmft.features.retention.expiry import RetentionDuty
 from raftmft.node.auth.directory.revocations import end_revoked_sessions
 from raftmft.node.auth.session_policy import enforce_session_policy
 from raftmft.node.chunks.index_keeper import keep_index
@@ -141,29 +139,14 @@ class Node(Components):
             Task("orphaned-sessions", self.logouts.run),
             Task("abandoned-changes", PlanFinisher(self.state, self.epoch, self.is_leader).run),
             Task("outage-reports", self.outages.run),
-            Task("configuration-checks", self.configuration_monitor.run),
             Task("symlink-checks", self.symlink_monitor.run),
         ]
 
     def _feature_tasks(self) -> list[Task]:
         """Returns the tasks of the features. None of them is essential."""
-        return [
-            Task("web-sign-ins", self.sign_ins.run),
-            Task("directory-checks", self.directory_monitor.run),
-            Task("share-links", self.link_visitors.run),
-            Task("rule-events", self.delivery.run),
-            Task("rule-schedules", self.rule_scheduler.run),
-            Task("inspections", self.inspection_runner.run),
-            *self.audit_service.tasks(),
-            Task("transfer-index", self.transfers.run),
-            *RetentionDuty(self.state, self.epoch).tasks(),
-            Task("file-restores", self.file_restores.run),
-            *self.backups.tasks(),
-            *self.restoring.tasks(),
-            *self.pulls.tasks(),
-            Task("expected-files",
-                 ExpectationScheduler(self.state, self.epoch, self.is_leader, self.driver.cluster_time_ms).run),
-        ]
+        features = self.features.all()
+        return [*(task for feature in features for task in feature.tasks()),
+                *(Task(f"{one.checks.command}-checks", one.checks.run) for one in features if one.checks is not None)]
 
     async def _abandon_disk_wait(self) -> None:
         """Ends the wait for a full disk when the node stops, for whatever reason."""
@@ -217,7 +200,7 @@ class Node(Components):
             cpu += used
             self.measured = Load(
                 bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))), cpu=min(1.0, used / elapsed),
-                mode=self._mode(), version=__version__,
+                mode=self.mode(), version=__version__,
                 missing_bytes=self.repairer.lacking_bytes if self.repairer.has_queue else 0,
                 copied_bytes_per_s=round(repaired_bytes.per_s(at, self.repairer.repaired_bytes)),
                 copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)), **self.space.report())

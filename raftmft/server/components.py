@@ -5,7 +5,7 @@
  3. State machine, journal, replica, driver         Raft can vote and apply, but nothing is served yet
  4. Peer links, the peer listener, gossip           other members see this node, and it can win an election
  5. The leader's duties, this member's epoch        commands can be proposed
- 6. Workers, the client listener                    clients are served
+ 6. Features, workers, client ports                 clients are served
  7. The admin API and the panel                     available from step 4, so that administrators can watch the start
 """
 
@@ -47,29 +47,11 @@ from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import GC_AUDIT_KEY, REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost
-from raftmft.features.accounts.directory_monitor import DirectoryMonitor
-from raftmft.features.accounts.web.services import add_web_accounts
-from raftmft.features.audit.reading import AuditReader
-from raftmft.features.audit.service import AuditService
-from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.activity import ClientActivity
+from raftmft.features.backup.feature import BackupFeature
 from raftmft.features.backup.restore.source import RESTORE_COMMANDS, BackupSource
-from raftmft.features.backup.restore.wiring import Restoring
-from raftmft.features.backup.run import RunServices
-from raftmft.features.backup.service import BackupService
-from raftmft.features.backup.sources.chunks import ChunkImport
-from raftmft.features.backup.sources.recreation import Recreation
-from raftmft.features.backup.sources.source import BackupSources
-from raftmft.features.backup.uploader import Uploader
-from raftmft.features.pulls.service import PullService
-from raftmft.features.retention.file_restore.job import Services as RestoreServices
-from raftmft.features.retention.file_restore.service import FileRestores
-from raftmft.features.rules.attempt import Services as ActionServices
-from raftmft.features.rules.delivery import Delivery
-from raftmft.features.rules.inspection import InspectionRunner
-from raftmft.features.rules.scheduler import RuleScheduler
-from raftmft.features.share_links.services import add_share_links
-from raftmft.features.transfers.service import Transfers
+from raftmft.features.base import FeatureSet
+from raftmft.features.rules.feature import RulesFeature
 from raftmft.node.api.outages import Outages
 from raftmft.node.api.tls import AdminTls
 from raftmft.node.auth.logins import Logins
@@ -138,6 +120,7 @@ from raftmft.node.services.files import Files
 from raftmft.node.services.ftp_logins import FtpLogins
 from raftmft.node.services.https.services import HttpsServices
 from raftmft.node.services.inline_uploads import InlineUploads
+from raftmft.node.services.inspector import Inspector
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logouts import Logouts
 from raftmft.node.services.open_journals import JournalService
@@ -157,12 +140,12 @@ from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshotter import Snapshotter
-from raftmft.server.attention.configuration import ConfigurationMonitor
 from raftmft.server.attention.symlinks import SymlinkMonitor
 from raftmft.server.doctor.doctor import Doctor
 from raftmft.server.doctor.ftp import examine as examine_ftp
 from raftmft.server.doctor.https import examine as examine_https
 from raftmft.server.fault_injection import fault_injectors
+from raftmft.server.features import FEATURES
 from raftmft.server.offline.bootstrap import bootstrap_command
 from raftmft.server.opening import NodeFiles
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
@@ -256,7 +239,7 @@ class Components:
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
-                                 copies=lambda ids: self._copies_on_any(ids, self.view.full_replicas()),
+                                 copies=lambda ids: self.copies_on_any(ids, self.view.full_replicas()),
                                  is_busy=is_busy, logged=self.logged, budget=budget,
                                  left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
@@ -267,7 +250,7 @@ class Components:
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= ENCRYPTION
             else 0,
             source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
-            Marker(self.data_dir.stand_in_mark), self._copies_on_any, is_busy, self.placement,
+            Marker(self.data_dir.stand_in_mark), self.copies_on_any, is_busy, self.placement,
             lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)
         self.scrubs = Scrubs(self.me, self.links, self.scrubber)
         self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
@@ -318,7 +301,8 @@ class Components:
         self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
         self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
                              lambda user, login: self.limit_waiter.wait(user, login))
-        in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
+        self.in_use = in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current,
+                                     self.fetcher.read)
         self.outgoing = OutgoingCopies(self.pool.chain, self.links.hears, self.storage.read_unverified)
         incoming = IncomingCopies(self.storage.index, self.local_chunks, self.deduplicator)
         self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
@@ -339,25 +323,8 @@ class Components:
         self.vault = Vault(self.state, self.epoch, self.keys.present)
         self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
                                  self.vault.content_keys, self.presence)
-        access = TargetAccess(self.state.machine, self.vault, self.settings, self.data_dir)
-        uploader = Uploader(self.state.machine, self.epoch, self.links, access, self.local_chunks, self.fetcher)
-        self.backups = BackupService(RunServices(self.me, self.state.machine, self.epoch, self.driver, self.view,
-                                                 self.keys, in_use, uploader, self.snapshotter, self.checkpointer),
-                                     self.state, self.links, access)
-        self.restoring = Restoring(self.me, self.state, self.epoch, self.links, self.view, self.restore_source,
-                                   self.storage, self.space, self.fetcher, self.repair_mark, access, self.vault,
-                                   self.logged.is_here, self._copies_on_any, self.repairer.check_all)
         self.reads = Reads(self.state, self.epoch, self.me)
-        self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
-                                                  self.settings,
-                                                  lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
-        self.inspection_runner.on_result = self.outages.inspected
-        self.directory_monitor = DirectoryMonitor(self.logins.directories, self.outages,
-                                                  lambda: self.state.machine.settings.is_paused)
-        self.state.subscribe(self.directory_monitor.configuration_changed, (Arrange, PlanStep))
-        self.configuration_monitor = ConfigurationMonitor(self.state, self.settings)
         self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
-        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
                                    lambda: self.workers.live.values())
@@ -370,11 +337,12 @@ class Components:
         self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages,
                                             self.links)
-        self.link_visitors = add_share_links(self.https_services, self.state, self.epoch, self.me, self.keys.present,
-                                             self.settings)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
-        self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
+        self.features = FeatureSet(self, FEATURES)
+        self.inspector: Inspector = self.features.get(RulesFeature).inspector
+        self.features.all()  # They add handlers to those of the HTTPS port.
+        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspector)
         self.relays = Relays(lambda: self.workers, self.prefaces, self.roster.peer_addresses)
         self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
         self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
@@ -386,27 +354,30 @@ class Components:
                                  [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
                                   self.place_cache, probes, RsaRequests(lambda: self.ports.certificates)])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
-        self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
-                               lambda start: f"worker{self.run_name}x{start}",
-                               ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
-                               self._log_fd, (self.board.descriptor,), self.poller)
-        self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
-        self.ports = ClientPorts(self)
+        self.workers: Workers = Workers(
+            self.settings.worker_count, self.dispatch.handle, self._worker_gone,
+            lambda start: f"worker{self.run_name}x{start}",
+            ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
+            self._log_fd, (self.board.descriptor,), self.poller)
+        self.worker_settings: WorkerSettings = WorkerSettings(
+            self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+        self.ports: ClientPorts = ClientPorts(self)
         self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
                                  self.is_leader, self.ports.check_names, now_ms)
         self.client_listener = self.ports.sftp
-        self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
-                                               self.client_listener.origins.of, self._is_dead)
+        self.limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
+            self.me, self.state.machine, self.links, self.epoch, self.workers,
+            self.client_listener.origins.of, self._is_dead)
         self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.ports.lasting_relays)
         self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
-        self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
+        self.duties: LeaderDuties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
         self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
-        self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
-                                 self.view.states, self.restoring.lacks_share, self.duties.nominate)
+        self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer, self.view.states,
+                                 self.features.get(BackupFeature).restoring.lacks_share, self.duties.nominate)
         self.confirmation = Confirmation(
             self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
             lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)
@@ -417,34 +388,11 @@ class Components:
                                    lambda: self.measured.bytes_per_s, self.repairer.damaged)
         self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
                                   self.authority.for_ports)
-        self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
-                                          self.is_leader)
-        self.transfers = Transfers(self.data_dir.transfer_index, self.state, self.epoch.barrier,
-                                   AuditReader(self.state.machine.path, self.fetcher.read), lambda: self.space.disk,
-                                   lambda: self._mode() == WITNESS, self.had_crashed)
-        self.inviting = Inviting(self.seed, self.authority, self.epoch, self.view, self.keys.present)
+        self.inviting: Inviting = Inviting(self.seed, self.authority, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
                              self.had_crashed, lambda: self.admin_tls.end_s, partial(examine_https, self.ports),
                              [lambda: examine_ftp(self.ports, self.settings, self.state.machine.options)])
-        self.delivery = Delivery(self.me, self.state, ActionServices(
-            self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
-            lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas()),
-            self.transfers))
-        self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
-            f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
-            f"the certificate of {self.settings.name}'s {self.ports.certificate_protocol} port":
-                self.ports.certificate_end_s,
-            "the certificate of the cluster's authority":
-                (self.authority.switch_ms() or self.authority.end_ms()) / 1000})
-        self.file_restores = FileRestores(RestoreServices(self.state.machine, self.epoch, self.presence,
-                                                          self.inspection_runner, self.data_dir.state.parent))
-        sources = BackupSources(self.state.machine, self.backups.access, ChunkImport(
-            self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, self.chunks.in_use, self.locator,
-            lambda: [m.id for m in self.view.members() if self.view.alive(m.id)], self.vault.content_keys))
-        self.file_restores.open_backup = sources.open
-        self.recreation = Recreation(self.state, self.epoch, self.vault, sources.open_tree)
-        self.pulls = PullService(self)
 
     def _load(self) -> Load:
         """Returns this node's load, combining the periodic measurements with current values."""
@@ -458,7 +406,15 @@ class Components:
             has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
             and self.epoch.is_valid and self._is_joined())
 
-    def _mode(self) -> str:
+    def certificate_expiries(self) -> dict[str, float]:
+        """Returns when the certificates of this node's ports and of the CA expire, in Unix time, by description."""
+        name, authority = self.settings.name, self.authority
+        return {f"the certificate of {name}'s admin port": self.admin_tls.end_s,
+                f"the certificate of {name}'s {self.ports.certificate_protocol} port": self.ports.certificate_end_s,
+                "the certificate of the cluster's authority": (authority.switch_ms() or authority.end_ms()) / 1000}
+
+    def mode(self) -> str:
+        """Returns this member's mode, such as "witness"."""
         mine = self.roster.mine()
         return mine.mode if mine is not None else self.seed.member(self.me).mode
 
@@ -485,7 +441,7 @@ class Components:
         """Returns the current placement epoch."""
         return self.state.machine.settings.placement
 
-    async def _copies_on_any(self, ids: list[bytes], presumed: Collection[str] = ()) -> list[int]:
+    async def copies_on_any(self, ids: list[bytes], presumed: Collection[str] = ()) -> list[int]:
         """Counts the copies on the other members, including those that are leaving."""
         return await self.locator.copies(ids, [m.id for m in self.view.members()
                                                if m.id != self.me and self.view.alive(m.id)], presumed)
@@ -564,8 +520,8 @@ class Components:
         """
         if self.stop.is_set():
             return "this node is stopping"
-        if self._mode() in ("draining", "leaving"):
-            return f"this member is {self._mode()}"
+        if self.mode() in ("draining", "leaving"):
+            return f"this member is {self.mode()}"
         if not self.serving.is_set() or not self.workers.live:
             return "this node is starting"
         if not self.epoch.is_valid:

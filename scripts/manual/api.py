@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from unittest.mock import MagicMock
 
 from raftmft.node.api.fields import Field
 from raftmft.node.api.openapi import ERRORS
@@ -11,6 +10,7 @@ from raftmft.node.api.operations import V1, Operation
 from raftmft.node.config.common.model import MAX_WHOLE
 from raftmft.server.admin.app import admin_api
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
+from scripts.manual.stand_in import stand_in_node
 
 _TYPES = {"text": "string", "texts": "list of strings", "whole": "integer", "flag": "boolean", "time": "ISO 8601 time",
           "object": "object", "objects": "list of objects"}
@@ -19,7 +19,7 @@ _SOURCE = "the operations in `raftmft/server` and `raftmft/features`"
 
 def api_pages() -> dict[str, str]:
     """Returns the overview and one page for each resource, by their paths in docs/reference."""
-    operations, open_routes = admin_api(MagicMock())  # declaring the operations needs no running node
+    operations, open_routes = admin_api(stand_in_node())
     by_resource: dict[str, list[Operation]] = {}
     for operation in operations:
         by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)

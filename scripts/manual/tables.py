@@ -7,15 +7,16 @@ import json
 from collections import defaultdict
 from typing import Any, Literal, get_args, get_origin, get_type_hints
 
-from prometheus_client.core import Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from raftmft.cli.common.exit_codes import MEANINGS
 from raftmft.core.levels import BASELINE
 from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
 from raftmft.node.host.settings import Settings
-from raftmft.server.admin.metrics import JOB_COUNTERS, JOB_GAUGES, Metrics, labeled_families
+from raftmft.server.admin.metrics import Metrics
 from raftmft.server.offline.bootstrap import DEFAULT_REPLICAS
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
+from scripts.manual.stand_in import stand_in_node
 
 _DEFAULTS_FROM_STATE = {"replicas": f"`{DEFAULT_REPLICAS}`", ENCRYPTION_KEY: "`on`"}
 """A new cluster stores its own default for these options, which overrides the one in OPTIONS."""
@@ -66,11 +67,15 @@ def _setting_row(field: dataclasses.Field[Any], hint: Any) -> tuple[str, str, st
 
 def metrics_page() -> str:
     """Returns docs/reference/metrics.md."""
-    labeled = {"name": defaultdict[str, float](float)}
-    families = [*Metrics(lambda: defaultdict(float), "cluster", "member", lambda: labeled).collect(),
-                *labeled_families("pull_job", JOB_GAUGES, JOB_COUNTERS, labeled)]
+    features = stand_in_node().features.all()
+    families = list(Metrics(lambda: defaultdict(float), "cluster", "member", features).collect())
+    for label, gauges, counters in filter(None, (feature.labeled for feature in features)):
+        for kind, texts in ((GaugeMetricFamily, gauges), (CounterMetricFamily, counters)):
+            for name, text in texts.items():
+                families.append(family := kind(f"raftmft_{name}", text, labels=[label]))
+                family.add_metric(["name"], 0)
     return page(
-        "Metrics", "`raftmft/server/admin/metrics.py` and `raftmft/node/runtime/meters.py`",
+        "Metrics", "`raftmft/server/admin/metrics.py`, `raftmft/node/runtime/meters.py` and the features",
         paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "
                   "[Monitoring and logs](../operations/monitoring.md) shows how to collect them."),
         paragraph("A histogram consists of the usual `_bucket`, `_sum` and `_count` series. The node also exports "

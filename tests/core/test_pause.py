@@ -13,7 +13,6 @@ from raftmft.core.options import OPTIONS, QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.features.rules.scheduler import RuleScheduler, due_run
 from raftmft.node.chunks.unreferenced import Unreferenced
-from raftmft.node.config.view import open_view
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.members.paused import describe_pause
 from raftmft.raft import offline
@@ -34,10 +33,7 @@ class Restored(Ruled):
 
     def preview(self, counts=CLEAN, drop_events=False):
         pause = self.machine.pause.current()
-        with open_view(self.machine.path) as view:
-            impact = resume.stored_effects(view, pause, drop_events, self.now_ms)
-        trio.run(resume.complete, impact, self.machine, pause, counts, drop_events, self.now_ms)
-        return impact
+        return trio.run(resume.preview, self.machine, pause, counts, drop_events, self.now_ms)
 
     def told(self, *arguments, **options):
         impact = self.preview(*arguments, **options)

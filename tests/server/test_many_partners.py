@@ -22,21 +22,21 @@ from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.expectations.scheduler import ExpectationScheduler
 from raftmft.features.pulls import descriptions
+from raftmft.features.pulls.feature import PullsFeature
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.features.share_links import api as share_links
 from raftmft.features.share_links.api import ShareLinksApi
+from raftmft.node.api import checks
 from raftmft.node.api.operations import V1, Caller, build
 from raftmft.node.auth.session_policy import check_sessions
 from raftmft.node.host.settings import Settings
-from raftmft.server.admin.collectors import measure_jobs
 from raftmft.server.admin.metrics import COUNTERS, GAUGES, Metrics
-from raftmft.server.attention import configuration
-from raftmft.server.attention.entries import attention
 from raftmft.server.panel.names import KINDS, Names
 from tests.support.node import many_partners
 from tests.support.node.api_world import NOW_MS, Client
 from tests.support.node.document_world import Cluster
+from tests.support.node.features import attention_of, features_of
 
 FEW, MANY = 20, 70
 ONE = many_partners.name_of(4)
@@ -150,17 +150,19 @@ async def reads(site, meter):
 
 
 async def status(site, meter):
-    machine, monitor = site.machine, configuration.ConfigurationMonitor(site.state, None)
+    machine, features = site.machine, features_of(site.state)
+    kinds = [one.checks for one in features.all() if one.checks is not None]
     with meter("checks of the configuration"):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(monitor.run)
+            for kind in kinds:
+                nursery.start_soon(kind.run)
             await trio.testing.wait_all_tasks_blocked()
             nursery.cancel_scope.cancel()
     with meter("status"):
-        assert not attention(machine, SimpleNamespace(of=lambda _: {}), monitor.problems(), NOW_MS)
+        assert not attention_of(features, NOW_MS)
         assert machine.catalog.totals() == (4, 0) and not machine.rules.counts()["failed"]
         await descriptions.live_statuses(machine, None)
-    metrics = Metrics(lambda: dict.fromkeys(GAUGES | COUNTERS, 0), "", "", dict, lambda: measure_jobs(monitor.jobs()))
+    metrics = Metrics(lambda: dict.fromkeys(GAUGES | COUNTERS, 0), "", "", [features.get(PullsFeature)])
     with meter("metrics"):
         answer = await Client(build([], metrics.open_routes())).ask("GET", "/metrics")
     assert answer.body.count(b"raftmft_pull_job_files_total{") == len(machine.pulls.jobs())
@@ -211,7 +213,7 @@ async def changes(site, meter):
 
 async def test_no_step_grows_with_the_number_of_partners(tmp_path, monkeypatch):
     for module, name, value in ((paging, "PAGE_ROWS", 4), (walks, "SLICE", 16), (lookups, "MAX_CACHED_ROWS", 2),
-                                (configuration, "MAX_CHECKED_AT_ONCE", 4), (descriptions, "MAX_LIVE_JOBS", 4),
+                                (checks, "MAX_CHECKED_AT_ONCE", 4), (descriptions, "MAX_LIVE_JOBS", 4),
                                 (records, "PAGE_ROWS", 4), (share_links, "now_ms", lambda: NOW_MS),
                                 (plans, "MAX_STEP_COST", 20), (registry, "SPECS_EXAMINED", 1)):
         monkeypatch.setattr(module, name, value)

@@ -1,1 +1,1 @@
-"""Backup targets and their jobs. The state records what is to be done and by whom; node/backup/ does it."""
+"""Backup targets and their jobs. The state records what is to be done and by whom; features/backup/ does it."""

@@ -1,4 +1,4 @@
-"""Records the backup from which the members copy content (node/restore/), in the `settings` table.
+"""Records the backup from which the members copy content (features/backup/restore/), in the `settings` table.
 
 Each of these commands starts a new placement epoch. The repairer leaves the content of the snapshot to the copy while
 that runs, and a new epoch makes it check all content again afterwards.

@@ -1,4 +1,4 @@
-"""Plans the sections bans, user_cas, oidc, user_oidc and syslog."""
+"""Plans the sections bans, user_cas, oidc and user_oidc."""
 
 from __future__ import annotations
 
@@ -6,21 +6,16 @@ from functools import partial
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.levels import AUTOMATION, WEB_ACCESS, not_yet
+from raftmft.core.levels import WEB_ACCESS, not_yet
 from raftmft.core.web_accounts.commands import UserProviderSet
-from raftmft.errors import ConfigError
-from raftmft.features.accounts import model as access
-from raftmft.features.audit.model import SyslogInFile
-from raftmft.features.audit.syslog import IDENTITY, tls_context
-from raftmft.node.config.common.references import Reference
+from raftmft.features.accounts import model
+from raftmft.features.accounts.export import provider_fields, user_provider_fields
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences, filled
-from raftmft.server.documents.export import provider_fields, receiver_fields, user_provider_fields
 from raftmft.text.display import clipped, counted
 
 BAN, USER_CA = "ban", "user-ca"
@@ -30,26 +25,24 @@ def plan_all(plan: Plan) -> None:
     """Plans these sections."""
     _plan_bans(plan)
     _plan_authorities(plan)
-    provider, receiver = plan.section("oidc"), plan.section("syslog")
+    provider = plan.section("oidc")
     with about("oidc"):
         _plan_provider(plan, provider)
     user_provider = plan.section("user_oidc")
     with about("user_oidc"):
         _plan_user_provider(plan, user_provider)
-    with about("syslog"):
-        _plan_syslog(plan, receiver)
 
 
 def _plan_bans(plan: Plan) -> None:
     """Temporary bans are not configuration, so pruning does not remove them."""
     stored = {network: ban.reason for network, ban in plan.stored.bans.items() if not ban.until_ms}
-    listed = plan.entries("bans", BAN, stored, access.banned_network)
+    listed = plan.entries("bans", BAN, stored, model.banned_network)
     for network, given in listed.items():
         if given is None:
             continue
         with about(BAN, network):
-            fields = access.Ban.complete(given)
-            if network not in stored and not fields["force"] and (risk := access.lockout_risk(network)):
+            fields = model.Ban.complete(given)
+            if network not in stored and not fields["force"] and (risk := model.lockout_risk(network)):
                 raise ValueError(f"{risk}: this ban could lock you out; set force: true to add it anyway")
         if (reason := clipped(fields["reason"], MAX_REASON_CHARS)) != stored.get(network):
             plan.add(Phase.PROTECTIONS, c.BanAdd(network, 0, reason, plan.actor))
@@ -69,7 +62,7 @@ def _plan_authorities(plan: Plan) -> None:
     for name, given in listed.items():
         with about(USER_CA, name):
             if given is not None:
-                _plan_authority(plan, name, access.UserCa.complete(given))
+                _plan_authority(plan, name, model.UserCa.complete(given))
 
 
 def _plan_authority(plan: Plan, name: str, fields: Fields) -> None:
@@ -101,16 +94,16 @@ def _plan_provider(plan: Plan, given: Fields) -> None:
         plan.lose("remove oidc", ["administrators can no longer sign in through the provider"])
     if not given or plan.skips("oidc", "provider", present is not None):
         return
-    wanted = access.ProviderInFile.complete(filled(given))
+    wanted = model.ProviderInFile.complete(filled(given))
     reference, before = wanted.pop("client_secret"), provider_fields(present) if present else {}
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
     stored = present.sealed_secret if present is not None and is_same_client else b""
-    if (sealed := _sealed(plan, access.CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
+    if (sealed := plan.sealed(model.CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
         plan.warn(f"the OpenID Connect provider is not set up, because its client secret is missing; provide "
                   f"{reference} and apply again")
     elif wanted != before or sealed != stored:
         plan.add(Phase.PROVIDER, ProviderSet(wanted["issuer"], wanted["client_id"], sealed, wanted["scope"],
-                                             wanted["claim"], access.role_pairs(wanted["grants"]), plan.actor))
+                                             wanted["claim"], model.role_pairs(wanted["grants"]), plan.actor))
         plan.describe("change" if present else "add", "oidc", wanted["issuer"],
                       differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
 
@@ -125,11 +118,11 @@ def _plan_user_provider(plan: Plan, given: Fields) -> None:
         return
     if plan.stored.level < WEB_ACCESS:
         raise ValueError(not_yet(WEB_ACCESS, plan.stored.level))
-    wanted = access.UserProviderInFile.complete(filled(given))
+    wanted = model.UserProviderInFile.complete(filled(given))
     reference, before = wanted.pop("client_secret"), user_provider_fields(present) if present else {}
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
     stored = present.sealed_secret if present is not None and is_same_client else b""
-    if (sealed := _sealed(plan, access.USER_CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
+    if (sealed := plan.sealed(model.USER_CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
         plan.warn(f"the users' OpenID Connect provider is not set up, because its client secret is missing; provide "
                   f"{reference} and apply again")
     elif wanted != before or sealed != stored:
@@ -138,54 +131,5 @@ def _plan_user_provider(plan: Plan, given: Fields) -> None:
                       differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
 
 
-def _plan_syslog(plan: Plan, given: Fields) -> None:
-    present = plan.stored.receiver
-    if not given and present is not None and plan.prunes("syslog"):
-        plan.add(Phase.PROTECTIONS, SyslogSet("", actor=plan.actor))
-        plan.describe("remove", "syslog", present.address)
-        plan.lose("remove syslog", ["the audit log is no longer sent there"])
-    if not given or plan.skips("syslog", "receiver", present is not None):
-        return
-    if plan.stored.level < AUTOMATION:
-        raise ValueError(not_yet(AUTOMATION, plan.stored.level))
-    wanted = SyslogInFile.complete(filled(given))
-    reference, before = wanted.pop("identity"), receiver_fields(present) if present else {}
-    try:
-        tls_context(wanted["ca"], (plan.secret(reference) or "").encode())
-    except ConfigError as error:
-        raise ValueError(str(error)) from None
-    stored = present.sealed_identity if present else b""
-    sealed = stored if reference is None else _sealed(plan, IDENTITY, reference, stored, is_new=present is None)
-    if sealed is None:
-        plan.warn(f"the audit log is not sent to syslog, because the client certificate is missing; provide "
-                  f"{reference} and apply again")
-    elif wanted != before or sealed != stored:
-        # A first receiver also gets the records of this plan.
-        after = None if present else plan.stored.view.rows("SELECT applied FROM clock")[0][0]
-        plan.add(Phase.PROTECTIONS,
-                 SyslogSet(wanted["address"], wanted["ca"], sealed, wanted["format"], after, plan.actor))
-        plan.describe("change" if present else "add", "syslog", wanted["address"],
-                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client certificate"])
-
-
-def _sealed(plan: Plan, name: str, reference: Reference | None, stored: bytes, *, is_new: bool) -> bytes | None:
-    """Returns the encrypted secret to store, or None if a new resource lacks its secret.
-
-    Without a reference, the stored secret is kept. If there is none, the secret is empty.
-    """
-    if reference is None:
-        return stored or plan.keyring.seal(name, b"")
-    secret = plan.secret(reference)
-    opened = plan.keyring.peek(name, stored)
-    if secret is not None:
-        is_same = opened is not None and opened.strip() == secret.strip().encode()
-        return stored if is_same else plan.keyring.seal(name, secret.strip().encode())
-    if stored and opened != b"":
-        return stored
-    if not is_new:
-        raise ValueError(f"this change needs the secret; provide {reference}")
-    return None
-
-
 def _text(field: str, value: Any) -> str:
-    return "(PEM)" if field == "ca" else ", ".join(value) if field == "grants" else told(field, value)
+    return ", ".join(value) if field == "grants" else told(field, value)

@@ -6,10 +6,13 @@ A directory is contacted here only while it is failing. The check is the one of 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
 
 import trio
 
+from raftmft.core.identity.access import fields
+from raftmft.core.machine.state_machine import Machine
+from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, Entry, command_for, named, only
 from raftmft.node.api.outages import DIRECTORY, Outage, Outages
 from raftmft.node.auth.directory.accounts import Directories
 from raftmft.node.auth.directory.servers import Health
@@ -62,3 +65,23 @@ class DirectoryMonitor:
         else:
             self._outages.works((DIRECTORY, name))
             self._failing.pop(name, None)
+
+
+def failing_directories(machine: Machine, outages: Outages) -> Iterator[Entry]:
+    """Yields an entry of `attention` if a directory is unavailable to any member."""
+    failing = {name: by_member for name, by_member in sorted(outages.of(DIRECTORY).items())
+               if machine.catalog.has(fields.DIRECTORY, name)}
+    if failing:
+        sentences = [_directory_text(machine, name, failing[name]) for name in list(failing)[:MAX_NAMED]]
+        yield Entry("directory", len(failing), " ".join(sentences), command_for("directory test", next(iter(failing))),
+                    only(failing), CLIENTS_FAIL)
+
+
+def _directory_text(machine: Machine, name: str, by_member: Mapping[str, Outage]) -> str:
+    """Omits servers and errors, because only the admin role may see how a directory is configured."""
+    down = [member for member, outage in by_member.items() if not outage.is_partial]
+    names = {row.id: row.name for row in machine.members.list()}
+    members = named("member", sorted(names.get(member, member) for member in down or by_member))
+    if down:
+        return f"The LDAP directory {name} is unavailable to {members}, so its users cannot log in there."
+    return f"A server of the LDAP directory {name} is unavailable to {members}."

@@ -11,6 +11,8 @@ from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
 from raftmft.core.identity.config_changes import not_empty
 from raftmft.core.levels import AUTOMATION
+from raftmft.features.accounts import removals
+from raftmft.features.accounts.export import DEFAULTS, PASSWORD_FIELDS
 from raftmft.node.auth import totp
 from raftmft.node.auth.directory.model import SEALED, DirectoryInFile, sealed_as
 from raftmft.node.config.common.references import Reference
@@ -20,8 +22,6 @@ from raftmft.node.config.plan import Phase, Plan, about, differences
 from raftmft.node.config.tenants import MODELS, User, UserInFile
 from raftmft.node.config.view import StateView
 from raftmft.node.runtime.errors import BadRequest
-from raftmft.server.documents.export import DEFAULTS, PASSWORD_FIELDS
-from raftmft.server.impact import data
 from raftmft.text.display import clipped, counted
 
 MISSING_SEED = b"\xff\xff"
@@ -168,7 +168,7 @@ def _plan_removal(plan: Plan, kind: str, name: str) -> None:
     plan.add(Phase.REMOVED_TENANTS, Change("remove", kind, name, {}))
     plan.describe("remove", kind, name)
     if kind == USER:
-        lines = data.user_removal(view, name).lines
+        lines = removals.user_removal(view, name).lines
     elif kind == FOLDER:
         lines = _folder_losses(view, name)
     elif kind == GROUP:
@@ -180,7 +180,7 @@ def _plan_removal(plan: Plan, kind: str, name: str) -> None:
 
 
 def _folder_losses(view: StateView, name: str) -> list[str]:
-    """For a folder without files. Unlike `data.folder_removal`, this does not visit every user."""
+    """For a folder without files. Unlike `removals.folder_removal`, this does not visit every user."""
     ((tree,),) = view.rows("SELECT id FROM folders WHERE name = ?", name)
     impact = Impact()
     impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=AUTOMATION))

@@ -5,15 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from raftmft.core.audit.formats import iso as iso
 from raftmft.core.audit.log import KIND_CHOICES, MAX_QUERY_RECORDS, AuditLog, rooted, stored_kind
-from raftmft.core.audit.packs import PackUnreadable
+from raftmft.core.audit.packs import Pack, PackUnreadable
 from raftmft.core.audit.query import END, AuditQuery, Record
 from raftmft.core.audit.removed import Removed
 from raftmft.features.audit.reading import AuditReader
-from raftmft.features.transfers.terms import PackFilter
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.runtime.epoch import Epoch
@@ -44,6 +43,16 @@ _FILTERS = (
 _SELECTING = ("user", "kind", "path")
 
 
+class PackFilter(Protocol):
+    """Lets a search skip the packs of the audit log that cannot match."""
+
+    def may_match(self, pack: Pack, wanted: AuditQuery) -> bool:
+        """Returns False only if no record of the pack matches."""
+
+
+OpenPackFilter = Callable[[], AbstractContextManager[PackFilter | None]]
+
+
 class AuditApi:
     """Reads the audit log. Searching a long log is slow, so it runs in a thread with its own database connection.
 
@@ -51,7 +60,7 @@ class AuditApi:
     """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader,
-                 pack_filter: Callable[[], AbstractContextManager[PackFilter | None]] = nullcontext) -> None:
+                 pack_filter: OpenPackFilter = nullcontext) -> None:
         self._state, self._epoch, self._reader, self._pack_filter = state, epoch, reader, pack_filter
 
     def operations(self) -> list[Operation]:

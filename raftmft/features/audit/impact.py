@@ -5,6 +5,8 @@ from __future__ import annotations
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import END
 from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pause import Pause
 from raftmft.core.retention.audit_expiry import is_shorter
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.config.view import StateView
@@ -32,3 +34,15 @@ def add_due(impact: Impact, view: StateView, period_s: int, now_ms: int) -> None
         impact.count("audit_records", Amount(records))
         impact.lines.append(f"Retention deletes about {counted(records, 'audit record')} older than "
                             f"{duration_text(period_s)} once there is no legal hold.")
+
+
+def add_resumed_work(impact: Impact, machine: Machine, pause: Pause) -> None:
+    """Adds what happens to the audit log when the pause after a restore ends."""
+    if (receiver := machine.audit_archive.receiver()) is not None:
+        impact.warnings.append(
+            f"Sends the audit records after index {receiver.sent} to the syslog receiver {receiver.address}. After "
+            f"index {pause.backup_index}, they differ from those of the old cluster. If the receiver has such records, "
+            "start a new file there first, and verify the two logs separately (docs/recovery/recover-cluster.md).")
+    if period_s := machine.audit_expiry.period_s:
+        impact.warnings.append(f"Deletes audit records that are older than {duration_text(period_s)}. First repeat any "
+                               "legal hold or longer period that was set since the backup.")

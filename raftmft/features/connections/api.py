@@ -15,11 +15,10 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.features.connections import descriptions, endpoints, specs
-from raftmft.features.connections import model as resources
+from raftmft.features.connections import descriptions, endpoints, model, specs
+from raftmft.features.connections.impact import of_connection_change
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester
-from raftmft.features.pulls.impact import of_connection_change
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
@@ -32,10 +31,10 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
-_DEFAULTS = resources.Connection.defaults()
-_BODY = (*fields_of(resources.Connection),
-         *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=resources.MAX_KEY_CHARS)
-           for name, text in resources.SECRETS.items()),
+_DEFAULTS = model.Connection.defaults()
+_BODY = (*fields_of(model.Connection),
+         *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_KEY_CHARS)
+           for name, text in model.SECRETS.items()),
          Field("dry_run", "flag", "test the connection with these fields, without saving them"))
 _USE = {"time": str, "purpose": str, "member": str, "error": str}
 _CONNECTION = {"name": str, "kind": str, "host": str, "port": int, "protocol": str, "trusts": [str],
@@ -81,7 +80,7 @@ class ConnectionsApi:
         is_dry_run = call.body.pop("dry_run", False)
         stored = specs.secrets_of(before, self._vault) if before else None
         try:
-            if is_dry_run and resources.lacks_host_key(spec := specs.fields_from(before, call.body)):
+            if is_dry_run and model.lacks_host_key(spec := specs.fields_from(before, call.body)):
                 draft = specs.Draft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
             else:
                 draft = specs.from_request(before, stored, call.body)
@@ -134,7 +133,7 @@ class ConnectionsApi:
         await self._epoch.barrier()
         if (level := self._machine.settings.level) < PULL_JOBS:
             raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, level))
-        for secret in resources.SECRETS:
+        for secret in model.SECRETS:
             refuse_file_reference(call, secret, "raftmft connection add or set")
 
     def _new_name(self, given: str) -> str:

@@ -13,11 +13,11 @@ from raftmft.core.connections.registry import in_use
 from raftmft.core.connections.store import missing
 from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.levels import PULL_JOBS, not_yet
-from raftmft.features.connections import model as resources
-from raftmft.features.connections import specs
-from raftmft.features.pulls.impact import of_connection_change
+from raftmft.features.connections import model, specs
+from raftmft.features.connections.impact import of_connection_change
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.sections import Export, changed, reference
 
 KIND, SECTION = "connection", "connections"
 
@@ -46,18 +46,18 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
                     f"it uses the connection {name}, which --prune would remove; list the connection, or change the "
                     "rule" if name in plan.stored.connections else missing(name)))
     if plan.stored.connections.keys() - plan.names[KIND]:  # the rehearsal of a plan does not see events
-        for reference in rule_references.of_waiting_events(plan.stored.connection_store):
-            if not plan.exists(KIND, reference.connection):
-                raise ValueError(in_use(reference.connection, [reference]))
+        for use in rule_references.of_waiting_events(plan.stored.connection_store):
+            if not plan.exists(KIND, use.connection):
+                raise ValueError(in_use(use.connection, [use]))
 
 
 def _plan_one(plan: Plan, name: str, given: Fields) -> None:
     """An entry without any secret keeps the stored ones. Otherwise it lists all that the connection is to have."""
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
-    fields = resources.ConnectionInFile.read(given)
-    references = {secret: fields.pop(secret) for secret in resources.SECRETS if secret in fields}
-    before, spec = plan.stored.connections.get(name), resources.changed({}, fields)
+    fields = model.ConnectionInFile.read(given)
+    references = {secret: fields.pop(secret) for secret in model.SECRETS if secret in fields}
+    before, spec = plan.stored.connections.get(name), model.changed({}, fields)
     opened = plan.keyring.peek(specs.SEALED_AS, before.sealed) if before else None
     stored = json.loads(opened) if opened else None
     secrets = {secret: plan.secret(reference) for secret, reference in references.items()}
@@ -74,7 +74,7 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
         sealed = plan.keyring.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
     if before is None or (draft.spec, sealed) != (before.spec, before.sealed):
         plan.add(Phase.CONNECTIONS, draft.command(name, before, sealed, plan.actor))
-        words = differences(before.spec if before else resources.Connection.defaults(), spec, is_new=before is None,
+        words = differences(before.spec if before else model.Connection.defaults(), spec, is_new=before is None,
                             text=_text)
         if before is not None and sealed != before.sealed:
             words.append("new secrets")
@@ -88,3 +88,11 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
 
 def _text(field: str, value: Any) -> str:
     return "(certificates)" if value and field in ("ca", "client_certificate") else told(field, value)
+
+
+def export_connections(export: Export) -> Fields:
+    """Returns the section."""
+    defaults = model.Connection.defaults()
+    return {name: changed({field: one.spec.get(field, default) for field, default in defaults.items()}, defaults)
+            | {secret: reference(f"connections/{name}.{secret}") for secret in one.spec.get("secrets", ())}
+            for name, one in export.stored.connections.items()}

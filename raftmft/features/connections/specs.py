@@ -16,8 +16,7 @@ from typing import Protocol
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.connections.store import Connection
-from raftmft.features.connections import model as resources
-from raftmft.features.connections import urls
+from raftmft.features.connections import model, urls
 from raftmft.node.config.common.model import Fields
 
 SEALED_AS = "secrets of a connection"
@@ -63,14 +62,14 @@ def drafted(before: Connection | None, stored: Mapping[str, str] | None, spec: F
     A secret that is None is not known to the caller, and is taken from `stored`, the secrets of `before`, if that is
     allowed. A connection may lack secrets only if it has none now, so that a working one never stops.
     """
-    if resources.lacks_host_key(spec):
+    if model.lacks_host_key(spec):
         raise ValueError("an SFTP connection needs the server's host key (--host-key): its SHA256: fingerprint, which "
                          "you get from the server's operator")
-    resources.check_login(spec, secrets)
+    model.check_login(spec, secrets)
     spec = spec | {"secrets": sorted(secrets)}
     if len(json.dumps(spec)) > MAX_SPEC_BYTES:
         raise ValueError(f"a connection can have at most {MAX_SPEC_BYTES} bytes; give fewer keys and certificates")
-    known = resources.read_secrets({name: value for name, value in secrets.items() if value is not None})
+    known = model.read_secrets({name: value for name, value in secrets.items() if value is not None})
     if not (unknown := sorted(secrets.keys() - known.keys())):
         return Draft(spec, known)
     if before is None or stored is None:
@@ -89,7 +88,7 @@ def from_request(before: Connection | None, stored: Mapping[str, str] | None, bo
     secrets = kept_secrets(before, spec)
     if "key" in body:
         secrets.pop("key_passphrase", None)  # it belongs to the old key
-    given = {name: body[name] for name in resources.SECRETS if name in body}
+    given = {name: body[name] for name in model.SECRETS if name in body}
     draft = drafted(before, stored, spec, {name: value for name, value in (secrets | given).items() if value != ""})
     if draft.secrets is None and any(given.values()):
         raise ValueError(f"its stored secrets are not available; give {_listed(draft.spec['secrets'])}")
@@ -98,14 +97,14 @@ def from_request(before: Connection | None, stored: Mapping[str, str] | None, bo
 
 def fields_from(before: Connection | None, body: Fields) -> Fields:
     """Returns the fields of `before`, changed by the body of a request. Raises ValueError."""
-    fields = resources.Connection.read({name: value for name, value in body.items() if name not in resources.SECRETS})
-    return resources.changed(before.spec if before else {}, fields)
+    fields = model.Connection.read({name: value for name, value in body.items() if name not in model.SECRETS})
+    return model.changed(before.spec if before else {}, fields)
 
 
 def kept_secrets(before: Connection | None, spec: Fields) -> dict[str, str | None]:
     """Returns the secrets of `before` that apply to a connection with these fields, each as None."""
     kind = urls.kind_of(spec["url"])
-    return {name: None for name in (before.spec.get("secrets", ()) if before else ()) if resources.applies(name, kind)}
+    return {name: None for name in (before.spec.get("secrets", ()) if before else ()) if model.applies(name, kind)}
 
 
 def kept_seal(before: Connection | None, stored: Mapping[str, str] | None, draft: Draft) -> bytes | None:

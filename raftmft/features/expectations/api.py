@@ -20,8 +20,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import EXPECTED_FILES, not_yet
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
-from raftmft.features.expectations import model as resources
-from raftmft.features.expectations import references
+from raftmft.features.expectations import model, references
 from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.node.api.fields import Field, fields_of, limit_field
 from raftmft.node.api.large_json import listing
@@ -41,14 +40,14 @@ MAX_HOLIDAY_FILE_CHARS = 2 << 20
 MAX_SHOWN_DEADLINES, MAX_SHOWN_FILES = 5, 20
 WAITING, ARRIVED, MISSED, COLLECTED, DISABLED = "waiting", "arrived", "missed", "collected", "disabled"
 
-_BODY = (*fields_of(resources.Expectation),
+_BODY = (*fields_of(model.Expectation),
          Field("holiday_file", "text", "further holidays: the text of an iCalendar file, or one holiday on each line",
                most=MAX_HOLIDAY_FILE_CHARS))
 MISS = {"id": int, "name": str, "user": str, "deadline": str, "text": str, "state": str, "resolved": (str, None),
         "resolution": str, "file": str}
 EXPECTATION = {
     "name": str, **{name: [str] if value == [] else type(value)
-                    for name, value in resources.Expectation.defaults().items()},
+                    for name, value in model.Expectation.defaults().items()},
     "when": str, "state": str, "files": int, "expected_names": str, "opens": (str, None), "deadline": (str, None),
     "deadline_local": str, "last_file": str, "last_arrival": (str, None), "open_misses": int, "missed": int,
     "problems": [str]}
@@ -194,7 +193,7 @@ class ExpectationsApi:
         for _, _, deadline_ms in self._expectations.collection.waiting(name, 1):
             label = iso(deadline_ms) if _zone_problems(spec) else Schedule(spec).label(deadline_ms)
         return {
-            "name": name, **resources.Expectation.defaults(), **spec, "when": _when(spec),
+            "name": name, **model.Expectation.defaults(), **spec, "when": _when(spec),
             "state": _state(terms, progress, open_misses), "files": progress.files,
             "expected_names": progress.names or terms.names, "opens": _time(progress.opens_ms),
             "deadline": _time(deadline_ms), "deadline_local": label, "last_file": progress.last_file,
@@ -210,7 +209,7 @@ def shown_miss(miss: Miss) -> dict[str, Any]:
 
 def _spec(before: Fields, body: Fields, moment_ms: int) -> Fields:
     """Returns the stored spec `before`, changed by the body of a request. Raises ValueError."""
-    spec = resources.changed(before, {name: value for name, value in body.items() if name != "holiday_file"})
+    spec = model.changed(before, {name: value for name, value in body.items() if name != "holiday_file"})
     if not body.get("holiday_file"):
         return spec
     zone = ZoneInfo(spec["zone"])
@@ -218,7 +217,7 @@ def _spec(before: Fields, body: Fields, moment_ms: int) -> Fields:
         more = holidays_in_file(body["holiday_file"], zone, datetime.fromtimestamp(moment_ms / 1000, zone).date())
     except ValueError as error:
         raise ValueError(f"holiday file: {error}") from None
-    return resources.changed(spec, {"holidays": holidays_of([*spec["holidays"], *more])})
+    return model.changed(spec, {"holidays": holidays_of([*spec["holidays"], *more])})
 
 
 def _state(terms: Terms, progress: Progress, open_misses: int) -> str:

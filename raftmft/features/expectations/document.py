@@ -13,6 +13,7 @@ from raftmft.features.expectations.model import Expectation, changed
 from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.sections import Export
 from raftmft.node.runtime import schedules
 from raftmft.text.display import counted
 
@@ -29,7 +30,7 @@ def plan_all(plan: Plan) -> None:
             if given is not None:
                 remaining[name] = _plan_one(plan, name, given)
     for name in sorted(stored.keys() - remaining.keys()):
-        plan.add(Phase.EXPECTATIONS, ExpectationSet(name, "", stored[name].version, actor=plan.actor))
+        plan.add(Phase.DEPENDENTS, ExpectationSet(name, "", stored[name].version, actor=plan.actor))
         plan.describe("remove", KIND, name)
         if misses := plan.stored.view.total("misses WHERE name = ?", name).number:
             plan.lose(f"remove {KIND} {name}", [f"its history of {counted(misses, 'miss', 'misses')} is deleted"])
@@ -43,7 +44,7 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> Fields:
     present, spec = plan.stored.expectations.get(name), changed({}, given)
     schedules.check_level(spec["schedule"], plan.stored.level)
     if present is None or spec != present.spec:
-        plan.add(Phase.EXPECTATIONS, set_command(name, spec, present.version if present else 0, plan.now_ms,
+        plan.add(Phase.DEPENDENTS, set_command(name, spec, present.version if present else 0, plan.now_ms,
                                                  plan.actor))
         plan.describe("change" if present else "add", KIND, name,
                       differences(present.spec if present else Expectation.defaults(), spec, is_new=present is None))
@@ -59,3 +60,9 @@ def _report_missing(plan: Plan, name: str, terms: Terms, *, is_listed: bool) -> 
                       [f"{KIND} {name} names it; without it, {references.consequence(terms)}"])
         elif is_listed:
             plan.warn(f"{KIND} {name}: {kind} {missing} does not exist, so {references.consequence(terms)}")
+
+
+def export_expectations(export: Export) -> Fields:
+    """Returns the section."""
+    defaults = Expectation.defaults()
+    return {name: changed(defaults | one.spec, defaults) for name, one in export.stored.expectations.items()}

@@ -7,10 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import Expectation, Terms
+from raftmft.core.expectations.store import expectation_of
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.machine.state_machine import Machine
-from raftmft.text.display import clipped
+from raftmft.node.config.view import StateView, plain_part
+from raftmft.text.display import clipped, counted
 
 
 def references(terms: Terms) -> list[tuple[str, str]]:
@@ -41,3 +44,13 @@ def naming(expectations: Iterable[Expectation], kind: str, name: str) -> list[st
     """Returns one sentence for each enabled expectation that names a user or folder, with the effect of removing it."""
     return [f"Expectation {one.name} names {kind} {name}; without that {kind}, {consequence(one.terms)}."
             for one in expectations if one.terms.enabled and (kind, name) in references(one.terms)]
+
+
+def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+    """Returns a sentence for each expectation that names a user or folder, or only their number for a manager."""
+    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name),
+                     level=EXPECTED_FILES)
+    sentences = naming(map(expectation_of, rows), kind, name)
+    if sentences and is_manager:
+        return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]
+    return sentences

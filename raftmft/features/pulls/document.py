@@ -10,11 +10,14 @@ from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, moved_text
+from raftmft.features.accounts.impact import without_grants
 from raftmft.features.pulls import impact
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
 from raftmft.features.pulls.warnings import of_home
+from raftmft.node.config import sections
 from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.sections import Export
 from raftmft.text.display import clipped
 
 KIND, SECTION = "job", "jobs"
@@ -30,7 +33,7 @@ def plan_all(plan: Plan) -> None:
     afterwards, unchanged = _accounts_afterwards(plan), []
     for name, job in stored.items():
         if name not in listed and plan.prunes(SECTION):
-            plan.add(Phase.JOBS, PullJobRemove(name, plan.actor))
+            plan.add(Phase.DEPENDENTS, PullJobRemove(name, plan.actor))
             plan.describe("remove", KIND, name)
             plan.lose(f"remove {KIND} {name}", impact.job_removal(pulls, job).lines)
         elif listed.get(name) is None:
@@ -83,7 +86,7 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     if words:
         # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.
         location = target.location if target and not keeps_target else ""
-        plan.add(Phase.JOBS, PullJobSet(name, present.version if present else 0, settings.encode(), binds_user,
+        plan.add(Phase.DEPENDENTS, PullJobSet(name, present.version if present else 0, settings.encode(), binds_user,
                                         plan.actor, location))
         plan.describe("change" if present else "add", KIND, name, words)
         for line in impact.of_change(present, settings):
@@ -116,4 +119,10 @@ def _accounts_afterwards(plan: Plan) -> Lookup:
             return None
         return (plan.stored.catalog.show(kind, name) or DEFAULTS[kind]) | planned.get((kind, name), {})
 
-    return impact.without_grants(lookup, lambda _kind, _name, grant: not plan.exists(FOLDER, grant["folder"]))
+    return without_grants(lookup, lambda _kind, _name, grant: not plan.exists(FOLDER, grant["folder"]))
+
+
+def export_jobs(export: Export) -> Fields:
+    """Returns the section."""
+    defaults = PullJob.defaults()
+    return {job.name: sections.changed(fields_in(job.settings), defaults) for job in export.stored.view.pulls.jobs()}

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
-from raftmft.core.connections.store import Connection, leads_elsewhere
-from raftmft.core.identity.access.fields import FOLDER, USER, Fields
 from raftmft.core.pulls.jobs import KEEP, Job, JobSettings
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.targets import Lookup, target_of
 from raftmft.node.config.impact import Amount, Impact, some_of
+from raftmft.node.config.view import StateView
 from raftmft.text.display import counted
 
 
@@ -42,19 +41,6 @@ def of_change(before: Job | None, settings: JobSettings) -> list[str]:
     return []
 
 
-def of_connection_change(pulls: PullStore, before: Connection | None, spec: Fields) -> list[str]:
-    """Returns what a new spec of a connection does to the jobs that use it."""
-    if before is None or not leads_elsewhere(before.spec, spec) or not (jobs := pulls.using(before.name)):
-        return []
-    lines = [f"this also changes where {counted(len(jobs), 'job')} ({some_of(job.name for job in jobs)}) will fetch "
-             "files; check with raftmft job run --dry-run"]
-    if any(job.records for job in jobs):
-        lines.append("jobs keep their records: a file with the path, size and time of a taken one counts as taken, and "
-                     "any other is fetched, even if only its path or time has changed; for a server with unrelated "
-                     "files, add a new connection instead")
-    return lines
-
-
 def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iterator[str]:
     """Yields a sentence for each enabled job that a change of users, groups or grants stops."""
     for job in jobs:
@@ -70,33 +56,6 @@ def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iter
                    f"instead of {job.location}.")
 
 
-def without(lookup: Lookup, kind: str, name: str) -> Lookup:
-    """Returns the configuration as it would be without a user, group or folder."""
-    if kind == FOLDER:
-        return without_grants(lookup, lambda _kind, _name, grant: grant["folder"] == name)
-    return lambda *wanted: None if wanted == (kind, name) else lookup(*wanted)
-
-
-def without_grants(lookup: Lookup, is_removed: Callable[[str, str, Fields], bool]) -> Lookup:
-    """Like `without`. `is_removed` gets the kind and name of a user or group, and one of its grants."""
-    def changed(kind: str, name: str) -> Fields | None:
-        fields = lookup(kind, name)
-        return fields and fields | {"grants": [one for one in fields["grants"] if not is_removed(kind, name, one)]}
-
-    return changed
-
-
-def without_membership(lookup: Lookup, group: str, user: str) -> Lookup:
-    """Like `without`, for one user's membership of a group."""
-    def changed(kind: str, name: str) -> Fields | None:
-        fields = lookup(kind, name)
-        if fields is None or (kind, name) != (USER, user):
-            return fields
-        return fields | {"groups": [one for one in fields["groups"] if one != group]}
-
-    return changed
-
-
 def add_resumed_jobs(impact: Impact, jobs: list[Job]) -> None:
     """Adds the jobs that start again when the pause after a restore ends."""
     scheduled = [job for job in jobs if job.settings.enabled and job.settings.schedule]
@@ -110,3 +69,11 @@ def add_resumed_jobs(impact: Impact, jobs: list[Job]) -> None:
             f"Deletes or moves files on partners' servers ({some_of(removing)}), so that no other cluster gets them. "
             "Ask those partners to resend the files that were taken after the backup. To prevent the deletions, first "
             "run raftmft job disable.")
+
+
+def stopped_by(view: StateView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:
+    """Returns the `target_changes` of these users' jobs, or only their number for a manager."""
+    sentences = list(target_changes(view.pulls.of_users(users), view.catalog.show, afterwards))
+    if sentences and is_manager:
+        return [f"This affects {counted(len(sentences), 'pull job')}; ask an administrator to check the jobs."]
+    return sentences

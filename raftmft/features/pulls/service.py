@@ -7,11 +7,10 @@ import socket
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, Protocol
+from typing import Any
 
 import trio
 
-from raftmft.cluster.links import PeerLinks
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.pulls import commands
@@ -20,6 +19,7 @@ from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.runs import Run
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.features.base import Node
 from raftmft.features.connections.endpoints import endpoint_of, refusal
 from raftmft.features.pulls.attempt import Attempt, UserProblem
 from raftmft.features.pulls.dry_run import DryRun, dry_run
@@ -27,19 +27,10 @@ from raftmft.features.pulls.fetcher import Fetcher, Progress
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.revocations import revoked_among
-from raftmft.node.auth.logins import Logins
 from raftmft.node.host.clock import now_ms
-from raftmft.node.host.settings import Settings
-from raftmft.node.keys.vault import Vault
-from raftmft.node.members.view import ClusterView
-from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task
-from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import register_session
-from raftmft.node.workers.workers import Workers
 from raftmft.outbound.remote.base import RemoteError, Step
-from raftmft.raft.driver import RaftDriver
 from raftmft.wire.worker.handover import NewPull
 
 log = logging.getLogger(__name__)
@@ -62,27 +53,10 @@ _COMMANDS = (commands.PullBegin, commands.PullAssign, commands.PullEnd, commands
              commands.PullJobRemove, commands.PullForget, ConnectionSet, PlanStep)
 
 
-class NodeParts(Protocol):
-    """What the service uses of its node (components.py)."""
-
-    me: str
-    settings: Settings
-    stop: trio.Event
-    state: ReplicatedState
-    driver: RaftDriver
-    view: ClusterView
-    links: PeerLinks
-    epoch: Epoch
-    logins: Logins
-    vault: Vault
-    bandwidth: Bandwidth
-    workers: Workers
-
-
 class PullService:
     """This member's part in pull jobs."""
 
-    def __init__(self, node: NodeParts) -> None:
+    def __init__(self, node: Node) -> None:
         self._node, self._machine = node, node.state.machine
         self._scheduler = PullScheduler(self._machine, node.epoch, node.driver, node.view)
         self._attempts: dict[tuple[int, int], tuple[trio.CancelScope, Progress]] = {}

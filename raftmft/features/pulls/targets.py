@@ -5,7 +5,6 @@ The answers depend only on the configuration, so they are also available for one
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import NamedTuple
 
 from raftmft.core.identity.access import rights
@@ -15,9 +14,7 @@ from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import REPLACE, Job, JobSettings
 from raftmft.core.pulls.locations import location_of
-
-Lookup = Callable[[str, str], Fields | None]
-"""Returns the fields of a user or group, as `Catalog.show` does."""
+from raftmft.features.base import Lookup
 
 
 class Target(NamedTuple):

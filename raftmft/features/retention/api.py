@@ -11,9 +11,10 @@ from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.trash import ORDERS
 from raftmft.features.retention.model import RetentionPolicy
-from raftmft.features.rules.reuse import ReuseChecks
+from raftmft.features.retention.reuse import checked_restore
 from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.chunks.presence import Presence
 from raftmft.node.config.view import StateView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -38,8 +39,8 @@ _PAGE = (_PATH, Field("after", "whole", "only entries after this version"),
 class RetentionApi:
     """The retention operations. A response with "done": false means that a second keeper must repeat the request."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
-        self._checks, self._path = checks, state.machine.path
+    def __init__(self, state: ReplicatedState, epoch: Epoch, presence: Presence) -> None:
+        self._machine, self._presence, self._path = state.machine, presence, state.machine.path
         self._retention, self._epoch = state.machine.retention, epoch
 
     def operations(self) -> list[Operation]:
@@ -82,7 +83,8 @@ class RetentionApi:
 
     async def _restore(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return await self._epoch.value(await self._checks.restore(c.FileRestore(**call.body, actor=call.actor)))
+        command = c.FileRestore(**call.body, actor=call.actor)
+        return await self._epoch.value(await checked_restore(self._machine, self._presence, command))
 
     async def _set(self, call: Call) -> Any:
         if not call.body.keys() & OFF.keys():

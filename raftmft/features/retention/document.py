@@ -10,6 +10,7 @@ from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.core.retention.forecast import forecast
 from raftmft.features.retention.model import RetentionPolicy, tree_of
 from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.sections import Export, changed
 from raftmft.text.amounts import duration_text
 
 KIND = "retention of"
@@ -80,3 +81,8 @@ def _text(term: str, value: Any) -> str:
     if value and term.endswith("_s"):
         return "forever" if value == FOREVER_S else duration_text(value)
     return told(term, value)
+
+
+def export_policies(export: Export) -> Fields:
+    """Returns the section."""
+    return {path: changed(policy.terms, OFF) for path, policy in export.stored.policies.items()}

@@ -115,3 +115,25 @@ def _terms_in_words(command: RetentionSet) -> list[str]:
 
 def _for(seconds: int) -> str:
     return "forever" if seconds == FOREVER_S else f"for {duration_text(seconds)}"
+
+
+def add_resumed_expiry(impact: Impact, view: StateView, now_ms: int) -> None:
+    """Adds what the policies delete or archive when the pause after a restore ends."""
+    totals = dict.fromkeys(("files", "archived_files", "trash_and_versions"), Amount(0))
+    for policy in view.policies.all():
+        due = forecast(view.db, RetentionSet(policy.path), now_ms)
+        for kind, number, size in (
+                ("archived_files" if due.is_archived else "files", due.expiring_files, due.expiring_bytes),
+                ("trash_and_versions", due.purged_files, due.purged_bytes)):
+            totals[kind] = Amount(totals[kind].number + number, totals[kind].size + size)
+        if due.expiring_files:
+            files = Amount(due.expiring_files, due.expiring_bytes).text("files")
+            impact.lines.append(f"Retention {'archives' if due.is_archived else 'deletes'} {files} in {policy.path}.")
+        if due.purged_files:
+            impact.lines.append(f"Retention purges {Amount(due.purged_files, due.purged_bytes).text('files')} from the "
+                                f"trash and the versions of {policy.path}.")
+    for kind, amount in totals.items():
+        impact.count(kind, amount)
+    if any(policy.life_ms or policy.trash_ms for policy in view.policies.all()):
+        impact.warnings.append("Retention continues with the policies and legal holds of the backup. First repeat any "
+                               "that were added or extended since.")

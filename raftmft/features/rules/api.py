@@ -20,8 +20,7 @@ from raftmft.core.rules.registry import COUNTS, Facts, Rule
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.connections.endpoints import for_action
-from raftmft.features.rules import drafts, schema, specs, steps
-from raftmft.features.rules import model as resources
+from raftmft.features.rules import drafts, model, schema, specs, steps
 from raftmft.features.rules.action_tests import ActionTester, Busy
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.actions.files import target_of
@@ -45,7 +44,7 @@ from raftmft.text.display import clipped
 _STEP = 'like {"kind": "move", "options": {"to": "/:done/"}}; with "stored" and "secrets" it keeps stored secrets'
 STEPS = Field("steps", "objects", f"instead of actions: the actions in structured form, each {_STEP}")
 VERSION = Field("version", "whole", "refuse the change unless the rule still has this version", low=1)
-BODY = (*fields_of(resources.Rule), SECRETS, STEPS)
+BODY = (*fields_of(model.Rule), SECRETS, STEPS)
 RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
         "inputs": [str], "warnings": [str], "problems": [str], "next_run": (str, None),
         "steps": [steps.SHAPE], "version": int, **dict.fromkeys(COUNTS, int)}
@@ -85,7 +84,7 @@ class RulesApi:
             Operation("POST", f"{V1}/rule-check", "Check a new rule, or a change of a rule, without saving it",
                       self._check, _CHECKED, body=(
                           Field("name", "text", "the rule's name"), Field("new", "flag", "whether the rule is new"),
-                          *fields_of(resources.Rule, ("actions",)), STEPS)),
+                          *fields_of(model.Rule, ("actions",)), STEPS)),
             Operation("POST", f"{V1}/action-test", "Test one action by contacting its receiver from this member",
                       self._contact, _TESTED, body=(
                           Field("step", "object", f"the action, {_STEP}", required=True),

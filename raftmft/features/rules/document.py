@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from functools import partial
 
 import trio
@@ -15,7 +16,9 @@ from raftmft.features.rules import references, specs
 from raftmft.features.rules.model import Action, Rule
 from raftmft.node.config.common.references import in_option, is_escaped
 from raftmft.node.config.common.spelling import new_name
+from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.sections import SECRETS, Export, changed
 
 RULE = "rule"
 
@@ -98,3 +101,27 @@ def _inspects(spec: specs.Spec) -> bool:
 
 def _shown(spec: specs.Spec) -> Fields:
     return specs.OPTIONAL | spec | {"actions": [action["line"] for action in spec["actions"]]}
+
+
+def export_rules(export: Export) -> Fields:
+    """Returns the section."""
+    defaults = Rule.defaults()
+    return {name: changed(rule.spec, defaults) | {"actions": _action_lines(name, rule.spec)}
+            for name, rule in export.stored.rules.items()}
+
+
+def secrets_of_rules(export: Export) -> Iterator[str]:
+    """Yields a line if any rule has a secret, which the export lacks."""
+    rules = [name for name, rule in export.stored.rules.items()
+             if any(Action.parse(action["line"]).secrets for action in rule.spec["actions"])]
+    if rules:
+        yield f"secrets of rules ({some_of(rules)}): for another cluster, provide the files in {SECRETS}/rules/"
+
+
+def _action_lines(rule: str, spec: Fields) -> list[str]:
+    lines = []
+    for step, action in enumerate((Action.parse(stored["line"]) for stored in spec["actions"]), 1):
+        escaped = {option: f"@{value}" for option, value in action.given.items() if value.startswith("@")}
+        secrets = {option: f"@{SECRETS}/rules/{rule}.{step}.{option}" for option in action.secrets}
+        lines.append(action.changed(escaped | secrets).line)
+    return lines

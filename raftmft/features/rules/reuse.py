@@ -1,4 +1,4 @@
-"""Checks for the admin commands that reuse stored content by reference: restore, release and retry.
+"""Checks for the admin commands that reuse stored content by reference: release and retry.
 
 The state machine does not know which chunks exist, so the node checks before it proposes (node/chunks/presence.py).
 Whatever else is wrong with a command is left for the state machine to reject.
@@ -7,18 +7,12 @@ Whatever else is wrong with a command is left for the state machine to reject.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
-from raftmft.cluster.walks import Walk
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Rejection
-from raftmft.core.retention.commands import FileRestore
 from raftmft.core.rules.events import Event
 from raftmft.features.rules.attempt import content_for_retry
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 
-MAX_CANDIDATES = 1000
-"""The number of retained versions of one path that are read at a time."""
 Unavailable = ContentLost | ContentUnreachable
 
 
@@ -27,15 +21,6 @@ class ReuseChecks:
 
     def __init__(self, machine: Machine, presence: Presence) -> None:
         self._machine, self._presence = machine, presence
-
-    async def restore(self, command: FileRestore) -> FileRestore:
-        """Returns the command with the version that was checked, so that no other one is restored."""
-        version = await self._version_to_restore(command)
-        if version is None:
-            return command
-        await self._presence.require(self._machine.browser.kept_content(version),
-                                     f"version {version} of {command.path}")
-        return replace(command, version=version)
 
     async def release(self, number: int) -> None:
         """Checks the content of a file that is pending inspection."""
@@ -53,15 +38,3 @@ class ReuseChecks:
             else:
                 ids.append(event.id)
         return tuple(ids), errors
-
-    async def _version_to_restore(self, command: FileRestore) -> int | None:
-        """The requested version, or else the one that was removed or replaced last; None if it is not kept."""
-        candidates, after = [], -1 << 63
-        while page := self._machine.retention.trash_store.kept(command.path, trash=False, after=after,
-                                                               limit=MAX_CANDIDATES):
-            if isinstance(page, Rejection):
-                return None
-            candidates += [(row["at"], row["version"]) async for row in Walk().over(page)
-                           if command.version in (0, row["version"])]
-            after = page[-1]["version"]
-        return max(candidates)[1] if candidates else None

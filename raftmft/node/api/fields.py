@@ -1,6 +1,6 @@
 """Declares the fields of requests. pydantic validates them, and provides their schemas for the OpenAPI document.
 
-The fields of a resource come from its model (node/resources), through `fields_of`. A request must use JSON's own types:
+The fields of a resource come from its model (node/config), through `fields_of`. A request must use JSON's own types:
 a number or boolean in quotes is refused, although a configuration file may have one.
 
 The kinds of field are text, whole (an integer), flag (a boolean), texts (a list of strings), time (ISO 8601, parsed

@@ -38,8 +38,8 @@ class Phase(Enum):
     ENABLING = auto()
     DIRECTORIES = auto()
     PROVIDER = auto()
-    EXPECTATIONS = auto()
-    JOBS = auto()
+    DEPENDENTS = auto()
+    """What needs its users and folders to exist, such as expectations and pull jobs, in the order of the features."""
     REMOVED_TENANTS = auto()
     REMOVED_PROTECTIONS = auto()
     REMOVED_CONNECTIONS = auto()
@@ -99,6 +99,24 @@ class Plan:
         """Returns the value of a reference, or None if the request does not have it."""
         value = self.secrets.get(reference.key) if reference is not None else None
         return value if isinstance(value, str) and value.strip() else None
+
+    def sealed(self, name: str, reference: Reference | None, stored: bytes, *, is_new: bool) -> bytes | None:
+        """Returns the encrypted secret to store, or None if a new resource lacks its secret.
+
+        Without a reference, the stored secret is kept. If there is none, the secret is empty.
+        """
+        if reference is None:
+            return stored or self.keyring.seal(name, b"")
+        secret = self.secret(reference)
+        opened = self.keyring.peek(name, stored)
+        if secret is not None:
+            is_same = opened is not None and opened.strip() == secret.strip().encode()
+            return stored if is_same else self.keyring.seal(name, secret.strip().encode())
+        if stored and opened != b"":
+            return stored
+        if not is_new:
+            raise ValueError(f"this change needs the secret; provide {reference}")
+        return None
 
     def exists(self, kind: str, name: str) -> bool:
         """Whether a user, group, folder or directory exists afterwards."""

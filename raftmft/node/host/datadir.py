@@ -152,7 +152,7 @@ class DataDir:
 
     @property
     def transfer_index(self) -> Path:
-        """The index of transfers, which is derived from the audit log and can be deleted (node/transfers)."""
+        """The index of transfers, which is derived from the audit log and can be deleted (features/transfers)."""
         return self.path / "state" / "transfers.db"
 
     @property

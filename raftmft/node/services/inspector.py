@@ -15,6 +15,9 @@ class Inspector(Protocol):
     async def verdict(self, case: Case) -> Verdict:
         """Returns the verdict within the sum of the inspectors' timeouts. Raises RaftmftError if too many wait."""
 
+    async def judge(self, case: Case) -> Verdict:
+        """Returns the verdict for work that no client waits for, however long the inspectors' queue is."""
+
     def is_pending(self, user: str, path: Path) -> bool:
         """Returns whether the user's file at this path awaits its verdict."""
 

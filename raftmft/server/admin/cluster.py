@@ -18,9 +18,9 @@ from raftmft.errors import RaftmftError
 from raftmft.features.backup.health import TARGET_HEALTH
 from raftmft.features.backup.key_export import KEY_EXPORT
 from raftmft.features.backup.restore.service import LAST_RESTORE, RESTORE
+from raftmft.node.api.attention import ENTRY
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.members.paused import SHAPE as PAUSED
-from raftmft.server.attention.entries import ENTRY
 
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""

@@ -7,27 +7,15 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Iterator
-from typing import Any
 
 from raftmft.coordination.swim import Activity, Load
-from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
-from raftmft.core.members.key_exports import OUTDATED
 from raftmft.core.protocols import FTPS, HTTPS
-from raftmft.features.backup.health import OVERDUE, health_of
-from raftmft.features.pulls.health import JobSummary
-from raftmft.node.host.clock import now_ms
+from raftmft.node.api.attention import count_of
 from raftmft.node.runtime.tasks import FAILING
 from raftmft.server.admin.context import NodeContext
 from raftmft.server.admin.status import status_of
 from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIMED_OUT
-
-ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
-             "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
-             "directories_failing": "directory", "expectations_broken": "broken-expectations",
-             "configuration_unchecked": "unchecked"}
-"""The metrics whose value is the count of an entry of the status document's `attention`, with that entry's kind."""
 
 
 def measure(node: NodeContext) -> dict[str, float]:
@@ -36,31 +24,9 @@ def measure(node: NodeContext) -> dict[str, float]:
             **_of_state_file(node.state.machine.path)}
 
 
-def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
-    """Returns the values of the metrics that each backup target has, by the target's name."""
-    return {
-        health.target.name: {
-            "backup_last_good_timestamp_seconds": health.target.good_ms / 1000, "backup_overdue": health.has(OVERDUE),
-            "backup_failing": bool(health.target.errors), "backup_damaged_snapshots": len(health.target.damaged),
-            "backup_running": health.job is not None, "backup_failures": health.target.failures}
-        for health in health_of(machine, now_ms())}
-
-
-def measure_jobs(jobs: dict[str, JobSummary]) -> Iterator[tuple[str, dict[str, float]]]:
-    """Yields the name of each pull job, with the values of its metrics."""
-    for name, job in jobs.items():
-        yield name, {
-            "pull_job_last_success_timestamp_seconds": job.succeeded_ms / 1000,
-            "pull_job_last_file_timestamp_seconds": job.taken_ms / 1000,
-            "pull_job_enabled": job.is_enabled, "pull_job_running": job.is_running,
-            "pull_job_failing": bool(job.problem or job.error), "pull_job_failed_files": job.failed_files,
-            "pull_job_failures": job.failures, "pull_job_files": job.taken_files, "pull_job_bytes": job.taken_bytes}
-
-
 def _of_cluster(node: NodeContext) -> dict[str, float]:
     facts, machine = node.view.facts(), node.state.machine
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
-    counts = {entry["kind"]: entry["count"] for entry in status["attention"]}
     load = Load(**facts.loads[node.seed.me])
     activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.seed.me), "")
     return {
@@ -69,30 +35,16 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         "routing_workers_ratio": activity.workers_percent / 100, "routing_node_ratio": activity.node_percent / 100,
         "routing_host_ratio": activity.host_percent / 100, "routing_quota_ratio": activity.quota_percent / 100,
         "routing_lag_seconds": activity.lag_ms / 1000,
-        **{metric: counts.get(kind, 0) for metric, kind in ATTENTION.items()},
+        "configuration_unchecked": count_of(status, "unchecked"), "paused": status["paused"] is not None,
         "tasks_failing": sum(record.state == FAILING for record in node.tasks.records.values()),
         "task_failures": sum(record.failures for record in node.tasks.records.values()),
-        "inspector_failures": node.outages.inspector_failures,
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
         "voters": len(facts.voters), "voters_alive": sum(facts.states.get(one) == "alive" for one in facts.voters),
         "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
         "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,
         "copies_kept": status["copies"]["kept"], "copies_configured": status["copies"]["configured"],
-        "rules_broken": len(status["broken_rules"]),
-        "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
-        "misses_open": machine.expectations.open_count(), "misses": machine.expectations.total_count(),
         "files": files, "file_bytes": size, "partial_bytes": status["partial_bytes"],
-        "audit_records": machine.audit.count, **_of_recovery(status),
-        **{f"events_{name}": count for name, count in machine.rules.counts().items()}}
-
-
-def _of_recovery(status: dict[str, Any]) -> dict[str, float]:
-    export, restore = status["key_export"], status.get("restore")
-    return {
-        "backup_targets": len(status["backups"]), "paused": status["paused"] is not None,
-        "key_export_outdated": export["state"] == OUTDATED and bool(export["warning"]),
-        "restore_progress_ratio": restore["percent"] / 100 if restore else 1,
-        "restore_failing": bool(restore and restore["error"])}
+        **{name: value for feature in node.features.all() for name, value in feature.measure(status).items()}}
 
 
 def _of_raft(node: NodeContext) -> dict[str, float]:

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.features.backup.checks import backup_findings, pause_findings
+from raftmft.features.base import Feature
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
 from raftmft.server.doctor.clock import clock_findings
 from raftmft.server.doctor.doctor import Doctor
 
 
-def doctor_operation(doctor: Doctor, machine: Machine) -> Operation:
+def doctor_operation(doctor: Doctor, machine: Machine, features: Sequence[Feature]) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     async def examine(_: Call) -> Any:
-        findings = [*await doctor.examine(), *clock_findings(machine, now_ms()), *pause_findings(machine),
-                    *backup_findings(machine, now_ms())]
+        findings = [*await doctor.examine(), *clock_findings(machine, now_ms()),
+                    *(one for feature in features for one in feature.findings(now_ms()))]
         return {"findings": [asdict(finding) for finding in findings]}
 
     return Operation("GET", f"{V1}/doctor", "Diagnose this host and its connections to the other members", examine,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Any, TypeVar
 
 import trio
@@ -16,6 +15,7 @@ from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.config.keyring import DryRunVault, Keyring
 from raftmft.node.config.plan import Plan, Step
 from raftmft.node.config.plans import run_plan
+from raftmft.node.config.sections import Export
 from raftmft.node.config.stored import Stored
 from raftmft.node.config.view import open_view
 from raftmft.node.host.clock import now_ms
@@ -24,9 +24,8 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.documents import planning
-from raftmft.server.documents.export import export
 from raftmft.server.documents.left_out import left_out
-from raftmft.server.documents.model import SECTIONS, schema
+from raftmft.server.documents.model import SECTIONS, export, schema
 
 T = TypeVar("T")
 MAX_DOCUMENT_BYTES = 24 << 20
@@ -61,10 +60,11 @@ class DocumentsApi:
     async def _export(self, call: Call) -> Any:
         if call.query.get("hashes"):
             await self._epoch.value(AdminDid("export with password hashes", call.actor))
-        return await self._read(partial(export, keyring=Keyring(self._vault), **call.query))
+        return await self._read(lambda stored: export(Export(stored, Keyring(self._vault), **call.query)))
 
     async def _left_out(self, call: Call) -> Any:
-        return {"left_out": await self._read(partial(left_out, keyring=Keyring(self._vault), **call.query))}
+        keyring = Keyring(self._vault)
+        return {"left_out": await self._read(lambda stored: left_out(Export(stored, keyring, **call.query)))}
 
     async def _schema(self, _: Call) -> Any:
         return await trio.to_thread.run_sync(schema, limiter=self._thread)

@@ -1,13 +1,13 @@
 """The Prometheus endpoint, with the names and help texts of the metrics that are read at each scrape.
 
-collectors.py reads their values from the node. Metrics that are recorded as events happen are in
-node/runtime/meters.py.
+collectors.py reads their values from the node. Each feature declares its own. Metrics that are recorded as events
+happen are in node/runtime/meters.py.
 """
 
 from __future__ import annotations
 
 import platform
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from prometheus_client import CollectorRegistry, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
@@ -18,6 +18,7 @@ from starlette.routing import Route
 
 from raftmft import __version__
 from raftmft.cluster.walks import Walk
+from raftmft.features.base import Feature, Labeled
 from raftmft.node.runtime import meters
 
 GAUGES = {
@@ -67,20 +68,6 @@ GAUGES = {
     "file_bytes": "Total size of the published files in the whole cluster, counting each file once",
     "partial_bytes":
         "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes",
-    "audit_records": "Records in the cluster's audit log",
-    "events_waiting": "Events of rules that are queued, running or waiting for a retry, in the whole cluster",
-    "events_failed": "Events that have failed and are not retried automatically; see raftmft event list --failed",
-    "events_missed": "Events that were discarded because the queue of their rule was full",
-    "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest waiting events",
-    "events_overdue": "Events that have waited for more than 15 minutes without an error, among the 1,000 oldest",
-    "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
-    "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
-    "directories_failing": "LDAP directories with a server that is unavailable to some member",
-    "syslog_failing": "1 if the last attempt to send audit records to the syslog receiver failed, otherwise 0",
-    "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
-    "inspection_rules_broken": "Broken rules whose inspection or quarantine does not work as configured",
-    "misses_open": "Misses of expected files that are neither resolved nor dismissed; see raftmft expect misses",
-    "expectations_broken": "Enabled expectations whose user or folder does not exist; see raftmft expect list",
     "configuration_unchecked": "Kinds of item (rules, expectations, pull jobs) whose metrics await a background check",
     "copies_kept": "Copies that the cluster keeps of each file, limited by the number of members that store content",
     "copies_configured": "Copies that the cluster is configured to keep of each file",
@@ -108,33 +95,7 @@ GAUGES = {
     "ftp_waiting_connections": "FTP connections to this node that have not logged in yet",
     "host_key_end_timestamp_seconds":
         "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
-    "backup_targets": "Number of backup targets of the cluster",
-    "key_export_outdated":
-        "1 if the cluster key was rotated after the last recorded key export and no target has a good backup",
     "paused": "1 while a restored cluster is paused and waits for raftmft resume, otherwise 0",
-    "restore_progress_ratio": "Share of the content that a restored cluster has copied from its backup; otherwise 1",
-    "restore_failing": "1 if a restored cluster cannot copy content from its backup; see raftmft status",
-}
-TARGET_GAUGES = {
-    "backup_last_good_timestamp_seconds": "Time of the target's last good backup, in Unix time, or 0 if it has none",
-    "backup_overdue": "1 if the target should have a newer good backup by now, or a first one, otherwise 0",
-    "backup_failing": "1 if the latest backup, verification or prune of the target failed, otherwise 0",
-    "backup_damaged_snapshots": "Snapshots on the target that its latest verification found to be damaged",
-    "backup_running": "1 while a backup, verification or prune of the target is in progress, otherwise 0",
-}
-TARGET_COUNTERS = {"backup_failures": "Backups, verifications and prunes that have failed since the target was added"}
-JOB_GAUGES = {
-    "pull_job_last_success_timestamp_seconds": "End of the job's last successful run, in Unix time, or 0 without one",
-    "pull_job_last_file_timestamp_seconds": "When the job last took a file, in Unix time, or 0 if it has taken none",
-    "pull_job_enabled": "1 if the job is enabled, otherwise 0",
-    "pull_job_running": "1 while a run of the job is in progress, otherwise 0",
-    "pull_job_failing": "1 if the job is enabled and keeps failing or is broken; see raftmft job list",
-    "pull_job_failed_files": "Remote files that the enabled job could not take, delete or move in its last full run",
-}
-JOB_COUNTERS = {
-    "pull_job_failures": "Runs that have failed since the job was added",
-    "pull_job_files": "Files that the job has taken since it was added",
-    "pull_job_bytes": "Bytes of the files that the job has taken since it was added",
 }
 COUNTERS = {
     "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
@@ -160,8 +121,6 @@ COUNTERS = {
     "sent_bytes": "Bytes that this node has sent to clients since it started",
     "task_failures": "Internal errors in this node's background tasks and jobs since it started; see raftmft task list",
     "refused_logins": "Logins that this node has refused since it started",
-    "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
-    "misses": "Misses of expected files that the whole cluster has reported since it was created",
     "repaired_chunks": "Chunks that this node has fetched for repair since it started",
     "scrubbed_bytes": "Bytes of chunks that this node's scrub has read and verified since the node started",
     "damaged_chunks": "Damaged copies of chunks that this node has found on its disk since it started",
@@ -169,16 +128,15 @@ COUNTERS = {
 
 
 class Metrics:
-    """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS.
-
-    `of_targets()` returns those in TARGET_GAUGES and TARGET_COUNTERS, by the name of the backup target, and
-    `of_jobs()` those in JOB_GAUGES and JOB_COUNTERS, by the name of the pull job.
+    """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS, and in the
+    `gauges` and `counters` of the features.
     """
 
     def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str,
-                 of_targets: Callable[[], Mapping[str, Mapping[str, float]]] = dict,
-                 of_jobs: Callable[[], Iterable[tuple[str, Mapping[str, float]]]] = list) -> None:
-        self._values, self._of_targets, self._of_jobs = values, of_targets, of_jobs
+                 features: Sequence[Feature] = ()) -> None:
+        self._values, self._features = values, features
+        self._gauges = GAUGES | {name: text for feature in features for name, text in feature.gauges.items()}
+        self._counters = COUNTERS | {name: text for feature in features for name, text in feature.counters.items()}
         self._build = {"version": __version__, "python": platform.python_version(), "cluster_name": cluster,
                        "member": member}
         self._registry = CollectorRegistry(auto_describe=False)
@@ -186,43 +144,36 @@ class Metrics:
         ProcessCollector(registry=self._registry)
 
     def collect(self) -> Iterable[Metric]:
-        """Yields all metrics of this node, except those of pull jobs."""
+        """Yields all metrics of this node, except the labeled ones of the features."""
         values = self._values()
         yield InfoMetricFamily("raftmft_build", "Always 1; the labels give the raftmft and Python versions, the "
                                                 "cluster's name and this member's name", value=self._build)
         yield from meters.REGISTRY.collect()
-        for name, text in GAUGES.items():
+        for name, text in self._gauges.items():
             yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
-        for name, text in COUNTERS.items():
+        for name, text in self._counters.items():
             yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
-        yield from labeled_families("target", TARGET_GAUGES, TARGET_COUNTERS, self._of_targets())
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
         return [Route("/metrics", self._metrics)]
 
     async def _metrics(self, _: Request) -> Response:
-        text = b"".join([generate_latest(self._registry), *await self._job_families()])
-        return Response(text, headers={"content-type": CONTENT_TYPE_LATEST})
-
-    async def _job_families(self) -> Iterable[bytearray]:
-        """Formats the jobs' metrics in slices, which the library cannot do. The name of a job needs no escaping."""
-        exposed = {name: f"raftmft_{name}{'_total' * (name in JOB_COUNTERS)}" for name in JOB_GAUGES | JOB_COUNTERS}
-        families = {name: bytearray(f"# HELP {exposed[name]} {text}\n# TYPE {exposed[name]} {kind}\n".encode())
-                    for kind, texts in (("gauge", JOB_GAUGES), ("counter", JOB_COUNTERS))
-                    for name, text in texts.items()}
-        async for job, values in Walk().over(self._of_jobs(), 4):
-            for name, family in families.items():  # Prometheus sets the label "job" itself
-                family += f'{exposed[name]}{{pull_job="{job}"}} {float(values[name])}\n'.encode()
-        return families.values()
+        parts: list[bytes | bytearray] = [generate_latest(self._registry)]
+        for feature in self._features:
+            if feature.labeled is not None:
+                parts += await _labeled_families(feature.labeled, feature.measure_labeled())
+        return Response(b"".join(parts), headers={"content-type": CONTENT_TYPE_LATEST})
 
 
-def labeled_families(label: str, gauges: Mapping[str, str], counters: Mapping[str, str],
-                     values: Mapping[str, Mapping[str, float]]) -> Iterable[Metric]:
-    """Yields metrics that have a sample for each key of `values`, with that key as the value of `label`."""
-    for name, text in {**gauges, **counters}.items():
-        kind = GaugeMetricFamily if name in gauges else CounterMetricFamily
-        family = kind(f"raftmft_{name}", text, labels=[label])
-        for key, of_key in values.items():
-            family.add_metric([key], of_key[name])
-        yield family
+async def _labeled_families(labeled: Labeled, items: Iterable[tuple[str, Mapping[str, float]]]) -> Iterable[bytearray]:
+    """Formats the samples of thousands of items in slices, which the library cannot do."""
+    label, gauges, counters = labeled
+    exposed = {name: f"raftmft_{name}{'_total' * (name in counters)}" for name in (*gauges, *counters)}
+    families = {name: bytearray(f"# HELP {exposed[name]} {text}\n# TYPE {exposed[name]} {kind}\n".encode())
+                for kind, texts in (("gauge", gauges), ("counter", counters)) for name, text in texts.items()}
+    async for item, values in Walk().over(items, 4):
+        quoted = item.replace("\\", r"\\").replace('"', r'\"').replace("\n", r"\n")
+        for name, family in families.items():
+            family += f'{exposed[name]}{{{label}="{quoted}"}} {float(values[name])}\n'.encode()
+    return families.values()

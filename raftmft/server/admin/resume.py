@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-import trio
-
 from raftmft.core.commands import ClusterResume
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
-from raftmft.core.pause import NOT_PAUSED, Pause
+from raftmft.core.pause import NOT_PAUSED
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.config.impact import SHAPE, Impact
-from raftmft.node.config.view import open_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.impact import resume
@@ -28,7 +25,6 @@ class ResumeApi:
 
     def __init__(self, machine: Machine, epoch: Epoch, unreferenced: UnreferencedCounter) -> None:
         self._machine, self._epoch, self._unreferenced = machine, epoch, unreferenced
-        self._threads = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -44,14 +40,7 @@ class ResumeApi:
         if (pause := machine.pause.current()) is None:
             return Impact(refusal=NOT_PAUSED).document()
         counts = await self._count(only_former=False)
-        now_ms = machine.now_ms
-        impact = await trio.to_thread.run_sync(self._scan, pause, drop_events, now_ms, limiter=self._threads)
-        await resume.complete(impact, machine, pause, counts, drop_events, now_ms)
-        return impact.document()
-
-    def _scan(self, pause: Pause, drop_events: bool, now_ms: int) -> Impact:
-        with open_view(self._machine.path) as view:
-            return resume.stored_effects(view, pause, drop_events, now_ms)
+        return (await resume.preview(machine, pause, counts, drop_events, machine.now_ms)).document()
 
     async def _resume(self, call: Call) -> Any:
         await self._epoch.barrier()

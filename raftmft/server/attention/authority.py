@@ -5,9 +5,9 @@ from __future__ import annotations
 from raftmft.cluster.renewing import utc
 from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
+from raftmft.node.api.attention import Entry
 from raftmft.node.keys.authority import Authority
 from raftmft.node.members.rollover import DAY_MS, MAX_OVERLAP_MS, due_ms
-from raftmft.server.attention.entries import Entry
 
 SWITCH_SHOWN_MS = 7 * DAY_MS
 """How long the end of an overlap is reported, unless an administrator ended it."""

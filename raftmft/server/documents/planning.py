@@ -10,16 +10,12 @@ from raftmft.core.levels import not_yet
 from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS
 from raftmft.core.retention.audit_expiry import is_shorter
 from raftmft.core.retention.enforcement.policies import period_text
-from raftmft.features.accounts import access_document as access
 from raftmft.features.accounts import document as tenants
-from raftmft.features.connections import document as connections
-from raftmft.features.expectations import document as expectations
-from raftmft.features.pulls import document as pull_jobs
 from raftmft.features.retention import document as retention
-from raftmft.features.rules import document as rules
 from raftmft.node.config.options import OptionValues
 from raftmft.node.config.plan import Phase, Plan, about
 from raftmft.server.documents.model import LEFT_OUT, SECTIONS
+from raftmft.server.features import FEATURES
 from raftmft.text.display import clipped
 
 
@@ -32,15 +28,13 @@ def fill(plan: Plan) -> Plan:
     """
     if unknown := sorted(plan.document.keys() - {*SECTIONS, LEFT_OUT}):
         raise ValueError(f"there is no section '{clipped(unknown[0], 64)}'; the sections are {', '.join(SECTIONS)}")
+    # Every other section may refer to accounts, and a new user stays disabled until its home has its policy.
     policies = retention.read(plan)
     tenants.plan_all(plan, guarded_homes={path[1:] for path in policies})
     _plan_options(plan)
     retention.plan_all(plan, policies)
-    connections.plan_all(plan)
-    rules.plan_all(plan)
-    expectations.plan_all(plan)
-    pull_jobs.plan_all(plan)
-    access.plan_all(plan)
+    for feature in FEATURES:
+        feature.plan(plan)
     limit = MAX_PLANNED_CHANGES if plan.stored.level >= CONFINED_LINKS else MAX_CHANGES
     if len(plan.changes) > limit:
         raise ValueError(f"one step makes at most {limit} changes; apply the file in parts")

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.registry import MemberRow
+from raftmft.core.options import FTP_CAS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.config.impact import Amount, Impact, some_of
+from raftmft.node.config.view import StateView
 from raftmft.node.members.status import Facts
+from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
@@ -93,3 +98,31 @@ def _why_at_risk(facts: Facts, member: MemberRow) -> str:
     if missing := sum(facts.load_of(one).missing_chunks for one in others):
         return f"the other members still have to copy {counted(missing, 'chunk')}"
     return ""
+
+
+def client_ca_removal(view: StateView, fingerprint: str) -> Impact:
+    """Previews the removal of a CA of FTPS client certificates. Raises Refuse if it is not trusted."""
+    stored = view.rows("SELECT value FROM settings WHERE key = ?", f"config.{FTP_CAS_KEY}")
+    trusted = [certificate_lists.fingerprint_of(one) for (text,) in stored for one in certificate_lists.parse(text)]
+    with suppress(ValueError):
+        fingerprint = certificate_lists.fingerprints_of(fingerprint)
+    if fingerprint not in trusted:
+        raise Refuse(Code.NOT_FOUND, "no trusted CA has this fingerprint; see raftmft ftp client-ca list")
+    impact = Impact(lines=["Certificates of this CA are no longer accepted. Existing sessions continue."])
+    impact.count("authorities", Amount(1))
+    if len(trusted) == 1:
+        impact.lines.append("It is the last CA, so users who need a client certificate cannot log in by FTPS.")
+    return impact
+
+
+def keeper_removal(machine: Machine, name: str) -> Impact:
+    """Previews removing an administrator or revoking a token. `name` is spelled as in the list of keepers."""
+    keepers = {keeper for keeper, counts in machine.retention.keepers.all().items() if counts}
+    impact = Impact()
+    if name in keepers:
+        impact.count("keepers", Amount(1))
+        impact.lines.append(f"{name} stops counting as a keeper, which leaves {counted(len(keepers) - 1, 'keeper')}.")
+        if len(keepers) <= 2:
+            impact.warnings.append("With fewer than two keepers, nobody can release a legal hold or shorten a "
+                                   "write-once period. First name other keepers with raftmft retention keepers.")
+    return impact

@@ -1,8 +1,8 @@
 """Restores a new cluster from a snapshot of a backup target.
 
 Only the state and the packs of the audit log are read here. The journal records the location (core/restore/source.py),
-and the members get the content of files from there while they serve clients (node/restore/). Nothing is written to the
-location.
+and the members get the content of files from there while they serve clients (features/backup/restore/). Nothing is
+written to the location.
 """
 
 from __future__ import annotations

@@ -7,17 +7,13 @@ from dataclasses import asdict
 from pydantic.fields import FieldInfo
 
 from raftmft.core.identity.access import rights
-from raftmft.features.pulls.model import PullJob
-from raftmft.features.retention.model import RetentionPolicy
-from raftmft.features.rules.model import Rule
-from raftmft.node.auth.directory.model import NOT_IN_TEMPLATE, DirectoryModel
+from raftmft.node.auth.directory.model import NOT_IN_TEMPLATE
 from raftmft.node.config.common.form import Form
 from raftmft.node.config.common.model import Fields, Resource, Shape
-from raftmft.node.config.tenants import MODELS, Grant, User
+from raftmft.node.config.tenants import User
+from raftmft.server.features import FEATURES
 
-RESOURCES: dict[str, type[Resource]] = {
-    **MODELS, "grant": Grant, "directory": DirectoryModel, "retention": RetentionPolicy, "rule": Rule,
-    "job": PullJob}
+RESOURCES = {kind: model for feature in FEATURES for kind, model in feature.forms.items()}
 _CONTROLS = {"text": "text", "whole": "number", "flag": "flag", "texts": "list"}
 
 

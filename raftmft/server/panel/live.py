@@ -14,9 +14,7 @@ from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.backup.jobs import Job
 from raftmft.core.members.certificates import LISTED
-from raftmft.features.pulls.descriptions import live_statuses
 from raftmft.node.api.operations import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.host.clock import now_ms
 from raftmft.server.admin.context import NodeContext
@@ -24,7 +22,7 @@ from raftmft.server.admin.status import status_of
 from raftmft.server.panel.history import LoadHistory
 from raftmft.server.panel.tickets import Tickets
 
-EVERY_S, PROGRESS_LIMIT_S = 2.0, 0.5
+EVERY_S = 2.0
 MAX_STREAMS = 64
 """A quarter of the admin port's connections."""
 LONGEST_S = 600.0
@@ -52,8 +50,9 @@ class Live:
         """
         if after is None:
             await self._history.fetch_past()
-        progress = await self._backup_progress()
-        jobs = await live_statuses(self._node.state.machine, self._node.pulls)
+        of_features: dict[str, Any] = {}
+        for feature in self._node.features.all():
+            of_features |= await feature.live_status()
         if (person := self._tickets.find(ticket)) is None or person.role == MANAGER:
             return None
         node = self._node
@@ -66,21 +65,8 @@ class Live:
             "members": {m.name: {"id": m.id, "weight": m.weight, "panel": self._history.panels.get(m.id, ""),
                                  "certificate_end": iso(ends[m.id]) if m.id in ends else None}
                         for m in node.view.members()},
-            "backup_progress": progress, "pull_jobs": jobs,
+            **of_features,
             "is_first": after is None, "samples": [one for one in self._history.samples if one[0] > (after or 0)]}
-
-    async def _backup_progress(self) -> dict[int, Any]:
-        """Returns the progress of the running backup jobs by id. A member that is slow to answer is left out."""
-        progress = {}
-
-        async def ask(job: Job) -> None:
-            progress[job.id] = await self._node.backups.progress_of(job)
-
-        with trio.move_on_after(PROGRESS_LIMIT_S):
-            async with trio.open_nursery() as nursery:
-                for job in self._node.state.machine.backups.running():
-                    nursery.start_soon(ask, job)
-        return progress
 
 
 class _Events(AsyncIterator[str]):

@@ -6,10 +6,10 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.expectations import deadlines, misses
 from raftmft.core.outcome import Code
+from raftmft.features.expectations.references import dependents
 from raftmft.features.expectations.scheduler import MAX_CAUGHT_UP
 from raftmft.node.api.operations import V1
 from raftmft.node.config.view import StateView
-from raftmft.server.impact.access import dependents
 from tests.support.core.expectations_world import Expecting, moment
 from tests.support.core.machine_world import content, path
 

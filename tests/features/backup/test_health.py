@@ -14,10 +14,9 @@ from raftmft.core.backup.targets import TargetSettings
 from raftmft.core.levels import FULL_BACKUPS, SMALL_FILES
 from raftmft.features.backup.checks import backup_findings
 from raftmft.features.backup.health import describe_targets
+from raftmft.features.backup.metrics import TARGET_COUNTERS, TARGET_GAUGES, measure_targets
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.node.api.operations import V1
-from raftmft.server.admin.collectors import measure_targets
-from raftmft.server.admin.metrics import TARGET_COUNTERS, TARGET_GAUGES
 from tests.support.node.api_world import MEMBERS, NOW_MS
 from tests.support.node.document_world import Cluster
 

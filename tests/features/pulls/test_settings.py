@@ -2,7 +2,6 @@
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -11,14 +10,13 @@ from raftmft.core.levels import PULL_JOBS, WEB_ACCESS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
+from raftmft.features.pulls import attention
 from raftmft.features.pulls.impact import add_resumed_jobs
+from raftmft.features.pulls.metrics import JOB_COUNTERS, JOB_GAUGES, measure_jobs
 from raftmft.features.pulls.model import changed, fields_in
+from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.impact import Impact
-from raftmft.server.admin.collectors import measure_jobs
-from raftmft.server.admin.metrics import JOB_COUNTERS, JOB_GAUGES
-from raftmft.server.attention.configuration import ConfigurationMonitor
-from raftmft.server.attention.entries import attention
 from tests.support.node.api_world import NOW_MS
 from tests.support.node.document_world import Cluster
 
@@ -55,14 +53,12 @@ def run(cluster: Cluster, *, takes: bytes = b"", error: str = "", failed: str = 
     cluster.ok(c.PullEnd(number, 1, error, report.encode(), retry))
 
 
-def monitor(cluster: Cluster) -> ConfigurationMonitor:
-    return ConfigurationMonitor(cluster.state, None, lambda: NOW_MS)
+def checks(cluster: Cluster) -> ItemChecks:
+    return attention.job_checks(cluster.state, lambda: NOW_MS)
 
 
 def problems(cluster: Cluster) -> dict[str, str]:
-    outages = SimpleNamespace(of=lambda _: {})
-    return {entry.kind: entry.text
-            for entry in attention(cluster.machine, outages, monitor(cluster).problems(), NOW_MS)}
+    return {entry.kind: entry.text for entry in attention.entries(checks(cluster).problems())}
 
 
 @pytest.mark.parametrize("given, field, value", [
@@ -236,7 +232,7 @@ async def test_a_job_needs_attention_once_it_keeps_failing_has_failed_files_or_i
         assert problems(cluster) == {}
         run(cluster, error="no route")
     assert problems(cluster) == {"failing-jobs": "The job in failed in its last run: no route"}
-    values = dict(measure_jobs(monitor(cluster).jobs()))["in"]
+    values = dict(measure_jobs(checks(cluster).results()))["in"]
     assert values.keys() == (JOB_GAUGES | JOB_COUNTERS).keys()
     assert (values["pull_job_failing"], values["pull_job_failures"]) == (1, 3)
 
@@ -246,7 +242,7 @@ async def test_a_job_needs_attention_once_it_keeps_failing_has_failed_files_or_i
     await cluster.do("PATCH", "/users/ann", read_only=True)
     assert "read-only" in problems(cluster)["broken-jobs"]
     await cluster.do("PATCH", "/jobs/in", enabled=False)
-    assert problems(cluster) == {} and not dict(measure_jobs(monitor(cluster).jobs()))["in"]["pull_job_failing"]
+    assert problems(cluster) == {} and not dict(measure_jobs(checks(cluster).results()))["in"]["pull_job_failing"]
 
 
 @pytest.mark.parametrize("is_retried", [False, True])

@@ -9,11 +9,12 @@ from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH
 from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.feature import RulesFeature
 from raftmft.features.rules.problems import MAX_PROBLEMS
 from raftmft.features.rules.references import rules_naming
 from raftmft.node.keys.vault import Vault
-from raftmft.server.attention.configuration import ConfigurationMonitor
 from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.features import features_of
 
 RULES = "/api/v1/rules"
 HOST = SimpleNamespace(name="n1", commands=("/opt/allowed/",))
@@ -42,7 +43,8 @@ async def add(w, **fields):
 
 
 def broken(w):
-    return [(rule.problems, rule.affects_inspection) for rule in ConfigurationMonitor(w.state, HOST).problems().rules]
+    rules = features_of(w.state, settings=HOST).get(RulesFeature)
+    return [(rule.problems, rule.affects_inspection) for rule in rules.broken()]
 
 
 def records(w):

@@ -4,7 +4,6 @@ import json
 import random
 from dataclasses import asdict
 from itertools import product
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -22,12 +21,12 @@ from raftmft.core.pulls.runs import Report
 from raftmft.core.rules import registry
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls import scheduler
+from raftmft.node.api import checks
 from raftmft.node.runtime.timetable import Timetable
-from raftmft.server.attention import configuration
-from raftmft.server.attention.entries import attention
 from tests.support.node import many_partners
 from tests.support.node.api_world import MEMBERS, NOW_MS
 from tests.support.node.document_world import Cluster
+from tests.support.node.features import attention_of, features_of
 
 A, B, C = PARTNERS = [many_partners.name_of(number) for number in (4, 9, 14)]
 LONG = "l" * (lookups.MAX_PREFIX_BYTES + 1)
@@ -172,22 +171,28 @@ async def test_a_timetable_visits_what_is_due_or_changed_and_everything_after_a_
 
 
 async def test_many_items_are_checked_in_the_background(site, monkeypatch, nursery, autojump_clock):
-    monkeypatch.setattr(configuration, "MAX_CHECKED_AT_ONCE", 2)
-    monitor = configuration.ConfigurationMonitor(site.state, None)
-    (entry,) = attention(site.machine, SimpleNamespace(of=lambda _: {}), monitor.problems(), NOW_MS)
+    monkeypatch.setattr(checks, "MAX_CHECKED_AT_ONCE", 2)
+    features = features_of(site.state)
+    rules, expectations, jobs = kinds = [one.checks for one in features.all() if one.checks is not None]
+    (entry,) = attention_of(features, NOW_MS)
     assert (entry.kind, entry.count) == ("unchecked", 3) and "the rules, expectations and pull jobs" in entry.text
-    nursery.start_soon(monitor.run)
+
+    def unchecked():
+        return [kind.noun for kind in kinds if kind.is_unchecked()]
+
+    for kind in kinds:
+        nursery.start_soon(kind.run)
     await trio.sleep(60)
-    assert not any(monitor.problems()) and list(monitor.jobs()) == PARTNERS
+    assert not attention_of(features, NOW_MS) and list(jobs.results()) == PARTNERS
     site.ok(expectation(site, "e", user=B))
-    assert not monitor.problems().unchecked
-    monkeypatch.setattr(configuration, "OVERDUE_AFTER_S", 0)
     site.ok(c.UserRemove(B))
-    assert len(monitor.problems().unchecked) == 3
+    assert not unchecked()
+    with monkeypatch.context() as later:
+        later.setattr(checks.time, "monotonic", lambda now=checks.time.monotonic(): now + checks.OVERDUE_AFTER_S)
+        assert len(unchecked()) == 3
     await trio.sleep(60)
-    found = monitor.problems()
-    assert ([one.name for one in found.rules], found.expectations, list(found.jobs)) == ([B], ["e"], [B])
-    assert not found.unchecked
-    monkeypatch.setattr(configuration, "is_broken", lambda *_: 1 / 0)
-    await trio.sleep(configuration.REPEAT_AFTER_S)
-    assert monitor.problems().unchecked == ("expectations",)
+    assert (list(rules.problems()), list(expectations.problems()), list(jobs.problems())) == ([B], ["e"], [B])
+    assert not unchecked()
+    monkeypatch.setattr("raftmft.features.expectations.attention.is_broken", lambda *_: 1 / 0)
+    await trio.sleep(checks.REPEAT_AFTER_S)
+    assert unchecked() == ["expectations"]

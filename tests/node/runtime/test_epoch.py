@@ -101,7 +101,7 @@ async def test_a_node_invites_no_clients_between_two_epochs() -> None:
         view=SimpleNamespace(has_quorum=lambda: True, states=dict, arrivals=tuple),
         pressure=SimpleNamespace(activity=lambda: None), replica=SimpleNamespace(can_apply=lambda: False),
         repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0), state=SimpleNamespace(applied=1),
-        replicator=SimpleNamespace(owed=0), _mode=lambda: "active", _is_joined=lambda: True,
+        replicator=SimpleNamespace(owed=0), mode=lambda: "active", _is_joined=lambda: True,
         settings=SimpleNamespace(https_port=0),
         ports=SimpleNamespace(audience=Load().https_audience, ftp_routing=SimpleNamespace(audience=0)))
     await epoch.execute(NoOp())

@@ -1,6 +1,7 @@
 """The status document's `attention` follows the replicated state: each problem appears, and ends when it is fixed."""
 
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -9,11 +10,12 @@ from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.rules import backlog
 from raftmft.core.rules.commands import EventRetry, EventStep
+from raftmft.features.rules.attention import LOST_SHOWN_MS, OVERDUE_MS
+from raftmft.features.rules.feature import RulesFeature
 from raftmft.node.api.outages import Outages
 from raftmft.node.members.status import BrokenRule
-from raftmft.server.attention.configuration import Problems
-from raftmft.server.attention.entries import LOST_SHOWN_MS, OVERDUE_MS, attention
 from tests.support.core.machine_world import content
+from tests.support.node.features import attention_of, features_of
 
 
 @pytest.fixture
@@ -24,9 +26,13 @@ def outages():
 @pytest.fixture
 def entries(r, outages):
     """Returns the entries by kind, as they are this much later."""
-    return lambda after_ms=0, broken=(): {
-        entry.kind: entry
-        for entry in attention(r.machine, outages, Problems(broken, [], {}), r.now_ms + after_ms)}
+    features = features_of(MagicMock(machine=r.machine), outages=outages)
+
+    def entries(after_ms=0, broken=()):
+        features.get(RulesFeature).broken = lambda: broken
+        return {entry.kind: entry for entry in attention_of(features, r.now_ms + after_ms)}
+
+    return entries
 
 
 def fail(r, number, delay_ms=0):
@@ -39,7 +45,7 @@ def test_an_event_needs_attention_once_it_keeps_failing_and_until_it_is_retried(
     for _ in range(3):
         assert not entries()
         fail(r, 1, 1000)
-    assert entries()["retrying-events"][1:] == (
+    assert entries()["retrying-events"][1:5] == (
         1, "1 event of rule r keeps failing and is being retried: HTTP 503",
         "raftmft event list --waiting --rule r", "r")
     fail(r, 1)
@@ -58,7 +64,7 @@ def test_an_old_event_is_overdue_or_retrying_but_not_both(r, entries):
     assert not entries(OVERDUE_MS - 1000)
     late = entries(OVERDUE_MS + 1000)
     assert late["retrying-events"].name == "e"
-    assert late["overdue-events"][1:] == (
+    assert late["overdue-events"][1:5] == (
         4, "4 events of rules a, b, c and 1 more have been waiting for more than 15 minutes.",
         "raftmft event list --waiting", "")
 

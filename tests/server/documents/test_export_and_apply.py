@@ -347,7 +347,8 @@ def test_the_schema_describes_the_file(text: str, is_valid: bool) -> None:
 
 
 def test_plain_commands_and_workers_do_not_import_pydantic() -> None:
-    modules = ["worker.main", "node.host.settings", *(f"cli.{name}" for name in ("user", "rule", "apply", "status"))]
+    commands = ("accounts.user", "rules.rule", "cluster.apply", "cluster.status")
+    modules = ["worker.main", "node.host.settings", *(f"cli.{name}" for name in commands)]
     code = f"import sys, {', '.join(f'raftmft.{name}' for name in modules)}; sys.exit('pydantic' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 

@@ -16,10 +16,11 @@ from raftmft.features.accounts.api.users import UsersApi
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.members.status import Facts
 from raftmft.node.runtime.errors import value_of
-from raftmft.server.admin.impact import ImpactApi
+from raftmft.server.features import FEATURES
 from tests.support.core.machine_world import content, key_line
 from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.node.api_world import Client
+from tests.support.node.features import all_previews
 
 
 class Previewing(Keeps):
@@ -50,8 +51,9 @@ class Previewing(Keeps):
             return Caller(actor, role)
 
         state = SimpleNamespace(machine=self.machine)
-        client = Client([*ImpactApi(state, self, self.facts).operations(), *SharingApi(state, self).operations(),
-                         *UsersApi(state, self).operations()], authenticate)
+        areas = [*all_previews(state, self, self.facts), SharingApi(state, self, FEATURES),
+                 UsersApi(state, self, FEATURES)]
+        client = Client([one for area in areas for one in area.operations()], authenticate)
         client.token = "any"
         return client
 

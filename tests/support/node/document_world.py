@@ -34,8 +34,9 @@ from raftmft.node.runtime.errors import value_of
 from raftmft.server.admin.admins import AdminsApi
 from raftmft.server.admin.config import ConfigApi
 from raftmft.server.admin.documents import DocumentsApi
-from raftmft.server.admin.impact import ImpactApi
+from raftmft.server.features import FEATURES
 from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.features import all_previews
 
 
 class Cluster(World):
@@ -53,13 +54,14 @@ class Cluster(World):
         self.vault = vault = Vault(state, self, lambda: bytes(32))
         self.directories = Directories(state, vault, None)
         self.codes = Codes(state, self, vault, "id-n1")
-        simple = (UsersApi, SharingApi, UserCasApi, BansApi, ConfigApi, ExpectationsApi)
+        simple = (UserCasApi, BansApi, ConfigApi, ExpectationsApi)
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
+                  UsersApi(state, self, FEATURES), SharingApi(state, self, FEATURES),
                   DocumentsApi(state, self, vault), RulesApi(state, self, vault, None), TotpApi(self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
                   ConnectionsApi(self.machine, self, vault, self.settings),
                   PullJobsApi(self.machine, self, None), PullRunsApi(self.machine, self, None),
-                  ImpactApi(state, self, None),
+                  *all_previews(state, self, None),
                   UserOidcApi(state, self, vault), EvidenceApi(state, self, None, vault)]
         self.api = Client([one for theme in themes for one in theme.operations()], self._authenticate)
         self.api.token = "any"

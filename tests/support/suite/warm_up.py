@@ -15,7 +15,6 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from unittest.mock import MagicMock
 
 from raftmft import cli
 from raftmft.cluster import certificates
@@ -76,8 +75,9 @@ def _build_admin_api() -> None:
     from raftmft.node.api import fields
     from raftmft.node.api.operations import build
     from raftmft.server.admin.app import admin_api
+    from scripts.manual.stand_in import stand_in_node
 
-    operations, routes = admin_api(MagicMock())
+    operations, routes = admin_api(stand_in_node())
     build(operations, routes)
     for operation in operations:
         if operation.path.split("/")[3] in ("users", "config", "audit", "sessions", "files", "members"):  # used most

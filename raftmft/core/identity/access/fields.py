@@ -1,6 +1,6 @@
 """Defines the fields of users, groups and folders, and the changes that set them.
 
-Values here are in canonical form. The models in node/resources take their defaults from this table, and convert user
+Values here are in canonical form. The models in node/config take their defaults from this table, and convert user
 input to the canonical form. The fields of an LDAP directory are defined only there.
 """
 

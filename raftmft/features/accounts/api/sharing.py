@@ -12,6 +12,8 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
+from raftmft.features.accounts.impact import dependents_of
+from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
@@ -21,7 +23,6 @@ from raftmft.node.config.tenants import Grant
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.server.impact.access import rule_warnings
 
 _MORE: dict[str, Fields] = {
     GROUP: {"members": [str]},
@@ -36,7 +37,9 @@ _WHICH = (*_HOLDER, *fields_of(Grant, without=(FOLDER, "rights", SUBDIRECTORY)))
 class SharingApi:
     """The operations behind `raftmft group` and `raftmft folder`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds = ()) -> None:
+        """A removal warns about the items of `features` that need what it removes."""
+        self._features = features
         self._catalog, self._managers, self._epoch = state.machine.catalog, state.machine.managers, epoch
         self._state, self._machine = state, state.machine
 
@@ -90,7 +93,7 @@ class SharingApi:
 
     async def _remove(self, kind: str, call: Call) -> Any:
         await self._change("remove", kind, call)
-        return {"warnings": await rule_warnings(self._machine, kind, _name(call), call.actor)}
+        return {"warnings": await dependents_of(self._machine, self._features, kind, _name(call), call.actor)}
 
     async def _join(self, call: Call) -> Any:
         if not call.body["users"]:

@@ -22,7 +22,9 @@ from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
+from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.audit.access import account_state
+from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, limit_field, sort_fields
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
@@ -35,7 +37,6 @@ from raftmft.node.keys.publickeys import read_public_key, read_public_keys
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.server.impact.access import rule_warnings
 from raftmft.text.addresses import networks_text
 
 HASHING = 2
@@ -59,7 +60,9 @@ _LIMITS = (
 class UsersApi:
     """The operations behind `raftmft user`. A manager can use them for the users in its groups."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds = ()) -> None:
+        """A removal warns about the items of `features` that need what it removes."""
+        self._features = features
         self._state, self._epoch = state, epoch
         self._hashing = trio.CapacityLimiter(HASHING)
 
@@ -165,7 +168,8 @@ class UsersApi:
             removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
         else:
             removed = await self._epoch.value(c.UserRemove(name, call.actor))
-        return {**removed, "warnings": await rule_warnings(self._state.machine, terms.USER, name, call.actor)}
+        return {**removed,
+                "warnings": await dependents_of(self._state.machine, self._features, terms.USER, name, call.actor)}
 
     async def _list_keys(self, call: Call) -> Any:
         return {"keys": (await self._show(call))["keys"]}

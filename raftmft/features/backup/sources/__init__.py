@@ -1,7 +1,7 @@
 """Restores files, folders and users from a backup into the running cluster.
 
-The planning and publishing of files is the same as for a restore from versions and trash (node/file_restore/). This
-package adds what differs:
+The planning and publishing of files is the same as for a restore from versions and trash
+(features/retention/file_restore/). This package adds what differs:
 
 - snapshot.py selects a snapshot and reads it through the backup child process
   (features/backup/tasks/restore_source.py).

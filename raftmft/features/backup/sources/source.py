@@ -1,4 +1,6 @@
-"""Presents a tree of a snapshot to the planner and executor of `raftmft file restore` (node/file_restore/)."""
+"""Presents a tree of a snapshot to the planner and executor of `raftmft file restore`
+(features/retention/file_restore/).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads one path of a snapshot, for a restore into the running cluster (node/from_backup/).
+"""Reads one path of a snapshot, for a restore into the running cluster (features/backup/sources/).
 
 The node calls `select` first. The other functions then use the state that it has loaded into the scratch directory.
 """

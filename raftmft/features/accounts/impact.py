@@ -3,31 +3,24 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import EXPECTED_FILES, SHARING
-from raftmft.core.expectations.store import expectation_of
-from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
+from raftmft.core.command import SHARING
+from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER, Fields
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.api_keys import SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
-from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import path_text
-from raftmft.core.options import FTP_CAS_KEY, OPTIONS, PROTOCOLS_KEY
+from raftmft.core.options import OPTIONS, PROTOCOLS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
 from raftmft.core.rules.store import RuleStore
 from raftmft.core.state import Refuse
-from raftmft.features.expectations.references import naming
-from raftmft.features.pulls import impact as pull_jobs
-from raftmft.features.rules.references import rules_naming
+from raftmft.features.base import FeatureKinds, Lookup
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import StateView, plain_part, read_view
-from raftmft.text import certificate_lists
 from raftmft.text.display import counted
 
 _GROUP_LIMITS = ("max_sessions", "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours")
@@ -44,47 +37,25 @@ class Grant(NamedTuple):
     rights: str
 
 
-async def rule_warnings(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
-    """Returns a sentence for each rule, expectation and pull job that needs a user, group or folder. A manager learns
-    only how many there are.
+async def dependents_of(machine: Machine, features: FeatureKinds, kind: str, name: str, actor: str) -> list[str]:
+    """Returns a sentence for each rule, expectation, pull job or other item that needs a user, group or folder. A
+    manager learns only how many there are.
     """
     is_manager = machine.managers.part_of(actor) is not None
-    return await read_view(machine.path, lambda view: dependents(view, kind, name, is_manager))
+    return await read_view(machine.path, lambda view: _dependents(view, features, kind, name, is_manager))
 
 
-def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
-    """The part of `rule_warnings` that runs in a thread."""
-    return [sentence for find in (_of_rules, _of_expectations, _of_jobs)
-            for sentence in find(view, kind, name, is_manager)]
-
-
-def _of_jobs(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
-    catalog = view.catalog
+def _dependents(view: StateView, features: FeatureKinds, kind: str, name: str, is_manager: bool) -> list[str]:
     holders = [(kind, name)] if kind in (USER, GROUP) else [
-        (grant["kind"], grant["name"]) for grant in catalog.grants_of(name)]
+        (grant["kind"], grant["name"]) for grant in view.catalog.grants_of(name)]
     users = {user for holder in holders for user in _users_of(view, *holder)}
-    sentences = list(pull_jobs.target_changes(view.pulls.of_users(users), catalog.show,
-                                              pull_jobs.without(catalog.show, kind, name)))
-    if sentences and is_manager:
-        return [f"This affects {counted(len(sentences), 'pull job')}; ask an administrator to check the jobs."]
-    return sentences
+    naming = [sentence for feature in features for sentence in feature.dependents(view, kind, name, is_manager)]
+    return naming + _stopped(view, features, users, without(view.catalog.show, kind, name), is_manager)
 
 
-def _of_rules(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
-    sentences = [sentence for rule in RuleStore(view.catalog).containing(plain_part(name))
-                 for sentence in rules_naming({rule.name: rule.spec}, kind, name, view.catalog.has)]
-    if sentences and is_manager:
-        return [f"This {kind} is named by {counted(len(sentences), 'rule')}; ask an administrator to check the rules."]
-    return [f"{sentence[0].upper()}{sentence[1:]}." for sentence in sentences]
-
-
-def _of_expectations(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
-    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name),
-                     level=EXPECTED_FILES)
-    sentences = naming(map(expectation_of, rows), kind, name)
-    if sentences and is_manager:
-        return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]
-    return sentences
+def _stopped(view: StateView, features: FeatureKinds, users: Collection[str], afterwards: Lookup,
+             is_manager: bool = False) -> list[str]:
+    return [sentence for feature in features for sentence in feature.stopped_by(view, users, afterwards, is_manager)]
 
 
 def _users_of(view: StateView, kind: str, name: str) -> list[str]:
@@ -130,7 +101,7 @@ def group_removal(view: StateView, name: str) -> Impact:
     return impact
 
 
-def membership_removal(view: StateView, name: str, user: str) -> Impact:
+def membership_removal(view: StateView, features: FeatureKinds, name: str, user: str) -> Impact:
     """Previews taking a user out of a group. Raises Refuse if the user is not in it."""
     view.catalog.require(USER, user)
     view.catalog.require(GROUP, name)
@@ -138,14 +109,14 @@ def membership_removal(view: StateView, name: str, user: str) -> Impact:
         raise Refuse(Code.NOT_FOUND, f"{user} is not in the group {name}; see raftmft group show")
     impact = Impact()
     _leave_group(view, impact, name, [user])
-    impact.warnings += pull_jobs.target_changes(view.pulls.of_users([user]), view.catalog.show,
-                                                pull_jobs.without_membership(view.catalog.show, name, user))
+    impact.warnings += _stopped(view, features, [user], without_membership(view.catalog.show, name, user))
     impact.warnings += [f"Rule {rule.name} applies to group {name}, and may no longer apply to this user."
                         for rule in RuleStore(view.catalog).containing(plain_part(name)) if name in rule.spec["groups"]]
     return impact
 
 
-def revocation(view: StateView, folder: str, kind: str, name: str, at: str | None, path: str | None) -> Impact:
+def revocation(view: StateView, features: FeatureKinds, folder: str, kind: str, name: str, at: str | None,
+               path: str | None) -> Impact:
     """Previews revoking a user's or group's grants. Raises Refuse if none matches."""
     def is_removed(grant: Grant) -> bool:
         return grant[:3] == (kind, name, folder) and at in (None, grant.at) and path in (None, grant.path)
@@ -157,9 +128,9 @@ def revocation(view: StateView, folder: str, kind: str, name: str, at: str | Non
     impact = Impact()
     users = _users_of(view, kind, name)
     add_lost_access(view, impact, users, is_removed)
-    afterwards = pull_jobs.without_grants(view.catalog.show, lambda of_kind, of_name, one: is_removed(
+    afterwards = without_grants(view.catalog.show, lambda of_kind, of_name, one: is_removed(
         Grant(of_kind, of_name, one["folder"], one["at"], one["path"], one["rights"])))
-    impact.warnings += pull_jobs.target_changes(view.pulls.of_users(users), view.catalog.show, afterwards)
+    impact.warnings += _stopped(view, features, users, afterwards)
     return impact
 
 
@@ -182,11 +153,11 @@ def add_ended_sessions(view: StateView, impact: Impact, where: str, *values: obj
                 "Interrupts")
 
 
-def user_disabling(view: StateView, name: str, uid: int, is_manager: bool) -> Impact:
+def user_disabling(view: StateView, features: FeatureKinds, name: str, uid: int, is_manager: bool) -> Impact:
     """Previews disabling a user."""
     impact = Impact()
     add_ended_sessions(view, impact, "uid = ?", uid)
-    impact.warnings += _of_jobs(view, USER, name, is_manager)
+    impact.warnings += _stopped(view, features, [name], without(view.catalog.show, USER, name), is_manager)
     return impact
 
 
@@ -221,29 +192,6 @@ def api_key_revocation(view: StateView, key: ApiKeyRow) -> Impact:
     return impact
 
 
-def link_revocation(view: StateView, link: ShareLink) -> Impact:
-    """Previews the revocation of a share link."""
-    use = f"was last used at {iso(link.used_ms)}" if link.used_ms else "has never been used"
-    impact = Impact(lines=[f"The {link.kind} link of {link.user} to {path_text(link.path)} {use}."])
-    add_ended_sessions(view, impact, "source = ?", link.source)
-    return impact
-
-
-def client_ca_removal(view: StateView, fingerprint: str) -> Impact:
-    """Previews the removal of a CA of FTPS client certificates. Raises Refuse if it is not trusted."""
-    stored = view.rows("SELECT value FROM settings WHERE key = ?", f"config.{FTP_CAS_KEY}")
-    trusted = [certificate_lists.fingerprint_of(one) for (text,) in stored for one in certificate_lists.parse(text)]
-    with suppress(ValueError):
-        fingerprint = certificate_lists.fingerprints_of(fingerprint)
-    if fingerprint not in trusted:
-        raise Refuse(Code.NOT_FOUND, "no trusted CA has this fingerprint; see raftmft ftp client-ca list")
-    impact = Impact(lines=["Certificates of this CA are no longer accepted. Existing sessions continue."])
-    impact.count("authorities", Amount(1))
-    if len(trusted) == 1:
-        impact.lines.append("It is the last CA, so users who need a client certificate cannot log in by FTPS.")
-    return impact
-
-
 def authority_removal(view: StateView, name: str) -> Impact:
     """Previews the removal of a user certificate authority. Raises Refuse if it does not exist."""
     if not view.rows("SELECT 1 FROM user_cas WHERE name = ?", name):
@@ -256,19 +204,6 @@ def authority_removal(view: StateView, name: str) -> Impact:
     if users:
         impact.count("users", Amount(len(users)))
         impact.lines.append(f"May lock out {counted(len(users), 'user')} without a password or key: {some_of(users)}.")
-    return impact
-
-
-def keeper_removal(machine: Machine, name: str) -> Impact:
-    """Previews removing an administrator or revoking a token. `name` is spelled as in the list of keepers."""
-    keepers = {keeper for keeper, counts in machine.retention.keepers.all().items() if counts}
-    impact = Impact()
-    if name in keepers:
-        impact.count("keepers", Amount(1))
-        impact.lines.append(f"{name} stops counting as a keeper, which leaves {counted(len(keepers) - 1, 'keeper')}.")
-        if len(keepers) <= 2:
-            impact.warnings.append("With fewer than two keepers, nobody can release a legal hold or shorten a "
-                                   "write-once period. First name other keepers with raftmft retention keepers.")
     return impact
 
 
@@ -304,3 +239,30 @@ def _add_protocol_changes(view: StateView, impact: Impact, group: str, users: li
                      f"{some_of(names)}." for protocol, names in sorted(losing.items())]
     impact.warnings += [f"{counted(len(names), 'user')} can then also use {protocol.upper()}: {some_of(names)}."
                         for protocol, names in sorted(gaining.items())]
+
+
+def without(lookup: Lookup, kind: str, name: str) -> Lookup:
+    """Returns the configuration as it would be without a user, group or folder."""
+    if kind == FOLDER:
+        return without_grants(lookup, lambda _kind, _name, grant: grant["folder"] == name)
+    return lambda *wanted: None if wanted == (kind, name) else lookup(*wanted)
+
+
+def without_grants(lookup: Lookup, is_removed: Callable[[str, str, Fields], bool]) -> Lookup:
+    """Like `without`. `is_removed` gets the kind and name of a user or group, and one of its grants."""
+    def changed(kind: str, name: str) -> Fields | None:
+        fields = lookup(kind, name)
+        return fields and fields | {"grants": [one for one in fields["grants"] if not is_removed(kind, name, one)]}
+
+    return changed
+
+
+def without_membership(lookup: Lookup, group: str, user: str) -> Lookup:
+    """Like `without`, for one user's membership of a group."""
+    def changed(kind: str, name: str) -> Fields | None:
+        fields = lookup(kind, name)
+        if fields is None or (kind, name) != (USER, user):
+            return fields
+        return fields | {"groups": [one for one in fields["groups"] if one != group]}
+
+    return changed

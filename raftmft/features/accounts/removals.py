@@ -1,22 +1,15 @@
-"""Previews of operations that delete stored data: homes, folders, events and files that are pending inspection."""
+"""Previews of the removal of a user or a shared folder, which deletes its files."""
 
 from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, SAFE_TRASH
-from raftmft.core.connections.registry import in_use
 from raftmft.core.fs.resumable_store import unfinished_sql
-from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import OFF
-from raftmft.core.rules.events import DONE, FAILED, WAITING
-from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.state import Refuse
+from raftmft.core.rules.events import DONE
+from raftmft.features.accounts.impact import add_ended_sessions, add_lost_access
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.config.view import StateView
-from raftmft.server.impact.access import add_ended_sessions, add_lost_access
-from raftmft.text.display import counted
 
 _PENDING = "held JOIN inodes USING (id)"
 
@@ -59,67 +52,6 @@ def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> 
     if not force and (files or restorable):
         impact.refusal = f"the folder {name} is not empty; add --force to delete its files"
     return impact
-
-
-def event_drop(view: StateView, number: int | None, rule: str | None, waiting: bool) -> Impact:
-    """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
-    if number is not None:
-        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size="size", level=AUTOMATION)
-    else:
-        events = view.total("events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED,
-                            size="size", level=AUTOMATION)
-    impact = Impact()
-    impact.lose("events", events)
-    if events.number:
-        impact.lines.append("The remaining actions never run. If a file was deleted or replaced since its event, the "
-                            "event's copy of it is lost.")
-    return impact
-
-
-def connection_removal(machine: Machine, name: str) -> Impact:
-    """Previews `connection remove`. Raises Refuse if there is no such connection."""
-    connection, impact = machine.connections.require(name), Impact()
-    if references := machine.connections.references(name):
-        impact.refusal = in_use(name, references)
-    else:
-        impact.warnings.append(f"Deletes the connection to {connection.url} and its secrets, which no export contains.")
-    return impact
-
-
-def rule_removal(view: StateView, name: str, triggers: list[str], is_enabled: bool, held: Amount) -> Impact:
-    """Previews the removal of a rule. `held` counts the files that wait for its verdict."""
-    impact = Impact()
-    impact.lose("finished_events", view.total("events WHERE rule = ? AND state = ?", name, DONE))
-    if is_enabled:
-        impact.count("rules", Amount(1))
-        impact.lines.append(f"The rule no longer runs on {', '.join(triggers)}.")
-        if INSPECT in triggers:
-            impact.warnings.append(f"Rule {name} inspects uploads; they will be published without that inspection.")
-    if held.number:
-        impact.count("uninspected_files", held)
-        impact.warnings.append(f"This also applies to {held.text('held_files')}.")
-    if unfinished := view.total("events WHERE rule = ? AND state <> ?", name, DONE).number:
-        impact.refusal = (f"the rule has {counted(unfinished, 'unfinished event')}; disable it and wait, or first run "
-                          f"raftmft event drop --rule {name} --waiting")
-    return impact
-
-
-def pending_file_drop(machine: Machine, number: int) -> Impact:
-    """Previews deleting a file that waits for inspection. Raises Refuse if there is none with this id."""
-    row = machine.inspection.pending.get(number)
-    if row is None:
-        raise Refuse(Code.NOT_FOUND, f"there is no pending file {number}; see raftmft inspection list")
-    facts = machine.inspection.case_of_pending(row).facts
-    impact = Impact()
-    impact.lose("held_files", Amount(1, row.size))
-    impact.lines.append(f"The file is {facts['file'] or facts['path']}. Its uploader, {row.user}, is not notified.")
-    return impact
-
-
-def require_rule(machine: Machine, name: str) -> None:
-    """Raises Refuse unless the rule exists."""
-    if name not in machine.rules.all:
-        raise Refuse(Code.NOT_FOUND, missing("rule", name))
 
 
 def _tree_removal(view: StateView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:

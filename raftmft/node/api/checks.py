@@ -1,4 +1,4 @@
-"""Finds the broken rules and expectations, and the health of all pull jobs, for the status and the metrics.
+"""Checks all items of a kind, such as rules or pull jobs, for the status and the metrics.
 
 A few items of a kind are checked for each request, which therefore sees the current state. More are checked by a walk
 in the background, after the commands that can affect them, and requests get the result of the last complete walk.
@@ -10,20 +10,13 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable
-from functools import partial
 from itertools import islice
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, TypeVar
 
 import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core import commands as c
-from raftmft.features.expectations.references import is_broken
-from raftmft.features.pulls.health import JobSummary, summary_of
-from raftmft.features.rules.problems import RuleChecker
-from raftmft.node.host.clock import now_ms
-from raftmft.node.host.settings import Settings
-from raftmft.node.members.status import BrokenRule
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import contain, note_run
 
@@ -36,26 +29,19 @@ REPEAT_AFTER_S = 600.0
 OVERDUE_AFTER_S = 5.0
 """How long the results may lag behind a change of the configuration without a notice."""
 _ACCOUNTS = (c.Arrange, c.PlanStep, c.UserAdd, c.UserSet, c.UserRemove)
-_JOBS = (c.PullJobSet, c.PullJobRemove)
-_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel)
-"""These are never overdue, because a site with many jobs always has runs that are newer than the last walk."""
 
 
-class Problems(NamedTuple):
-    """The items that need attention, by name. Rules that affect an inspection come first."""
+class ItemChecks(Generic[T]):
+    """Checks one kind of item, which `noun` names in the plural and `raftmft COMMAND list` lists.
 
-    rules: list[BrokenRule]
-    expectations: list[str]
-    jobs: dict[str, JobSummary]
-    unchecked: tuple[str, ...] = ()
-    """The kinds of item, as plural nouns, that may have further problems."""
+    A result may change with one of `commands`, or with the accounts. `begin` returns a function that gives an item's
+    result, or None if it has none. `run` must be running once there are more than MAX_CHECKED_AT_ONCE items.
+    """
 
-
-class _Checks(Generic[T]):
-    """Checks one kind of item. `begin` returns a function that gives an item's result, or None if it has none."""
-
-    def __init__(self, state: ReplicatedState, commands: Iterable[type[c.Command]], names: Callable[[], Iterable[str]],
-                 begin: Callable[[], Callable[[str], T | None]], is_problem: Callable[[T], bool] = bool) -> None:
+    def __init__(self, noun: str, command: str, state: ReplicatedState, commands: Iterable[type[c.Command]],
+                 names: Callable[[], Iterable[str]], begin: Callable[[], Callable[[str], T | None]],
+                 is_problem: Callable[[T], bool] = bool) -> None:
+        self.noun, self.command = noun, command
         self._names, self._begin, self._is_problem = names, begin, is_problem
         self._results: dict[str, T] = {}
         self._problems: dict[str, T] = {}
@@ -125,36 +111,3 @@ class _Checks(Generic[T]):
         self._results, self._problems = results, problems
         self._overdue_s = self._next_overdue_s
         return cpu_s
-
-
-class ConfigurationMonitor:
-    """Needs `run` once there are more than MAX_CHECKED_AT_ONCE items of a kind. `clock` returns Unix milliseconds."""
-
-    def __init__(self, state: ReplicatedState, settings: Settings | None, clock: Callable[[], int] = now_ms) -> None:
-        machine = state.machine
-        self._rules = _Checks[BrokenRule](
-            state, (c.RuleSet, c.ConnectionSet, c.ConfigSet), lambda: machine.rules.all,
-            lambda: RuleChecker(machine, settings).if_broken)
-        self._expectations = _Checks[bool](
-            state, (c.ExpectationSet,), machine.expectations.store.names, lambda: partial(is_broken, machine))
-        self._jobs = _Checks[JobSummary](
-            state, _JOBS, machine.pulls.names, lambda: partial(summary_of, machine, now_ms=clock()),
-            lambda summary: summary.needs_attention)
-        state.subscribe(self._jobs.request_walk, _RUNS)
-
-    def problems(self) -> Problems:
-        """Returns what needs attention."""
-        rules = sorted(self._rules.problems().values(), key=lambda rule: not rule.affects_inspection)
-        kinds = (("rules", self._rules), ("expectations", self._expectations), ("pull jobs", self._jobs))
-        return Problems(rules, list(self._expectations.problems()), self._jobs.problems(),
-                        tuple(noun for noun, checks in kinds if checks.is_unchecked()))
-
-    def jobs(self) -> dict[str, JobSummary]:
-        """Returns the summaries of all jobs, by name."""
-        return self._jobs.results()
-
-    async def run(self) -> None:
-        """Keeps the results up to date until cancelled."""
-        async with trio.open_nursery() as nursery:
-            for checks in (self._rules, self._expectations, self._jobs):
-                nursery.start_soon(checks.run)

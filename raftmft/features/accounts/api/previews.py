@@ -1,0 +1,125 @@
+"""Admin API operations that preview changes to accounts and credentials."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
+from raftmft.core.identity.credentials.bans import parse_network
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.users import UserRow
+from raftmft.core.outcome import Code
+from raftmft.features.accounts import impact, removals
+from raftmft.features.accounts.api.api_keys import KEY_ID
+from raftmft.features.base import FeatureKinds
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import ADMIN, OPERATOR, Call, Operation
+from raftmft.node.api.previews import FINGERPRINT, FORCE, Previews, name_field
+from raftmft.node.config.common.spelling import tidy_path
+from raftmft.node.config.impact import Impact
+from raftmft.node.config.view import read_view
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.addresses import network_text
+
+
+class AccountPreviews(Previews):
+    """The previews of commands that take access away."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds) -> None:
+        super().__init__(state, epoch)
+        self._features = features
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        return [
+            self._route("user remove", OPERATOR, self._user_remove, name_field(USER), managers=True),
+            self._route("user disable", OPERATOR, self._user_disable, name_field(USER), managers=True),
+            self._route("user key remove", OPERATOR, self._key_remove, name_field(USER), FINGERPRINT, managers=True),
+            self._route("user api-key revoke", OPERATOR, self._api_key_revoke, name_field(USER), KEY_ID, managers=True),
+            self._route("user-ca remove", OPERATOR, partial(self._by_name, impact.authority_removal),
+                        name_field("certificate authority")),
+            self._route("group remove", OPERATOR, self._group_remove, name_field(GROUP)),
+            self._route("group member remove", OPERATOR, self._member_leave, name_field(GROUP),
+                        Field(USER, "text", "the user's name", required=True)),
+            self._route("folder remove", OPERATOR, self._folder_remove, name_field(FOLDER), FORCE),
+            self._route("folder revoke", OPERATOR, self._revoke, name_field(FOLDER),
+                        Field(USER, "text", "the user whose grants are revoked"),
+                        Field(GROUP, "text", "instead of user: the group whose grants are revoked"),
+                        Field("at", "text", "only the grants at this mount point"),
+                        Field("path", "text", "only the grant for this path inside the folder")),
+            self._route("directory remove", ADMIN, partial(self._by_name, impact.directory_removal),
+                        name_field("LDAP directory")),
+            self._route("ban add", OPERATOR, self._ban,
+                        Field("network", "text", "an address or network", required=True),
+                        FORCE),
+        ]
+
+    async def _user_remove(self, call: Call) -> Impact:
+        name = self._user(call).name
+        return await self._with_dependents(await self._scan(removals.user_removal, name), USER, name, call)
+
+    async def _user_disable(self, call: Call) -> Impact:
+        user = self._user(call)
+        is_manager = self._machine.managers.part_of(call.actor) is not None
+        return await self._scan(impact.user_disabling, self._features, user.name, user.uid, is_manager)
+
+    async def _key_remove(self, call: Call) -> Impact:
+        return impact.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])
+
+    async def _api_key_revoke(self, call: Call) -> Impact:
+        user, key = self._user(call), self._machine.api_keys.get(call.query["id"])
+        if key is None or key.user != user.name:
+            raise Rejected(Code.NOT_FOUND, "the user has no API key with this id; see raftmft user api-key list")
+        return await self._scan(impact.api_key_revocation, key)
+
+    async def _group_remove(self, call: Call) -> Impact:
+        name = composed(call.query["name"])
+        return await self._with_dependents(await self._scan(impact.group_removal, name), GROUP, name, call)
+
+    async def _member_leave(self, call: Call) -> Impact:
+        group = composed(call.query["name"])
+        return await self._scan(impact.membership_removal, self._features, group,
+                                self._known_as(USER, call.query[USER]))
+
+    async def _folder_remove(self, call: Call) -> Impact:
+        name = composed(call.query["name"])
+        restorable = await read_view(self._machine.path, lambda view: sum(
+            view.fs.namespace.gate.restorable_count(tree)
+            for tree, in view.catalog.rows("SELECT id FROM folders WHERE name = ?", name)))
+        result = await self._scan(removals.folder_removal, name, call.query.get("force", False), restorable)
+        return await self._with_dependents(result, FOLDER, name, call)
+
+    async def _revoke(self, call: Call) -> Impact:
+        query = call.query
+        if (USER in query) == (GROUP in query):
+            raise BadRequest("give either a user or a group")
+        kind = USER if USER in query else GROUP
+        at, path = (tidy_path(query[part]) if part in query else None for part in ("at", "path"))
+        return await self._scan(impact.revocation, self._features, composed(query["name"]), kind,
+                                self._known_as(kind, query[kind]),
+                                at, path)
+
+    async def _ban(self, call: Call) -> Impact:
+        try:
+            network = parse_network(network_text(call.query["network"]))
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        return await self._scan(impact.ban, network, call.query.get("force", False))
+
+    def _user(self, call: Call) -> UserRow:
+        """Returns the user that the request names. For a manager, users outside its groups do not exist."""
+        managers, name = self._machine.managers, self._known_as(USER, call.query["name"])
+        row = self._machine.users.get(name)
+        if row is None or not managers.has(managers.part_of(call.actor), name):
+            raise Rejected(Code.NO_USER, missing(USER, name))
+        return row
+
+    def _known_as(self, kind: str, name: str) -> str:
+        return name if self._machine.catalog.has(kind, name) else composed(name)
+
+    async def _with_dependents(self, result: Impact, kind: str, name: str, call: Call) -> Impact:
+        result.warnings[:0] = await impact.dependents_of(self._machine, self._features, kind, name, call.actor)
+        return result

@@ -1,0 +1,124 @@
+"""Declares accounts, and the credentials and restrictions that apply to all of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Any
+
+from raftmft.core.command import WEB_ACCESS
+from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
+from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.features.accounts import access_document, export
+from raftmft.features.accounts.api.api_keys import ApiKeysApi
+from raftmft.features.accounts.api.bans import BansApi
+from raftmft.features.accounts.api.directories import DirectoriesApi
+from raftmft.features.accounts.api.previews import AccountPreviews
+from raftmft.features.accounts.api.sessions import SessionsApi
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.sheet import SheetApi
+from raftmft.features.accounts.api.totp import TotpApi
+from raftmft.features.accounts.api.user_cas import UserCasApi
+from raftmft.features.accounts.api.user_oidc import UserOidcApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failing_directories
+from raftmft.features.accounts.model import Ban, ProviderInFile, UserCa, UserProviderInFile
+from raftmft.features.accounts.web.self_service import SelfService
+from raftmft.features.accounts.web.sign_ins import SignIns
+from raftmft.features.accounts.web.single_sign_on import SingleSignOn
+from raftmft.features.base import Feature, Node
+from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.operations import Operation
+from raftmft.node.auth.directory.model import DirectoryInFile, DirectoryModel
+from raftmft.node.config.sections import Omission, Section
+from raftmft.node.config.tenants import MODELS, Grant, UserInFile
+from raftmft.node.runtime.tasks import Task
+from raftmft.wire.worker.https_logins import SIGN_IN
+
+GAUGES = {
+    "directories_failing": "LDAP directories with a server that is unavailable to some member",
+}
+
+
+class AccountsFeature(Feature):
+    """Users, groups, folders and LDAP directories. server/documents/planning.py plans them before all else."""
+
+    sections = {
+        "folders": Section(MODELS[FOLDER], "shared folders, by name", partial(export.export_tenants, FOLDER)),
+        "groups": Section(MODELS[GROUP], "groups, by name", partial(export.export_tenants, GROUP)),
+        "directories": Section(DirectoryInFile, "LDAP directories, by name", partial(export.export_tenants, DIRECTORY),
+                               needs_admin=True),
+        "users": Section(UserInFile, "users, by name", partial(export.export_tenants, USER))}
+    exported_tables = ("users", "user_keys", "totp", "terms", "folders", "memberships", "grants")
+    omissions = (Omission("api_keys", "API keys of users",
+                          "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
+                          "create new ones with raftmft user api-key create", WEB_ACCESS),)
+    forms = {**MODELS, "grant": Grant, "directory": DirectoryModel}
+    gauges = GAUGES
+    omitted_secrets = staticmethod(export.secrets_of_tenants)
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self._monitor = DirectoryMonitor(node.logins.directories, node.outages,
+                                         lambda: self._machine.settings.is_paused)
+        node.state.subscribe(self._monitor.configuration_changed, (Arrange, PlanStep))
+
+    def tasks(self) -> list[Task]:
+        return [Task("directory-checks", self._monitor.run)]
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        state, epoch, kinds = node.state, node.epoch, node.features.kinds
+        sheet = SheetApi(self._machine, epoch, node.host_keys.list, node.ports.urls, node.ports.ftp_members.collect)
+        return [*UsersApi(state, epoch, kinds).operations(), *sheet.operations(),
+                *TotpApi(node.logins.codes).operations(), *ApiKeysApi(state, epoch).operations(),
+                *SessionsApi(state, epoch).operations(), *SharingApi(state, epoch, kinds).operations(),
+                *DirectoriesApi(state, epoch, node.logins.directories).operations(),
+                *AccountPreviews(state, epoch, kinds).operations()]
+
+    def attention(self, now_ms: int) -> Iterator[Entry]:
+        return failing_directories(self._machine, self._node.outages)
+
+    def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        return {"directories_failing": count_of(status, "directory")}
+
+
+class SignInFeature(Feature):
+    """Certificate authorities for users, bans, single sign-on, and the sign-ins and self-service of the web client."""
+
+    sections = {
+        "user_cas": Section(UserCa, "certificate authorities for user logins, by name", export.export_user_cas),
+        "bans": Section(Ban, "permanent bans, by address or network", export.export_bans),
+        "oidc": Section(ProviderInFile, "the OpenID Connect provider", export.export_provider, needs_admin=True,
+                        is_named=False),
+        "user_oidc": Section(UserProviderInFile, "the users' OpenID Connect provider", export.export_user_provider,
+                             needs_admin=True, is_named=False, level=WEB_ACCESS)}
+    exported_tables = ("user_cas", "revoked_proofs", "bans", "provider", "user_provider")
+    omissions = (
+        Omission("bans", "temporary bans", "SELECT network FROM bans WHERE until_ms > (SELECT time_ms FROM clock)",
+                 "see raftmft ban list"),
+        Omission("revoked_proofs", "revocations of removed certificate authorities",
+                 "SELECT DISTINCT authority FROM revoked_proofs "
+                 "WHERE authority NOT IN (SELECT fingerprint FROM user_cas)",
+                 "revoke them again if you add such an authority"),
+        Omission("user_subjects", "identities that are bound to users",
+                 "SELECT name FROM user_subjects JOIN users USING (uid)",
+                 "another cluster binds each user at the first single sign-on", WEB_ACCESS))
+    plan = staticmethod(access_document.plan_all)
+    omitted_secrets = staticmethod(export.secrets_of_providers)
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        state, epoch, logins, https = node.state, node.epoch, node.logins, node.https_services
+        self._sign_ins = sign_ins = SignIns(state, epoch, logins)
+        https.logins.verifiers[SIGN_IN] = sign_ins.verify
+        https.handlers += [sign_ins, SelfService(state, epoch, logins, sign_ins, node.vault),
+                           SingleSignOn(state, epoch, logins, sign_ins, node.vault, node.keys.present)]
+
+    def tasks(self) -> list[Task]:
+        return [Task("web-sign-ins", self._sign_ins.run)]
+
+    def operations(self) -> list[Operation]:
+        state, epoch = self._node.state, self._node.epoch
+        return [*UserOidcApi(state, epoch, self._node.vault).operations(), *UserCasApi(state, epoch).operations(),
+                *BansApi(state, epoch).operations()]

@@ -1,0 +1,150 @@
+"""Declares backups, and the restores of files, accounts and clusters from them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, Protocol
+
+import trio
+
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repairer import Repairer
+from raftmft.core.backup.jobs import Job
+from raftmft.core.command import FULL_BACKUPS
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pause import Pause
+from raftmft.features.audit.feature import AuditFeature
+from raftmft.features.backup import metrics
+from raftmft.features.backup.access import TargetAccess
+from raftmft.features.backup.api import BackupTargetsApi
+from raftmft.features.backup.checks import backup_findings, pause_findings
+from raftmft.features.backup.health import describe_targets, has_good_backup
+from raftmft.features.backup.key_export import key_export_status
+from raftmft.features.backup.recreation_api import RecreationApi
+from raftmft.features.backup.restore.source import BackupSource
+from raftmft.features.backup.restore.wiring import Restoring
+from raftmft.features.backup.restore_api import RestoreApi
+from raftmft.features.backup.run import RunServices
+from raftmft.features.backup.service import BackupService
+from raftmft.features.backup.sources.chunks import ChunkImport
+from raftmft.features.backup.sources.recreation import Recreation
+from raftmft.features.backup.sources.source import BackupSources
+from raftmft.features.backup.state_api import BackupsApi
+from raftmft.features.backup.uploader import Uploader
+from raftmft.features.base import Feature, Labeled, Node
+from raftmft.features.retention.feature import RetentionFeature
+from raftmft.node.api.finding import Finding
+from raftmft.node.api.operations import Operation
+from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.locator import ChunkLocator
+from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.config.impact import Impact
+from raftmft.node.config.sections import Omission
+from raftmft.node.runtime.tasks import Task
+from raftmft.raft.checkpointer import Checkpointer
+from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.raft.snapshotter import Snapshotter
+from raftmft.store.disk import SegmentStore
+
+PROGRESS_LIMIT_S = 0.5
+
+
+class StorageNode(Node, Protocol):
+    """Backups also need the node's chunk store and its Raft snapshots."""
+
+    storage: SegmentStore
+    local_chunks: LocalChunks
+    logged: LoggedChunks
+    in_use: InUse
+    locator: ChunkLocator
+    coverage: Coverage
+    repairer: Repairer
+    repair_mark: Marker
+    restore_source: BackupSource
+    snapshots: SnapshotFolder
+    snapshotter: Snapshotter
+    checkpointer: Checkpointer
+
+    async def copies_on_any(self, ids: list[bytes], presumed: Collection[str] = ()) -> list[int]:
+        """Counts the copies of each chunk on the other members."""
+
+
+class BackupFeature(Feature):
+    """`restoring` copies the content of a restored cluster from its backup."""
+
+    omissions = (Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
+                          "add them with raftmft backup target add, which needs their passphrases", FULL_BACKUPS),)
+    gauges = metrics.GAUGES
+    labeled = Labeled("target", metrics.TARGET_GAUGES, metrics.TARGET_COUNTERS)
+    _node: StorageNode
+
+    def __init__(self, node: StorageNode) -> None:
+        super().__init__(node)
+        machine, epoch, view = self._machine, node.epoch, node.view
+        access = TargetAccess(machine, node.vault, node.settings, node.data_dir)
+        uploader = Uploader(machine, epoch, node.links, access, node.local_chunks, node.fetcher)
+        self._service = BackupService(
+            RunServices(node.me, machine, epoch, node.driver, view, node.keys, node.in_use, uploader, node.snapshotter,
+                        node.checkpointer), node.state, node.links, access)
+        self.restoring = Restoring(node.me, node.state, epoch, node.links, view, node.restore_source, node.storage,
+                                   node.space, node.fetcher, node.repair_mark, access, node.vault, node.logged.is_here,
+                                   node.copies_on_any, node.repairer.check_all)
+        sources = BackupSources(machine, access, ChunkImport(
+            node.me, machine, epoch, node.fetcher, node.coverage, node.in_use, node.locator,
+            lambda: [member.id for member in view.members() if view.alive(member.id)], node.vault.content_keys))
+        node.features.get(RetentionFeature).restores.open_backup = sources.open
+        self._recreation = Recreation(node.state, epoch, node.vault, sources.open_tree)
+
+    def tasks(self) -> list[Task]:
+        return [*self._service.tasks(), *self.restoring.tasks()]
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
+        return [*RecreationApi(self._recreation).operations(),
+                *BackupsApi(state, epoch, node.snapshotter, node.snapshots, reader).operations(),
+                *BackupTargetsApi(self._machine, epoch, self._service).operations(),
+                *RestoreApi(state, epoch, self._service.access).operations()]
+
+    def extend_status(self, status: dict[str, Any], now_ms: int) -> None:
+        status["backups"] = describe_targets(self._machine, now_ms)
+        status["key_export"] = key_export_status(self._machine.settings, has_good_backup(self._machine))
+        status |= self.restoring.describe()
+        if status["restore"]:
+            status["reasons"].append(status["restore"]["text"])
+            status["can_lose"]["disks"] = 0  # without the backup
+            status["verdict"] = "degraded" if status["verdict"] == "ok" else status["verdict"]
+        of_targets = [warning for target in status["backups"] for warning in target["warnings"]]
+        for warning in filter(None, [*of_targets, status["key_export"]["warning"]]):
+            status["reasons"].append(warning)
+            status["configuration_warnings"].append(warning)
+
+    async def live_status(self) -> dict[str, Any]:
+        """Returns the progress of the running jobs by id. A member that is slow to answer is left out."""
+        progress = {}
+
+        async def ask(job: Job) -> None:
+            progress[job.id] = await self._service.progress_of(job)
+
+        with trio.move_on_after(PROGRESS_LIMIT_S):
+            async with trio.open_nursery() as nursery:
+                for job in self._machine.backups.running():
+                    nursery.start_soon(ask, job)
+        return {"backup_progress": progress}
+
+    def findings(self, now_ms: int) -> list[Finding]:
+        return [*pause_findings(self._machine), *backup_findings(self._machine, now_ms)]
+
+    def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        return metrics.measure(status)
+
+    def measure_labeled(self) -> Iterable[tuple[str, Mapping[str, float]]]:
+        return metrics.measure_targets(self._machine).items()
+
+    @staticmethod
+    async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
+        impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster "
+                            "will write to it and prune it, and the old cluster will be refused."
+                            for target in machine.backups.targets()]

@@ -1,0 +1,202 @@
+"""The declaration of a feature, and the parts of a node that a feature may use.
+
+docs/internals/adding-a-feature.md has an example. The class attributes and static methods of a Feature describe it
+without a running node, for the configuration document, the previews and the reference pages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, cast
+
+import trio
+
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.links import PeerLinks
+from raftmft.core.identity.access.fields import Fields
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pause import Pause
+from raftmft.node.api.attention import Entry
+from raftmft.node.api.checks import ItemChecks
+from raftmft.node.api.finding import Finding
+from raftmft.node.api.operations import Operation
+from raftmft.node.api.outages import Outages
+from raftmft.node.auth.logins import Logins
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.presence import Presence
+from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.config.common.model import Resource
+from raftmft.node.config.impact import Impact
+from raftmft.node.config.plan import Plan
+from raftmft.node.config.sections import Export, Omission, Section
+from raftmft.node.config.view import StateView
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.keys.hostkeys import HostKeys
+from raftmft.node.keys.vault import Vault
+from raftmft.node.listener.ports import ClientPorts
+from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import Task
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.https.services import HttpsServices
+from raftmft.node.services.inspector import Inspector
+from raftmft.node.workers.workers import Workers
+from raftmft.raft.driver import RaftDriver
+
+F = TypeVar("F", bound="Feature")
+Lookup = Callable[[str, str], Fields | None]
+"""Returns the fields of a user, group or folder by its kind and name, or None if it does not exist."""
+
+
+class Node(Protocol):
+    """The parts of a node (server/components.py) that features use.
+
+    `workers`, `ports` and `host_keys` are created after the features, so a constructor must not read them.
+    """
+
+    me: str
+    settings: Settings
+    data_dir: DataDir
+    had_crashed: bool
+    stop: trio.Event
+    state: ReplicatedState
+    driver: RaftDriver
+    epoch: Epoch
+    view: ClusterView
+    links: PeerLinks
+    outages: Outages
+    keys: ClusterKeys
+    vault: Vault
+    space: DiskSpace
+    fetcher: Fetcher
+    contents: Contents
+    presence: Presence
+    logins: Logins
+    bandwidth: Bandwidth
+    https_services: HttpsServices
+    inspector: Inspector
+    workers: Workers
+    ports: ClientPorts
+    host_keys: HostKeys
+    features: FeatureSet
+
+    def is_leader(self) -> bool:
+        """Returns whether this member is the Raft leader."""
+
+    def mode(self) -> str:
+        """Returns this member's mode, such as "witness"."""
+
+    def certificate_expiries(self) -> dict[str, float]:
+        """Returns when the certificates of this node's ports and of the CA expire, in Unix time, by description."""
+
+
+class Labeled(NamedTuple):
+    """Metrics that have one sample for each item, with the item's name as the value of `label`."""
+
+    label: str
+    gauges: Mapping[str, str]
+    counters: Mapping[str, str]
+
+
+class Feature:
+    """A feature overrides what it needs. Its constructor creates its services, and must not wait or do I/O."""
+
+    sections: ClassVar[Mapping[str, Section]] = {}
+    """Its sections of the configuration document."""
+    exported_tables: ClassVar[tuple[str, ...]] = ()
+    """The tables of the state that those sections contain."""
+    omissions: ClassVar[tuple[Omission, ...]] = ()
+    """The configuration that an export does not contain."""
+    forms: ClassVar[Mapping[str, type[Resource]]] = {}
+    """The models from which the panel builds forms."""
+    gauges: ClassVar[Mapping[str, str]] = {}
+    counters: ClassVar[Mapping[str, str]] = {}
+    """The help text of each metric, by its name without the prefix `raftmft_`."""
+    labeled: ClassVar[Labeled | None] = None
+    checks: ItemChecks[Any] | None = None
+    """The checks of its items. The node runs them, and reports when they are overdue."""
+
+    def __init__(self, node: Node) -> None:
+        self._node, self._machine = node, node.state.machine
+
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks, which start once the node can propose commands."""
+        return []
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations of the admin API. All features and parts of the node exist by then."""
+        return []
+
+    def attention(self, now_ms: int) -> Iterable[Entry]:
+        """Returns the problems that `raftmft status` reports. See node/api/attention.py for the limits."""
+        return ()
+
+    def extend_status(self, status: dict[str, Any], now_ms: int) -> None:
+        """Adds keys or warnings to the status document."""
+
+    async def live_status(self) -> dict[str, Any]:
+        """Returns further keys of the events that open panels receive. It must not wait for a quorum."""
+        return {}
+
+    def findings(self, now_ms: int) -> list[Finding]:
+        """Returns lines of `raftmft doctor`."""
+        return []
+
+    def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        """Returns the values of `gauges` and `counters`. The cost must not grow with the number of files."""
+        return {}
+
+    def measure_labeled(self) -> Iterable[tuple[str, Mapping[str, float]]]:
+        """Yields the name of each item, with its values of the metrics in `labeled`."""
+        return ()
+
+    @staticmethod
+    def plan(plan: Plan) -> None:
+        """Adds the steps that make its sections match the document. It runs in a thread, and raises ValueError."""
+
+    @staticmethod
+    def omitted_secrets(export: Export) -> Iterable[str]:
+        """Returns a line for each kind of secret that exists and that the export does not contain."""
+        return ()
+
+    @staticmethod
+    def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+        """Returns a warning for each item that names a user, group or folder that is being removed. A manager may
+        learn only how many there are.
+        """
+        return []
+
+    @staticmethod
+    def stopped_by(view: StateView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:
+        """Returns a warning for each item that acts as one of `users`, and cannot do so with the rights of
+        `afterwards`.
+        """
+        return []
+
+    @staticmethod
+    async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
+        """Adds what the feature starts to do when the pause of a restored cluster ends."""
+
+
+FeatureKinds = Sequence[type[Feature]]
+
+
+class FeatureSet:
+    """The features of one node. Each is created when it is first needed, so that one can use another."""
+
+    def __init__(self, node: Node, kinds: FeatureKinds) -> None:
+        self._node, self.kinds = node, kinds
+        self._created: dict[type[Feature], Feature] = {}
+
+    def get(self, kind: type[F]) -> F:
+        """Returns one feature."""
+        if kind not in self._created:
+            self._created[kind] = kind(self._node)
+        return cast(F, self._created[kind])
+
+    def all(self) -> list[Feature]:
+        """Returns all features, in the order of `kinds`."""
+        return [self.get(kind) for kind in self.kinds]

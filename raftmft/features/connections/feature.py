@@ -1,0 +1,35 @@
+"""Declares the connections to partners' servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raftmft.core.command import PULL_JOBS
+from raftmft.features.base import Feature
+from raftmft.features.connections import document
+from raftmft.features.connections.api import ConnectionsApi
+from raftmft.features.connections.impact import ConnectionPreviews
+from raftmft.features.connections.model import ConnectionInFile
+from raftmft.node.api.operations import Operation
+from raftmft.node.config.impact import some_of
+from raftmft.node.config.sections import SECRETS, Export, Section
+
+
+class ConnectionsFeature(Feature):
+    """Pull jobs and the action `push` use the connections."""
+
+    sections = {"connections": Section(ConnectionInFile, "connections to partners' servers, by name",
+                                       document.export_connections, needs_admin=True, level=PULL_JOBS)}
+    exported_tables = ("connections",)
+    plan = staticmethod(document.plan_all)
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        return [*ConnectionsApi(self._machine, node.epoch, node.vault, node.settings).operations(),
+                *ConnectionPreviews(node.state, node.epoch).operations()]
+
+    @staticmethod
+    def omitted_secrets(export: Export) -> Iterator[str]:
+        if names := export.stored.connections:
+            yield (f"secrets of connections ({some_of(names)}): for another cluster, provide the files in "
+                   f"{SECRETS}/connections/")

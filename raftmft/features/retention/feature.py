@@ -1,0 +1,52 @@
+"""Declares retention, and the restores of files from it."""
+
+from __future__ import annotations
+
+from raftmft.core.command import AUTOMATION
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pause import Pause
+from raftmft.features.base import Feature, Node
+from raftmft.features.retention import document
+from raftmft.features.retention.api import RetentionApi
+from raftmft.features.retention.expiry import RetentionDuty
+from raftmft.features.retention.file_restore.job import Services
+from raftmft.features.retention.file_restore.service import FileRestores
+from raftmft.features.retention.file_restore_api import FileRestoresApi
+from raftmft.features.retention.impact import add_resumed_expiry
+from raftmft.features.retention.model import RetentionPolicy
+from raftmft.features.retention.previews import RetentionPreviews
+from raftmft.node.api.operations import Operation
+from raftmft.node.config.impact import Impact
+from raftmft.node.config.sections import Omission, Section
+from raftmft.node.config.view import read_view
+from raftmft.node.runtime.tasks import Task
+
+
+class RetentionFeature(Feature):
+    """server/documents/planning.py plans the policies together with the accounts that they protect."""
+
+    sections = {"retention": Section(RetentionPolicy, "retention policies, by /:FOLDER or /USER",
+                                     document.export_policies, needs_admin=True)}
+    exported_tables = ("policies",)
+    omissions = (
+        Omission("keepers", "keepers", "SELECT name FROM keepers",
+                 "name them with raftmft retention keepers before you apply a write-once policy", AUTOMATION),
+        Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", AUTOMATION))
+    forms = {"retention": RetentionPolicy}
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self.restores = FileRestores(Services(self._machine, node.epoch, node.presence, node.inspector,
+                                              node.data_dir.state.parent))
+
+    def tasks(self) -> list[Task]:
+        return [*RetentionDuty(self._node.state, self._node.epoch).tasks(), Task("file-restores", self.restores.run)]
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        return [*RetentionApi(node.state, node.epoch, node.presence).operations(),
+                *FileRestoresApi(self.restores).operations(), *RetentionPreviews(node.state, node.epoch).operations()]
+
+    @staticmethod
+    async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
+        await read_view(machine.path, lambda view: add_resumed_expiry(impact, view, now_ms))

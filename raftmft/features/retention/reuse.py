@@ -1,0 +1,39 @@
+"""Checks that the content of a retained version still exists before it is restored (node/chunks/presence.py)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from raftmft.cluster.walks import Walk
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Rejection
+from raftmft.core.retention.commands import FileRestore
+from raftmft.node.chunks.presence import Presence
+
+MAX_CANDIDATES = 1000
+"""The number of retained versions of one path that are read at a time."""
+
+
+async def checked_restore(machine: Machine, presence: Presence, command: FileRestore) -> FileRestore:
+    """Returns the command with the version that was checked, so that no other one is restored.
+
+    Call it after a barrier. Raises as Presence.require does.
+    """
+    version = await _version_to_restore(machine, command)
+    if version is None:
+        return command
+    await presence.require(machine.browser.kept_content(version),
+                                 f"version {version} of {command.path}")
+    return replace(command, version=version)
+
+
+async def _version_to_restore(machine: Machine, command: FileRestore) -> int | None:
+    """The requested version, or else the one that was removed or replaced last; None if it is not kept."""
+    candidates, after = [], -1 << 63
+    while page := machine.retention.trash_store.kept(command.path, trash=False, after=after, limit=MAX_CANDIDATES):
+        if isinstance(page, Rejection):
+            return None
+        candidates += [(row["at"], row["version"]) async for row in Walk().over(page)
+                       if command.version in (0, row["version"])]
+        after = page[-1]["version"]
+    return max(candidates)[1] if candidates else None

@@ -1,0 +1,105 @@
+"""The problems of rules, their events and inspections that need attention."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from raftmft.core import commands as c
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.backlog import Backlog, Delayed
+from raftmft.features.rules.problems import RuleChecker
+from raftmft.node.api.attention import CLIENTS_FAIL, Entry, clipped_error, command_for, named, only
+from raftmft.node.api.checks import ItemChecks
+from raftmft.node.api.outages import INSPECTOR, Outages
+from raftmft.node.host.settings import Settings
+from raftmft.node.members.status import BrokenRule
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.ages import age_text
+from raftmft.text.display import counted
+
+RETRYING_AFTER_ATTEMPTS = 3
+OVERDUE_MS = 15 * 60_000
+"""An event that is not done after this time is overdue, and so is a pending file without a verdict."""
+LOST_SHOWN_MS = 24 * 3_600_000
+
+
+def rule_checks(state: ReplicatedState, settings: Settings | None) -> ItemChecks[BrokenRule]:
+    """Returns the checks that find the broken rules."""
+    machine = state.machine
+    return ItemChecks("rules", "rule", state, (c.RuleSet, c.ConnectionSet, c.ConfigSet), lambda: machine.rules.all,
+                      lambda: RuleChecker(machine, settings).if_broken)
+
+
+def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], now_ms: int) -> list[Entry]:
+    """Returns at most one entry of each kind. The queries are bounded by MAX_PENDING and MAX_EVENTS_EXAMINED."""
+    backlog = machine.backlog
+    return [*_failing_inspectors(machine, outages), *_stuck_inspections(machine, now_ms), *_failed_events(backlog),
+            *_lost_events(backlog, now_ms), *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
+            *_broken_rules(broken)]
+
+
+def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
+    errors = {name: outage.error for name, by_member in sorted(outages.of(INSPECTOR).items())
+              for outage in by_member.values()
+              if (rule := machine.rules.all.get(name)) is not None and rule.version == outage.version}
+    if errors:
+        first = next(iter(errors))
+        yield Entry("failing-inspectors", len(errors),
+                    f"Uploads are being refused because {named('rule', errors)} cannot inspect them: "
+                    f"{clipped_error(errors[first])}", command_for("rule show", first), only(errors), CLIENTS_FAIL)
+
+
+def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:
+    count, since_ms, error = machine.inspection.pending.stuck(before_ms=now_ms - OVERDUE_MS)
+    if count:
+        age = age_text(max(0, now_ms - since_ms) // 1000)
+        text = f"{counted(count, 'file is', 'files are')} stuck in inspection{'' if count == 1 else ', the oldest'}"
+        yield Entry("stuck-inspections", count, f"{text} for {age}{': ' + clipped_error(error) if error else '.'}",
+                    "raftmft inspection list")
+
+
+def _failed_events(backlog: Backlog) -> Iterator[Entry]:
+    if failed := backlog.failed():
+        count = sum(failed.values())
+        yield Entry("failed-events", count, f"{counted(count, 'event')} of {named('rule', failed)} failed and will "
+                    "not be retried automatically.", _event_list("--failed", failed), only(failed))
+
+
+def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
+    if lost := backlog.lost(since_ms=now_ms - LOST_SHOWN_MS):
+        count = sum(lost.values())
+        yield Entry("lost-events", count, f"The queue of {named('rule', lost)} was full within the last 24 hours; "
+                    f"{counted(count, 'event has', 'events have')} been lost in total.", "raftmft rule list",
+                    only(lost))
+
+
+def _delayed_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
+    retrying, overdue = backlog.delayed(RETRYING_AFTER_ATTEMPTS, before_ms=now_ms - OVERDUE_MS)
+    if retrying.by_rule:
+        yield _delayed("retrying-events", retrying, "keeps failing and is", "keep failing and are",
+                       f"being retried: {clipped_error(retrying.error)}")
+    if overdue.by_rule:
+        yield _delayed("overdue-events", overdue, "has", "have",
+                       f"been waiting for more than {OVERDUE_MS // 60_000} minutes.")
+
+
+def _delayed(kind: str, events: Delayed, singular: str, plural: str, rest: str) -> Entry:
+    count, rules = sum(events.by_rule.values()), events.by_rule
+    text = (f"{'At least ' if events.may_be_more else ''}{counted(count, 'event')} of {named('rule', rules)} "
+            f"{singular if count == 1 else plural} {rest}")
+    return Entry(kind, count, text, _event_list("--waiting", rules), only(rules))
+
+
+def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[Entry]:
+    if names := [rule.name for rule in rules]:
+        text = f"The {named('rule', names)} cannot run as configured"
+        if len(rules) == 1:
+            yield Entry("broken-rules", 1, f"{text}: {clipped_error(rules[0].problems[0])}",
+                        command_for("rule show", names[0]),
+                        names[0])
+        else:
+            yield Entry("broken-rules", len(rules), f"{text}.", "raftmft rule list")
+
+
+def _event_list(option: str, rules: Collection[str]) -> str:
+    return command_for(f"event list {option} --rule", name) if (name := only(rules)) else f"raftmft event list {option}"

@@ -1,0 +1,97 @@
+"""Declares rules, their events, and the inspection of uploads."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from raftmft.features.audit.feature import AuditFeature
+from raftmft.features.base import Feature, Node
+from raftmft.features.rules import attention, document, impact
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.delivery import Delivery
+from raftmft.features.rules.events_api import EventsApi
+from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.features.rules.inspection_api import InspectionApi
+from raftmft.features.rules.model import Rule
+from raftmft.features.rules.previews import RulePreviews
+from raftmft.features.rules.reuse import ReuseChecks
+from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.features.transfers.feature import TransfersFeature
+from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.checks import ItemChecks
+from raftmft.node.api.operations import Operation
+from raftmft.node.config.sections import Section
+from raftmft.node.members.status import BrokenRule
+from raftmft.node.runtime.tasks import Task
+
+GAUGES = {
+    "events_waiting": "Events of rules that are queued, running or waiting for a retry, in the whole cluster",
+    "events_failed": "Events that have failed and are not retried automatically; see raftmft event list --failed",
+    "events_missed": "Events that were discarded because the queue of their rule was full",
+    "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest waiting events",
+    "events_overdue": "Events that have waited for more than 15 minutes without an error, among the 1,000 oldest",
+    "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
+    "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
+    "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
+    "inspection_rules_broken": "Broken rules whose inspection or quarantine does not work as configured",
+}
+COUNTERS = {
+    "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
+}
+_FROM_ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events",
+                   "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors"}
+"""The metrics whose value is the count of an entry of `attention`, with that entry's kind."""
+
+
+class RulesFeature(Feature):
+    """The node's file services get their verdicts from `inspector`."""
+
+    sections = {"rules": Section(Rule, "rules and inspections, by name", document.export_rules, needs_admin=True)}
+    exported_tables = ("rules", "rule_specs")
+    forms = {"rule": Rule}
+    gauges, counters = GAUGES, COUNTERS
+    checks: ItemChecks[BrokenRule]
+    plan = staticmethod(document.plan_all)
+    omitted_secrets = staticmethod(document.secrets_of_rules)
+    dependents = staticmethod(impact.dependents)
+    preview_resume = staticmethod(impact.add_resumed_work)
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        view, self._transfers = node.view, node.features.get(TransfersFeature).index
+        self.checks = attention.rule_checks(node.state, node.settings)
+        self.inspector = InspectionRunner(node.me, node.state, node.epoch, node.vault, node.contents, node.settings,
+                                          lambda: [member.id for member in view.storing() if view.alive(member.id)])
+        self.inspector.on_result = node.outages.inspected
+        self._delivery = Delivery(node.me, node.state, Services(
+            self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
+            lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers))
+        self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.dead, node.certificate_expiries)
+
+    def tasks(self) -> list[Task]:
+        return [Task("rule-events", self._delivery.run), Task("rule-schedules", self._scheduler.run),
+                Task("inspections", self.inspector.run)]
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
+        reuse = ReuseChecks(self._machine, node.presence)
+        return [*RulesApi(state, epoch, node.vault, reader, node.settings, self._transfers).operations(),
+                *EventsApi(state, epoch, reuse, reader).operations(), *InspectionApi(state, epoch, reuse).operations(),
+                *RulePreviews(state, epoch).operations()]
+
+    def broken(self) -> list[BrokenRule]:
+        """Returns the rules that cannot run as configured. Those that affect an inspection come first."""
+        return sorted(self.checks.problems().values(), key=lambda rule: not rule.affects_inspection)
+
+    def attention(self, now_ms: int) -> list[Entry]:
+        return attention.entries(self._machine, self._node.outages, self.broken(), now_ms)
+
+    def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        return {**{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
+                **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
+                "inspector_failures": self._node.outages.inspector_failures,
+                "rules_broken": len(status["broken_rules"]),
+                "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"])}

@@ -1,0 +1,113 @@
+"""Previews of what removing a rule, or dropping events or pending files, would delete."""
+
+from __future__ import annotations
+
+import trio
+
+from raftmft.core.command import AUTOMATION
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Code
+from raftmft.core.rules.events import DONE, FAILED, WAITING
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.core.state import Refuse
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import ADMIN, Call, Operation
+from raftmft.node.api.previews import Previews, name_field
+from raftmft.node.config.impact import Amount, Impact
+from raftmft.node.config.view import StateView
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.text.display import counted
+
+PENDING_FILES_PER_TURN = 100
+
+
+class RulePreviews(Previews):
+    """The previews of commands that delete rules, events and pending files."""
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        return [
+            self._route("rule remove", ADMIN, self._rule_remove, name_field("rule")),
+            self._route("event drop", ADMIN, self._event_drop, Field("id", "whole", "the event's id", low=1),
+                        Field("rule", "text", "instead of id: select all failed events of this rule"),
+                        Field("waiting", "flag", "with rule: also select its waiting events")),
+            self._route("inspection drop", ADMIN, self._inspection_drop,
+                        Field("id", "whole", "the pending file's id", required=True, low=1)),
+        ]
+
+    async def _rule_remove(self, call: Call) -> Impact:
+        name, inspection = call.query["name"], self._machine.inspection
+        require_rule(self._machine, name)
+        spec, sizes = self._machine.rules.all[name].spec, []
+        for position, number in enumerate(inspection.pending.owners(), 1):
+            row = inspection.pending.get(number)
+            if row is not None and any(rule.name == name for rule in inspection.case_of_pending(row).rules):
+                sizes.append(row.size)
+            if position % PENDING_FILES_PER_TURN == 0:
+                await trio.lowlevel.checkpoint()
+        return await self._scan(rule_removal, name, spec["on"], spec["enabled"], Amount(len(sizes), sum(sizes)))
+
+    async def _event_drop(self, call: Call) -> Impact:
+        number, rule = call.query.get("id"), call.query.get("rule")
+        if (number is None) == (rule is None):
+            raise BadRequest("give either an event's id or a rule")
+        if rule is not None:
+            require_rule(self._machine, rule)
+        elif self._machine.events.get(call.query["id"]) is None:
+            raise Rejected(Code.NOT_FOUND, missing("event", str(number)))
+        return await self._scan(event_drop, number, rule, call.query.get("waiting", False))
+
+    async def _inspection_drop(self, call: Call) -> Impact:
+        return pending_file_drop(self._machine, call.query["id"])
+
+
+def event_drop(view: StateView, number: int | None, rule: str | None, waiting: bool) -> Impact:
+    """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
+    if number is not None:
+        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size="size", level=AUTOMATION)
+    else:
+        events = view.total("events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED,
+                            size="size", level=AUTOMATION)
+    impact = Impact()
+    impact.lose("events", events)
+    if events.number:
+        impact.lines.append("The remaining actions never run. If a file was deleted or replaced since its event, the "
+                            "event's copy of it is lost.")
+    return impact
+
+
+def rule_removal(view: StateView, name: str, triggers: list[str], is_enabled: bool, held: Amount) -> Impact:
+    """Previews the removal of a rule. `held` counts the files that wait for its verdict."""
+    impact = Impact()
+    impact.lose("finished_events", view.total("events WHERE rule = ? AND state = ?", name, DONE))
+    if is_enabled:
+        impact.count("rules", Amount(1))
+        impact.lines.append(f"The rule no longer runs on {', '.join(triggers)}.")
+        if INSPECT in triggers:
+            impact.warnings.append(f"Rule {name} inspects uploads; they will be published without that inspection.")
+    if held.number:
+        impact.count("uninspected_files", held)
+        impact.warnings.append(f"This also applies to {held.text('held_files')}.")
+    if unfinished := view.total("events WHERE rule = ? AND state <> ?", name, DONE).number:
+        impact.refusal = (f"the rule has {counted(unfinished, 'unfinished event')}; disable it and wait, or first run "
+                          f"raftmft event drop --rule {name} --waiting")
+    return impact
+
+
+def pending_file_drop(machine: Machine, number: int) -> Impact:
+    """Previews deleting a file that waits for inspection. Raises Refuse if there is none with this id."""
+    row = machine.inspection.pending.get(number)
+    if row is None:
+        raise Refuse(Code.NOT_FOUND, f"there is no pending file {number}; see raftmft inspection list")
+    facts = machine.inspection.case_of_pending(row).facts
+    impact = Impact()
+    impact.lose("held_files", Amount(1, row.size))
+    impact.lines.append(f"The file is {facts['file'] or facts['path']}. Its uploader, {row.user}, is not notified.")
+    return impact
+
+
+def require_rule(machine: Machine, name: str) -> None:
+    """Raises Refuse unless the rule exists."""
+    if name not in machine.rules.all:
+        raise Refuse(Code.NOT_FOUND, missing("rule", name))

@@ -1,0 +1,41 @@
+"""Declares share links and request links."""
+
+from __future__ import annotations
+
+import trio
+
+from raftmft.core.command import WEB_ACCESS
+from raftmft.features.base import Feature, Node
+from raftmft.features.share_links.api import ShareLinksApi
+from raftmft.features.share_links.owners import LinkOwners
+from raftmft.features.share_links.previews import LinkPreviews
+from raftmft.features.share_links.proofs import Proofs
+from raftmft.features.share_links.visitors import LinkVisitors
+from raftmft.node.api.operations import Operation
+from raftmft.node.config.sections import Omission
+from raftmft.node.runtime.tasks import Task
+from raftmft.wire.worker.https_logins import LINK
+
+
+class ShareLinksFeature(Feature):
+    """Serves the links' owners and visitors on the HTTPS port."""
+
+    omissions = (Omission("share_links", "share and request links of users",
+                          "SELECT DISTINCT name FROM share_links JOIN users USING (uid)",
+                          "their owners must create new ones", WEB_ACCESS),)
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
+        self._visitors = LinkVisitors(self._machine, node.epoch, node.me, Proofs(node.keys.present), node.vault,
+                                      node.settings, hashing)
+        node.https_services.logins.verifiers[LINK] = self._visitors.verify
+        node.https_services.handlers += [self._visitors, LinkOwners(self._machine, node.epoch, node.settings, hashing)]
+
+    def tasks(self) -> list[Task]:
+        return [Task("share-links", self._visitors.run)]
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        return [*ShareLinksApi(node.state, node.epoch, node.settings).operations(),
+                *LinkPreviews(node.state, node.epoch).operations()]

@@ -1,0 +1,36 @@
+"""Declares the index of transfers, with their timelines, receipts and reports."""
+
+from __future__ import annotations
+
+from raftmft.features.audit.feature import AuditFeature
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.base import Feature, Node
+from raftmft.features.transfers.api import TransfersApi
+from raftmft.features.transfers.events_api import EventTransfersApi
+from raftmft.features.transfers.reports_api import ReportsApi
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.api.operations import Operation
+from raftmft.node.members.copies import WITNESS
+from raftmft.node.runtime.tasks import Task
+
+
+class TransfersFeature(Feature):
+    """The `index` also speeds up searches of the audit log."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self.index = Transfers(node.data_dir.transfer_index, node.state, node.epoch.barrier,
+                               AuditReader(self._machine.path, node.fetcher.read), lambda: node.space.disk,
+                               lambda: node.mode() == WITNESS, node.had_crashed)
+        self._audit = node.features.get(AuditFeature)
+        self._audit.pack_filter = self.index.pack_filter
+
+    def tasks(self) -> list[Task]:
+        return [Task("transfer-index", self.index.run)]
+
+    def operations(self) -> list[Operation]:
+        node = self._node
+        reports = ReportsApi(node.state, self.index, self._audit.reader, self._audit.evidence.signing_key,
+                             node.contents.read)
+        return [*EventTransfersApi(self.index).operations(), *TransfersApi(node.state, self.index).operations(),
+                *reports.operations()]

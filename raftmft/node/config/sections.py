@@ -1,0 +1,59 @@
+"""What a feature declares about its part of the configuration document of `raftmft export` and `raftmft apply`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftmft.core.command import BASELINE
+from raftmft.core.identity.access.fields import Fields
+from raftmft.node.config.common.model import Resource
+from raftmft.node.config.common.references import FILE
+from raftmft.node.config.keyring import Keyring
+from raftmft.node.config.stored import Stored
+
+SECRETS = "secrets"
+"""The directory that references point to, beside the document."""
+
+
+class Export(NamedTuple):
+    """An export in progress. With `hashes`, it includes the users' password hashes."""
+
+    stored: Stored
+    keyring: Keyring
+    hashes: bool = False
+
+
+class Section(NamedTuple):
+    """A section maps names to resources of its `model`, or, unless `is_named`, is one resource itself.
+
+    `export` returns its content, without defaults and with references in place of secrets. An export omits the section
+    below its feature `level`, because an older member would refuse the document.
+    """
+
+    model: type[Resource]
+    help: str
+    export: Callable[[Export], Fields]
+    needs_admin: bool = False
+    is_named: bool = True
+    level: int = BASELINE
+
+
+class Omission(NamedTuple):
+    """Rows that are not exported. `query` selects their names from feature level `level` on; `remedy` is advice."""
+
+    table: str
+    what: str
+    query: str
+    remedy: str
+    level: int = BASELINE
+
+
+def reference(path: str) -> Fields:
+    """Returns what an export has in place of a secret."""
+    return {FILE: f"{SECRETS}/{path}"}
+
+
+def changed(fields: Fields, defaults: Fields) -> Fields:
+    """Returns the fields that differ from their defaults."""
+    return {name: value for name, value in fields.items() if value != defaults.get(name)}

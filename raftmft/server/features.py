@@ -1,0 +1,30 @@
+"""Lists the features of a node."""
+
+from __future__ import annotations
+
+from raftmft.features.accounts.feature import AccountsFeature, SignInFeature
+from raftmft.features.audit.feature import AuditFeature
+from raftmft.features.backup.feature import BackupFeature
+from raftmft.features.base import FeatureKinds
+from raftmft.features.connections.feature import ConnectionsFeature
+from raftmft.features.expectations.feature import ExpectationsFeature
+from raftmft.features.pulls.feature import PullsFeature
+from raftmft.features.retention.feature import RetentionFeature
+from raftmft.features.rules.feature import RulesFeature
+from raftmft.features.share_links.feature import ShareLinksFeature
+from raftmft.features.transfers.feature import TransfersFeature
+
+FEATURES: FeatureKinds = (
+    AccountsFeature,
+    ConnectionsFeature,
+    RulesFeature,
+    ExpectationsFeature,
+    PullsFeature,
+    RetentionFeature,
+    SignInFeature,
+    ShareLinksFeature,
+    AuditFeature,
+    TransfersFeature,
+    BackupFeature,
+)
+"""The order is that of the sections of an export, and of planning. A section may refer to those before it."""
