@@ -20,10 +20,10 @@ from asyncssh.constants import MSG_REQUEST_SUCCESS
 from asyncssh.packet import String, UInt32
 
 from bench.common.servers import Sshd
-from tests.e2e.accounts.test_login_timing import Guesser
-from tests.protocols.ssh.test_advisories import offer
-from tests.protocols.ssh.test_refused_requests import CHANNELS, REQUESTS
+from tests.support.clients.failed_logins import Guesser
 from tests.support.cluster.harness import Cluster
+from tests.support.worker.handshakes import offer
+from tests.support.worker.refused_requests import CHANNELS, REQUESTS
 
 HALF_OPEN = 300
 HONEST = 10

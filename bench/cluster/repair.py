@@ -23,8 +23,8 @@ import threading
 import time
 from pathlib import Path
 
-from tests.e2e.failures.test_recover_majority import sftp_port
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import sftp_port
 from tests.support.cluster.hosts import Host, Hosts
 
 MIB = 1 << 20

@@ -24,8 +24,8 @@ import yaml
 
 from raftmft.cli.common.client import Client
 from raftmft.node.auth.logins import hash_password
-from tests.e2e.accounts.test_limits import Partners
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.partner_accounts import Partners
 
 LOGINS = 150
 

@@ -12,36 +12,16 @@ from pathlib import Path
 import click
 import pytest
 
-from raftmft.cli.main import COMMANDS, HEADINGS, cli
+from raftmft.cli.main import COMMANDS, HEADINGS
+from tests.support.command_line import ALL, LEAVES, run
 from tests.support.suite import forked
 
 FOREGROUND = {"dev", "node"}  # they print logs, until they are stopped
 TEXT_ONLY = {"completion", "help"}  # they print a shell script or a help page
 
 
-def walk(command: click.Command, words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:
-    yield words, command
-    if isinstance(command, click.Group):
-        context = click.Context(command)
-        for name in command.list_commands(context):
-            child = command.get_command(context, name)
-            assert child is not None, (*words, name)
-            yield from walk(child, (*words, name))
-
-
-ALL = dict(walk(cli))
-LEAVES = {words: command for words, command in ALL.items() if not isinstance(command, click.Group)}
-
-
 def ids(words: tuple[str, ...]) -> str:
     return " ".join(words) or "raftmft"
-
-
-def run(*words: object, input: bytes | None = None) -> subprocess.CompletedProcess[str]:
-    """A command as a process, without this program's environment variables."""
-    plain = {key: value for key, value in os.environ.items() if not key.startswith("RAFTMFT")}
-    done = forked.run([str(word) for word in words], env=plain, timeout=120, input=input)
-    return subprocess.CompletedProcess(words, done.returncode, done.stdout.decode(), done.stderr.decode())
 
 
 def test_the_walk_sees_everything() -> None:

@@ -4,7 +4,7 @@ from contextlib import closing
 
 from raftmft.cluster.local_chunks import LOOKUPS_PER_STEP, LocalChunks
 from raftmft.store.disk import SegmentStore
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 
 
 async def test_a_batch_is_stored_and_its_lookup_spares_condemned_ones(tmp_path):

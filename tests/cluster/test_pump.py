@@ -15,16 +15,10 @@ import uvloop
 from raftmft.protocols import pump as pump_module
 from raftmft.protocols.pump import Policy, Pump, Pumps
 from tests.support.readiness import readable
+from tests.support.sockets import tcp_pair
 from tests.support.steady_clock import GUARD_S
 
 PATIENT = Policy(math.inf, math.inf, math.inf)
-
-
-def tcp_pair():
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        one = socket.create_connection(listening.getsockname())
-        one.setblocking(False)
-        return one, listening.accept()[0]
 
 
 @pytest.fixture(params=["splice", "no pipes", "no splice"])

@@ -13,8 +13,8 @@ from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.wire import peer
-from tests.cluster.test_repairer import World
 from tests.support.peers.peer_nodes import cluster_of, until
+from tests.support.peers.repair_world import World
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 

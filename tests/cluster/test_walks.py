@@ -14,8 +14,8 @@ from raftmft.cluster.walks import SLICE, Walk, WalkObsolete
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY, ID_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.node.chunks import standins
-from tests.cluster.test_repairer import World
 from tests.support.peers.peer_nodes import until
+from tests.support.peers.repair_world import World
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 

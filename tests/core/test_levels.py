@@ -17,8 +17,8 @@ from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
 from raftmft.wire.commands import decode_outcome, encode_outcome
-from tests.core.machine.test_determinism import STEPS, Author
 from tests.support.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, open_machine
+from tests.support.core.random_commands import STEPS, Author
 from tests.support.database_images import copy_state
 from tests.support.next_level import FEATURES, NEXT, MarkedMkdir, NextMachine, teach
 from tests.support.tiers import scaled

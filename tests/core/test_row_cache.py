@@ -23,8 +23,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.row_cache import RowCache
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.state import Refuse, State
-from tests.core.machine.test_determinism import WEIGHTED, Author
 from tests.support.core.machine_world import MEMBERS, World, content, open_machine, path
+from tests.support.core.random_commands import WEIGHTED, Author
 from tests.support.database_images import copy_state
 from tests.support.tiers import scaled
 

@@ -9,7 +9,7 @@ import pytest
 
 from raftmft.cli.common import exit_codes
 from scripts.manual import contents, markup, reference
-from tests.cli.test_commands import LEAVES
+from tests.support.command_line import LEAVES
 
 
 @pytest.fixture(scope="module")

@@ -14,8 +14,8 @@ import pytest
 
 from raftmft.cli.main import cli
 from raftmft.core.options import OPTIONS
-from tests.docs.test_pages import ABSENT, ELSEWHERE, HERE, LASTING
 from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
+from tests.support.manual.pages import ABSENT, ELSEWHERE, HERE, LASTING
 
 _SPAN = re.compile(r"(?<!`)`([^`]+)`(?!`)")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")

@@ -12,7 +12,7 @@ from raftmft.files.handles import WriteMode
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import announce_size
 from raftmft.files.write import reservation
-from tests.files.test_file_session import run, written
+from tests.support.files.file_sessions import run, written
 from tests.support.session_model.world import Node
 
 BLOCK = bytes(100_000)

@@ -14,7 +14,7 @@ from raftmft.wire import commands, digests, leases, token
 from raftmft.wire.frames import FrameError
 from raftmft.wire.token import JoinToken
 from tests.fuzz.target import Target, chosen, comes_back, for_choice, refused
-from tests.wire.test_command_codec import FULL
+from tests.support.core.sample_commands import FULL
 
 TOKEN = JoinToken("c0ffee", "ab" * 32, bytes(range(32)), 1_700_000_000_000, ("10.0.0.1:7400", "[::1]:7400"))
 

@@ -5,9 +5,8 @@ tests/support/cluster/fixtures.py.
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser.people import CHROMIUM, Person, chromium
+from tests.support.browser.people import CHROMIUM, PATIENCE_MS, Person, chromium
 
-PATIENCE_MS = 90_000
 expect.set_options(timeout=PATIENCE_MS)
 
 

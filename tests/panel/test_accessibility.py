@@ -1,37 +1,13 @@
 """Every page works with screen readers, on phones and with the dark theme."""
 
-import sys
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
 
+from tests.support.browser.accessibility import faults, too_wide
 from tests.support.browser.people import invite
 from tests.support.browser.steps import MAKES_PICTURES, begin, picture, visit
 from tests.support.core.machine_world import key_line
-
-AXE = Path(sys.prefix) / "node/node_modules/axe-core/axe.min.js"
-
-
-def faults(page, without=()):
-    """Returns what axe-core finds, except in the elements that match the selectors in `without`."""
-    if not AXE.exists():
-        pytest.skip("axe-core is missing")
-    if not page.evaluate("'axe' in window"):
-        page.evaluate(AXE.read_text())
-    return page.evaluate("""async (exclude) => {
-      const { violations } = await axe.run({ exclude }, { resultTypes: ["violations"], preload: false });
-      return violations.map(({ id, nodes }) => [location.hash, id, nodes[0].html, nodes[0].failureSummary]);
-    }""", list(without))
-
-
-def too_wide(page):
-    """Returns the text of each cell that cannot be read without scrolling sideways, and "page" if the page scrolls."""
-    return page.evaluate("""() => [
-      ...(document.documentElement.scrollWidth > innerWidth ? ["page"] : []),
-      ...[...document.querySelectorAll(".table tbody td")]
-        .filter((cell) => cell.getBoundingClientRect().right > innerWidth || cell.scrollWidth > cell.clientWidth + 1)
-        .map((cell) => cell.textContent)]""")
 
 
 @pytest.mark.timings({"server.panel.history.EVERY_S": 1})

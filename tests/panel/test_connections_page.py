@@ -2,7 +2,7 @@
 
 from playwright.sync_api import expect
 
-from tests.panel.test_accessibility import faults
+from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, begin, do, enter, picture, row, visit
 
 

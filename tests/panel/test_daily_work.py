@@ -13,11 +13,11 @@ from playwright.sync_api import expect
 
 from raftmft.core.audit.log import KINDS
 from raftmft.features.rules.model import Rule
-from tests.cli.test_commands import LEAVES
 from tests.support.browser.people import PASSWORD, Person, invite
 from tests.support.browser.pictures import picture_busy_cluster, picture_user
 from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, tab_to, visit
 from tests.support.cluster.harness import wait_for
+from tests.support.command_line import LEAVES
 from tests.support.core.machine_world import key_line
 from tests.support.one_time_codes import code
 

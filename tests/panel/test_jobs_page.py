@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.panel.test_accessibility import faults, too_wide
+from tests.support.browser.accessibility import faults, too_wide
 from tests.support.browser.steps import FAST_STATUS, ONE_NODE, begin, do, picture, row, visit
 
 MARKUP = "<img src=x onerror=alert(1)>.xml"

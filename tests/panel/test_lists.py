@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 
 from raftmft.cli.audit.audit import query
 from raftmft.core.audit.log import KINDS
-from tests.panel.test_accessibility import faults
+from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, begin, row, visit
 
 INDIA = timezone(timedelta(hours=5, minutes=30))

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from standardwebhooks import Webhook
 
 from raftmft.features.rules.actions.webhook import new_secret
-from tests.panel.test_accessibility import faults
+from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, picture, row, visit
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.action_samples import LINES

@@ -4,7 +4,7 @@ import re
 
 from playwright.sync_api import expect
 
-from tests.panel.test_accessibility import faults
+from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, do, row, visit
 from tests.support.cluster.harness import wait_for
 

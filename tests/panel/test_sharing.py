@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import expect
 
 from raftmft.core.options import ALWAYS_KEY
-from tests.panel.test_accessibility import faults
+from tests.support.browser.accessibility import faults
 from tests.support.browser.people import Person
 from tests.support.browser.steps import FAST_STATUS, ONE_NODE, begin, do, enter, row, visit
 from tests.support.cluster.harness import wait_for

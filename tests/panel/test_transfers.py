@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
-from tests.panel.test_accessibility import faults
+from tests.support.browser.accessibility import faults
 from tests.support.browser.pictures import picture_timeline, picture_transfers
 from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
 from tests.support.cluster.harness import wait_for

@@ -6,13 +6,12 @@ import ast
 import functools
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
-import raftmft
+from tests.support.source_checks import ROOT, assert_no_violations, modules
 
-ROOT = Path(raftmft.__file__).parent
 MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)
 BASE = {"child", "errors", "text", "interpreter", "memory_file", "__version__"}
@@ -50,17 +49,6 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
 IMPURE = {"time", "random", "threading", "socket", "asyncio", "secrets", "select"}
 FORBIDDEN = {"core": IMPURE, "text": IMPURE, "coordination": IMPURE}
 """Deterministic packages use no clock, randomness, thread or socket."""
-
-
-def modules() -> list[Path]:
-    return sorted(ROOT.rglob("*.py"))
-
-
-def assert_no_violations(violations: Iterable[tuple[Path, int, str]]) -> None:
-    """Fails with one line for each (file, line number, message)."""
-    lines = [f"{path.relative_to(ROOT.parent)}:{line}: {message}" for path, line, message in violations]
-    if lines:
-        raise AssertionError("\n".join([f"{len(lines)} violation(s):", *lines]))
 
 
 @functools.cache

@@ -6,7 +6,6 @@ scanned), repair.mark (losing it costs a walk over what is held) and scrub.mark 
 
 from __future__ import annotations
 
-import fnmatch
 import logging
 import os
 import shutil
@@ -27,7 +26,7 @@ from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
 from raftmft.node.chunks.scrubber import Mark, MarkFile
 from raftmft.node.chunks.surplus_mark import SurplusMark, write_mark
-from raftmft.node.host import datadir, export_receipts, jsonfile, spare
+from raftmft.node.host import datadir, export_receipts, jsonfile
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime import clean_stop
@@ -40,10 +39,11 @@ from raftmft.repository import keys
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.snapshots import read_snapshot
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
-from raftmft.store import format, index_files, open_journal, runs
+from raftmft.store import format
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests.support.database_images import copy_state
+from tests.support.file_formats import KNOWN, unknown_files
 from tests.support.repository import memory
 from tests.support.suite import forked
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
@@ -51,54 +51,7 @@ from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 PASSPHRASE = "correct horse battery"
 CHUNK = b"content" * 1000
 OTHER = 9
-KNOWN = {
-    "seed.json": b'{\n "raftmft": "seed",\n "format": ',
-    "raft/journal.*": segment.MAGIC,
-    "raft/snapshot.*": snapshots.MAGIC,
-    "raft/checkpoint/state.db": b"SQLite format 3\0",
-    "raft/checkpoint/*": checkpoint.MAGIC,
-    "state/state.db": b"SQLite format 3\0",
-    "state/clean": datadir.CLEAN_MAGIC,
-    "chunks/*.seg": format.SEGMENT_MAGIC,
-    "chunks/*.hint": format.HINT_MAGIC,
-    f"chunks/{index_files.ROOT}": index_files.ROOT_MAGIC,
-    "chunks/index.*.log": index_files.LOG_MAGIC,
-    "chunks/index.*.run": runs.MAGIC,
-    "repair.mark": b"RMFTHELD",
-    "stand-in.mark": b"RMFTHELD",
-    "*.queue/*": repair_queue.MAGIC,
-    "surplus.mark": b"RMFTSRPL",
-    "scrub.mark": b"RMFTSCRB",
-    "started": datadir.STARTED,
-    "keys/cluster.key": keyring.MAGIC,
-    "keys/spare": spare.MAGIC,
-}
-"""All files of a data directory, by what they begin with."""
-ON_DEMAND = {
-    "keys/retired.key": keyring.MAGIC,
-    "opens/*": open_journal.MAGIC,
-    "state/stamp": clean_stop.MAGIC,
-    "state/references.db": b"SQLite format 3\0",
-    "state/recount.db": b"SQLite format 3\0",
-    "state/gc.json": b'{\n "raftmft": "gc audit",\n "format": ',
-}
-"""Further files, which a member creates when it first needs them."""
-EXEMPT = {"raftmft.toml", "keys/*.crt", "keys/node.key", "admin.token", "lock", "node.pid", "admin.sock"}
-"""For people, or of somebody else's format (PEM); a token, a number or nothing; gone at the next start."""
 MADE_AT_RUN = {"lock", "node.pid", "admin.sock"}
-
-
-def unknown_files(data_dir: Path) -> list[str]:
-    """The files of a data directory that begin like none of this program's and are not exempt."""
-    found = []
-    for path in sorted(data_dir.rglob("*")):
-        name = str(path.relative_to(data_dir))
-        if path.is_dir() or any(fnmatch.fnmatch(name, pattern) for pattern in EXEMPT):
-            continue
-        magic = next((magic for pattern, magic in (KNOWN | ON_DEMAND).items() if fnmatch.fnmatch(name, pattern)), None)
-        if magic is None or not path.read_bytes().startswith(magic):
-            found.append(name)
-    return found
 
 
 @pytest.fixture(scope="module")

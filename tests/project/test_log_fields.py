@@ -15,7 +15,7 @@ from raftmft.node.runtime import oplog
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import Rename
 from raftmft.wire.worker.uploads import EndUpload
-from tests.project.test_architecture import assert_no_violations, modules
+from tests.support.source_checks import assert_no_violations, modules
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}
 NAMES = set(inspect.signature(fields).parameters)

@@ -10,7 +10,7 @@ from raftmft.core.machine.state_machine import Entry
 from raftmft.raft import patches
 from raftmft.raft.clocks import HEARD_WITHIN_S, Clocks
 from raftmft.raft.messages import AppendEntries, AppendReply
-from tests.raft.test_engine import Bench
+from tests.support.raft.single_replica import Bench
 from tests.support.raft.virtual import Virtual
 
 HOUR_S = 3600

@@ -15,7 +15,7 @@ from raftmft.raft.engine import CANDIDATE, FOLLOWER, LEADER
 from raftmft.raft.messages import AppendEntries, AppendReply, RequestVote, TimeoutNow, Vote, encode
 from raftmft.raft.messages import decode as decode_message
 from raftmft.wire.frames import FrameError
-from tests.raft.test_engine import Bench
+from tests.support.raft.single_replica import Bench
 
 IDS = st.sets(st.sampled_from("abcdefg"), max_size=6)
 

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown
 from raftmft.raft.journal import JournalFailed
 from raftmft.raft.messages import (
@@ -22,12 +21,8 @@ from raftmft.raft.messages import (
     decode,
 )
 from tests.sim.disk import SimDisk
-from tests.support.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
+from tests.support.raft.cluster import Host, LiveCluster, command, quick_disk, until  # noqa: F401
 from tests.support.virtual_time import virtual_time  # noqa: F401
-
-
-def command(text: bytes, seq: int = 0) -> Envelope:
-    return Envelope(NoOp(text), CommandId("test", 1, seq) if seq else None)
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from raftmft.raft.messages import (
     TimeoutNow,
     Vote,
 )
-from tests.raft.test_engine import NO_OPS, Bench
+from tests.support.raft.single_replica import NO_OPS, Bench
 
 
 @pytest.fixture

@@ -4,11 +4,7 @@ to be gone here.
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 from random import Random
 
 import pysyncobj.journal
@@ -31,9 +27,7 @@ from raftmft.raft.messages import (
     Confirmed,
     Forward,
     ForwardReply,
-    LogEntry,
     Message,
-    PreVote,
     PreVoteReply,
     ReadIndexReply,
     ReadIndexRequest,
@@ -44,106 +38,12 @@ from raftmft.raft.messages import (
     encode,
 )
 from raftmft.raft.progress import WINDOW_BYTES
-from raftmft.raft.proposals import Proposal
-from raftmft.raft.replica import Replica
 from raftmft.wire.commands import encode_envelope
-from tests.sim.disk import SimDisk
 from tests.sim.machine import MemoryMachine
+from tests.support.raft.single_replica import NO_OPS, Bench
+from tests.support.raft.stock_library import stock
 
-IDS = ["a", "b", "c"]
-NO_OPS: list[LogEntry] = [(b"\x01", index, 1) for index in range(2, 12)]
-
-
-@pytest.fixture(scope="module")
-def stock() -> dict[str, bool]:
-    """What stock pysyncobj does, run in a process where nothing is patched."""
-    program = Path(__file__).parents[1] / "support/raft/stock_defects.py"
-    result = subprocess.run([sys.executable, str(program)], capture_output=True, timeout=60, check=True)
-    return json.loads(result.stdout)
-
-
-class Bench:
-    """One replica, messages by hand, time by hand."""
-
-    def __init__(self, me: str = "b", ids: list[str] = IDS, disk: SimDisk | None = None,
-                 machine: MemoryMachine | None = None) -> None:
-        self.disk, self.now = disk or SimDisk(), 1000.0
-        self.machine = machine or MemoryMachine()
-        self.ids, self.me = ids, me
-
-    def start(self) -> Bench:
-        self.replica = Replica(self.me, self.ids, Journal("j", disk=self.disk), self.machine, rng=Random(1),
-                               wall_ms=lambda: 5)
-        for other in self.ids:
-            if other != self.me:
-                self.replica.connected(other)
-        self.replica.engine._last_tick = self.now
-        return self
-
-    @property
-    def engine(self):  # type: ignore[no-untyped-def]
-        return self.replica.engine
-
-    def tell(self, member: str, message: Message) -> list[tuple[str, Message]]:
-        self.replica.receive(member, encode(message))
-        return self.flush()
-
-    def flush(self) -> list[tuple[str, Message]]:
-        """What leaves, with the disk in between."""
-        work = self.replica.collect()
-        if work.batch is not None:
-            self.replica.persist(work.batch)
-            self.replica.persisted(work.batch)
-        return [(out.member, decode(out.body)) for out in (*work.early, *work.late)]
-
-    def tick(self, seconds: float = 0.02) -> list[tuple[str, Message]]:
-        """Time passes in ticks; returns what the last of them sent."""
-        end = self.now + seconds
-        sent: list[tuple[str, Message]] = []
-        while self.now < end - 1e-9:
-            self.now += 0.02
-            self.replica.tick()
-            sent = self.flush()
-        return sent
-
-    def ask(self) -> PreVote:
-        """Time passes until it asks for pre-votes."""
-        while True:
-            questions = [m for _, m in self.tick() if isinstance(m, PreVote)]
-            if questions:
-                return questions[0]
-
-    def stand(self) -> list[tuple[str, Message]]:
-        """It hears no leader, asks, gets its pre-votes and is a candidate; what that sent."""
-        question = self.ask()
-        for other in self.engine.configuration.voters:
-            if other != self.me:
-                self.tell(other, PreVoteReply(question.term, question.round, True))
-        sent = self.tick()
-        assert self.engine.state() == CANDIDATE
-        return sent
-
-    def lead(self) -> Bench:
-        """Makes it the leader of a term, its no-op committed."""
-        self.stand()
-        voters = [other for other in self.ids if other != self.me][: len(self.ids) // 2]
-        for voter in voters:
-            self.tell(voter, Vote(self.engine.term()))
-        assert self.engine.state() == LEADER
-        for voter in voters:
-            self.acknowledge(voter)
-        self.tick()
-        assert self.engine.commit_index() == self.replica.journal.last_index
-        return self
-
-    def acknowledge(self, member: str) -> None:
-        last = self.replica.journal.last_index
-        self.tell(member, AppendReply(self.engine.term(), True, last, last + 1))
-
-    def propose(self, text: bytes = b"x") -> Proposal:
-        proposal = Proposal(encode_envelope(Envelope(NoOp(text))), self.now + 5, lambda: None)
-        self.replica.propose(proposal)
-        return proposal
+__all__ = ["stock"]
 
 
 @pytest.fixture

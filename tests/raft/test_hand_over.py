@@ -8,8 +8,7 @@ import pytest
 import trio
 
 from raftmft.raft.messages import TimeoutNow, encode
-from tests.raft.test_driver import command
-from tests.support.raft.cluster import LiveCluster, quick_disk  # noqa: F401
+from tests.support.raft.cluster import LiveCluster, command, quick_disk  # noqa: F401
 from tests.support.virtual_time import virtual_time  # noqa: F401
 
 

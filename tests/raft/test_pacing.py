@@ -12,12 +12,10 @@ from raftmft.raft import pacing
 from raftmft.raft.messages import AppendEntries, CommitIndexRequest, ForwardReply, ReadIndexReply, decode
 from raftmft.raft.pacing import MAX_HOLD_S, MAX_INTERVAL_S, MIN_ENTRIES, MOST_COSTS, WINDOW_S, Governor
 from raftmft.raft.readindex import digest_of
-from tests.raft import test_replication
-from tests.raft.test_engine import Bench
-from tests.raft.test_replication import ROUTINE, Sent, forward, step, with_entries
 from tests.support.raft.cluster import LiveCluster, quick_disk  # noqa: F401
+from tests.support.raft.single_replica import ROUTINE, Bench, Sent, forward, leader, routine_no_ops, step, with_entries
 
-leader, routine_no_ops = test_replication.leader, test_replication.routine_no_ops
+__all__ = ["leader", "routine_no_ops"]
 INTERVAL_S = 0.05
 
 

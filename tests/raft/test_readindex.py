@@ -20,7 +20,7 @@ from raftmft.raft.messages import (
     Vote,
 )
 from raftmft.raft.readindex import digest_of
-from tests.raft.test_engine import NO_OPS, Bench
+from tests.support.raft.single_replica import NO_OPS, Bench
 
 FIVE = ["a", "b", "c", "d", "e"]
 

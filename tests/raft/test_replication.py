@@ -7,46 +7,33 @@ from collections.abc import Iterator
 import msgpack
 import pytest
 
-from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Command, Envelope, NoOp, OpenRead, PlanStep, Rmdir, UserAdd
+from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Command, Envelope, OpenRead, PlanStep, Rmdir
 from raftmft.raft import patches, proposals, replica, stamped
 from raftmft.raft.messages import (
     AppendEntries,
     AppendReply,
-    Forward,
     ForwardReply,
-    Message,
     ReadIndexReply,
     ReadIndexRequest,
     decode,
     encode,
 )
-from raftmft.raft.proposals import Proposal, ProposalTable
+from raftmft.raft.proposals import ProposalTable
 from raftmft.raft.replication import MAX_DEFERRED_ENTRIES
-from raftmft.wire.commands import VERSION, encode_envelope
-from tests.raft.test_engine import Bench
+from raftmft.wire.commands import VERSION
+from tests.support.raft.single_replica import (
+    ROUTINE,
+    URGENT,
+    Bench,
+    Sent,
+    forward,
+    leader,
+    routine_no_ops,
+    step,
+    with_entries,
+)
 
-Sent = list[tuple[str, Message]]
-ROUTINE, URGENT = Envelope(NoOp(b"file traffic")), Envelope(UserAdd("alice"))
-
-
-@pytest.fixture
-def routine_no_ops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stamped, "ROUTINE", stamped.prefixes([NoOp]))
-
-
-@pytest.fixture
-def leader(routine_no_ops: None) -> Iterator[Bench]:
-    """b leads five and has just sent heartbeats. The others have its whole log, and e and d answer most quickly."""
-    bench = Bench(ids=list("abcde"))
-    with patches.use_clock(lambda: bench.now):
-        bench.start().lead()
-        for member, latency_s in (("a", 0.004), ("c", 0.02), ("d", 0.002), ("e", 0.001)):
-            bench.acknowledge(member)
-            bench.engine.progress[member].latency_s = latency_s
-        bench.tick()
-        while not bench.tick():
-            pass
-        yield bench
+__all__ = ["routine_no_ops", "leader"]
 
 
 @pytest.fixture
@@ -58,23 +45,11 @@ def follower(routine_no_ops: None) -> Iterator[Bench]:
         yield bench
 
 
-def step(bench: Bench, envelope: Envelope | None = None) -> Sent:
-    """Runs a round between two ticks, with a new proposal if one is given."""
-    if envelope is not None:
-        bench.replica.propose(Proposal(encode_envelope(envelope), bench.now + 5, lambda: None))
-    bench.replica.step()
-    return bench.flush()
-
-
 def append(bench: Bench) -> Sent:
     """Appends a routine entry even if the last one is not committed, without the other effects of a tick."""
     engine = bench.engine
     engine.append([(stamped.command_of(ROUTINE, 5), engine.journal.last_index + 1, engine.term())])
     return step(bench)
-
-
-def with_entries(sent: Sent) -> str:
-    return "".join(member for member, message in sent if isinstance(message, AppendEntries) and message.entries)
 
 
 def notified(bench: Bench, acknowledging: str) -> str:
@@ -83,11 +58,6 @@ def notified(bench: Bench, acknowledging: str) -> str:
         bench.acknowledge(member)
     assert bench.engine.commit_index() == bench.replica.journal.last_index
     return "".join(out.member for out in bench.replica.hurry())
-
-
-def forward(bench: Bench, member: str) -> Sent:
-    bench.tell(member, Forward(bench.engine.term(), 1, [(1, encode_envelope(ROUTINE))]))
-    return step(bench)
 
 
 def test_exactly_the_file_commands_are_routine() -> None:

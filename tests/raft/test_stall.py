@@ -15,9 +15,8 @@ import trio
 
 from raftmft.errors import OutcomeUnknown
 from raftmft.raft.disk import OsDisk, OsFile
-from tests.raft.test_driver import command
 from tests.support.raft import cluster as live
-from tests.support.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
+from tests.support.raft.cluster import Host, LiveCluster, command, quick_disk, until  # noqa: F401
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.tiers import assert_within
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.raft.test_engine import stock
+from tests.support.raft.stock_library import stock
 
 COVERED = {
     # pickle

@@ -12,8 +12,8 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.e2e.clients.test_scenarios import CLIENTS, LIBRARIES, SCENARIOS
 from tests.support import tiers
+from tests.support.clients.scenarios import CLIENTS, LIBRARIES, SCENARIOS
 
 LIMIT_S, LONG_LIMIT_S = 1800, 7200
 MODULES = ("scenarios", "special_features", "mounts", "mount_syncs", "backup_programs")

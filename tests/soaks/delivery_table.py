@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.e2e.clients.test_delivery_matrix import CELLS, DELIVERED, FAILS, REFUSED, RESTARTED, RESUMED, Cell
+from tests.support.clients.delivery_matrix import CELLS, DELIVERED, FAILS, REFUSED, RESTARTED, RESUMED, Cell
 from tests.support.clients.uploaders import UPLOADERS
 
 GUIDE = Path(__file__).parents[2] / "docs/reference/clients.md"

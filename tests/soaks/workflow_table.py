@@ -12,10 +12,10 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-from tests.e2e.clients.test_workflow_matrix import DESTINATIONS
 from tests.soaks import delivery_table
 from tests.soaks.client_table import LONG_LIMIT_S, outcome
 from tests.support import tiers
+from tests.support.clients.workflow_matrix import DESTINATIONS
 
 WORKFLOWS, DELIVERIES = "test_workflow_matrix", "test_delivery_matrix"
 UPDATE_GUIDE = "--update-guide"

@@ -7,8 +7,6 @@ import threading
 
 import pytest
 
-from raftmft.store.writer import SegmentWriter
-
 
 class Disk:
     """Records, in order, what was made durable; fails on demand."""
@@ -36,7 +34,3 @@ class Disk:
 @pytest.fixture
 def disk(monkeypatch):
     return Disk(monkeypatch)
-
-
-def make(directory, size=1 << 20, name="w"):
-    return SegmentWriter(directory, name, size, reserve_bytes=0)

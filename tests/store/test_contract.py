@@ -14,12 +14,7 @@ from raftmft.errors import RaftmftError
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import ChunkCorrupt, StoreBroken, StoreFull
 from raftmft.store.format import MAX_CHUNK
-
-
-def chunk(seed: int, length: int = 1000) -> tuple[bytes, bytes]:
-    """A chunk's id and data, the same for the same seed and length."""
-    data = blake3(seed.to_bytes(8, "big")).digest(length)
-    return blake3(data).digest(), data
+from tests.support.store.chunks import chunk
 
 
 class TestStore:

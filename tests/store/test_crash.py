@@ -19,7 +19,7 @@ from raftmft.store.format import Location
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 
 SYNCED, UNSYNCED = 6, 5
 SIZES = (1, 100, 3000, 17, 4096, 9000, 8, 5000, 60, 2500, 1)

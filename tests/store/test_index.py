@@ -17,18 +17,7 @@ from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.table import ChunkTable
 from raftmft.store.writer import SegmentWriter
-from tests.store.test_contract import chunk
-
-CHUNKS = [chunk(i, 500 + i) for i in range(20)]
-
-
-def written(directory, writer="w", *, close=True, chunks=CHUNKS, size=1 << 20):
-    w = SegmentWriter(directory, writer, size, reserve_bytes=0)
-    where = [w.append(*c) for c in chunks]
-    w.sync()
-    if close:
-        w.close()
-    return w, where
+from tests.support.store.chunks import CHUNKS, chunk, written
 
 
 def abandon(writer: SegmentWriter) -> None:

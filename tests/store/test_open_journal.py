@@ -14,6 +14,7 @@ from raftmft.errors import CorruptFile
 from raftmft.store import open_journal
 from raftmft.store.open_journal import ALIGNMENT, PAGE_BYTES, RING_BYTES, JournalWriter, read
 from tests.support.readiness import readable
+from tests.support.store.open_journals import damage
 
 
 @pytest.fixture
@@ -39,11 +40,6 @@ def write(writer: JournalWriter, *payloads: bytes) -> list[bool]:
         readable(writer.ready_fd, timeout_s=None)
         writer.deliver()
     return results
-
-
-def damage(file: Path, offset: int) -> None:
-    with file.open("r+b") as opened:
-        os.pwrite(opened.fileno(), b"damage", offset)
 
 
 def test_only_the_space_of_committed_records_is_reused(file: Path, writer: JournalWriter) -> None:

@@ -14,13 +14,13 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 
 ROOT = Path(__file__).parents[2]
 WRITER = """
 import sys
 from raftmft.store.writer import SegmentWriter
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 writer, n = SegmentWriter(sys.argv[1], "w", 200_000, reserve_bytes=0), 0
 while True:
     for _ in range(7):
@@ -56,7 +56,7 @@ def test_killed_at_any_moment_everything_acknowledged_is_there(tmp_path, acknowl
 CHURNER = """
 import sys
 from raftmft.store.disk import SegmentStore
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 store, n = SegmentStore(sys.argv[1], sys.argv[2], 300_000, reserve_bytes=0, punches=sys.argv[3] == "True"), 0
 while True:
     for _ in range(60):

@@ -12,9 +12,8 @@ from raftmft.store import files, format
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.reader import MAX_ONE_READ, SegmentReader
 from raftmft.store.writer import SegmentWriter
-from tests.store.conftest import make
-from tests.store.test_contract import chunk
 from tests.support.process_tree import open_files
+from tests.support.store.chunks import chunk, make
 
 
 def open_segments() -> int:

@@ -14,34 +14,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import ChunkCorrupt, StoreFull
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
-from tests.store.test_contract import chunk
-
-SEGMENT = 1 << 20
-
-
-def opened(path, **options):
-    return SegmentStore(path, segment_size=SEGMENT, reserve_bytes=0, **options)
-
-
-def filled(store, sizes, first=0):
-    """The store has a chunk of each size, all in finished segments; returns ((id, data), place) of each."""
-    found = [(c := chunk(first + n, size), store.append(*c)) for n, size in enumerate(sizes)]
-    store.writer.roll()
-    store.sync()
-    return found
-
-
-def reclaimed(store):
-    steps = 0
-    while store.reclaim():
-        steps += 1
-        assert steps < 1000, "it goes round in circles"
-    return store.usage()
-
-
-def check_held(store, chunks):
-    for chunk_id, data in chunks:
-        assert store.read(store.find(chunk_id), chunk_id) == data
+from tests.support.store.chunks import SEGMENT, check_held, chunk, filled, opened, reclaimed
 
 
 @pytest.mark.parametrize("punches", [True, False])

@@ -16,8 +16,7 @@ from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
-from tests.store.conftest import make
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk, make
 
 
 def test_the_first_sync_makes_the_directory_entry_durable_too(tmp_path, disk):

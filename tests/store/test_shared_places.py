@@ -13,7 +13,7 @@ import pytest
 from raftmft.store.format import Location
 from raftmft.store.shared_places import SIZE_BYTES, WAYS, SharedPlaces
 from raftmft.store.table import ChunkTable
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 
 ID, PLACE = chunk(1, 10)[0], Location("w-000001.seg", 80, 10)
 

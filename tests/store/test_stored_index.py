@@ -23,11 +23,9 @@ from raftmft.store.errors import IndexDamaged, StoreFull
 from raftmft.store.format import Location
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segment_table import SegmentTable
-from tests.node.chunks.test_reclaimer import until
-from tests.store.test_contract import chunk
-from tests.store.test_index import written
-from tests.store.test_reclaim import check_held, filled, opened, reclaimed
-from tests.store.test_reclaim_crash import PowerCuts
+from tests.support.store.chunks import check_held, chunk, filled, opened, reclaimed, written
+from tests.support.store.power_cuts import PowerCuts
+from tests.support.store.waiting import until
 
 BUFFERED = 32
 

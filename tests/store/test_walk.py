@@ -13,7 +13,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
 from raftmft.store.walk import Copy, SegmentWalk, Step
 from raftmft.store.writer import SegmentWriter
-from tests.store.test_contract import chunk
+from tests.support.store.chunks import chunk
 
 CHUNKS = [chunk(i, size) for i, size in enumerate([1 << 20, 700, 300_000, 1, 5000, 1 << 20, 4096, 1 << 20] * 4)]
 

@@ -1,0 +1,1 @@
+"""Everything that tests share: fixtures, fakes, clients and models. Nothing here imports a test module."""

@@ -15,7 +15,7 @@ from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
 from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.uploads import Checkpoint
-from tests.worker.test_durability_order import Account, make
+from tests.support.worker.chunk_writer import Account, make
 
 MIB = 1 << 20
 PROMISED_BYTES, PROMISED_MS = 16 * MIB, 2000

@@ -9,7 +9,7 @@ from blake3 import blake3
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files.write.dedup import LEAST_OFFERED, MAX_REPEATS, PATIENCE, PROBE_EVERY, DuplicateChunks
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.sftp.test_uploads import run
+from tests.support.worker.channels import run
 from tests.support.worker.fake_node import FakeNode
 from tests.support.worker.raw_client import RawSftp
 
@@ -39,7 +39,6 @@ def test_only_the_latest_repeats_are_remembered() -> None:
     for chunk_id in ids:
         repeats.acknowledged(chunk_id)
     assert ids[0] not in repeats and all(chunk_id in repeats for chunk_id in ids[1:])
-
 
 
 def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(own_node: FakeNode) -> None:

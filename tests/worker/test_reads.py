@@ -13,7 +13,7 @@ import pytest
 from raftmft.files.read.content import ChunkCache
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.store.segments import Location, SegmentReader, SegmentWriter
-from tests.protocols.ssh.sftp.test_uploads import expect, run
+from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RawSftp
 

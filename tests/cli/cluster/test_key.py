@@ -17,7 +17,7 @@ from raftmft.errors import CorruptFile
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
-from tests.cli import test_commands
+from tests.support.command_line import run as run_command
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
 PASSPHRASE = "correct horse battery"
@@ -47,7 +47,7 @@ def write_passphrase(path: Path, text: str) -> Path:
 
 
 def run(*words: object, input: bytes | None = None) -> subprocess.CompletedProcess[str]:
-    return test_commands.run("key", *words, input=input)
+    return run_command("key", *words, input=input)
 
 
 def refused(done: subprocess.CompletedProcess[str]) -> str:

@@ -12,7 +12,7 @@ from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedRe
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.rules.commands import EventRetry
 from raftmft.features.transfers import timeline
-from tests.core.fs.test_ftp_blocks import login
+from tests.support.core.ftp_sessions import login
 from tests.support.core.machine_world import World, content, path
 from tests.support.core.retention_world import HOUR
 from tests.support.core.transfers_world import Indexed, digest

@@ -7,7 +7,7 @@ from raftmft.core.command import Verdict
 from raftmft.core.fs.blocks import RESUMABLE_MS
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
 from raftmft.core.outcome import Code
-from tests.core.fs.test_ftp_blocks import RESTART, login
+from tests.support.core.ftp_sessions import RESTART, login
 from tests.support.core.machine_world import content, path
 
 

@@ -3,22 +3,16 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import CONFINED_LINKS, Verdict
+from raftmft.core.command import Verdict
 from raftmft.core.fs.blocks import MAX_WAITING_PER_SESSION, RESUMABLE_MS, TOO_LATE
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
 from raftmft.core.outcome import Code
 from raftmft.core.rules.events import INCOMPLETE
 from tests.support.core.expectations_world import Expecting, moment
+from tests.support.core.ftp_sessions import RESTART, login
 from tests.support.core.machine_world import content, path
 
 HOUR_MS = 3_600_000
-RESTART = c.MemberBoot("id-n1", b"again", "1", CONFINED_LINKS)
-
-
-def login(r, user="ann"):
-    r.do(f"set user {user}", protocols="sftp,ftps")
-    return r.ok(c.FtpLogin("id-n1", r.machine.members.epoch("id-n1"), user, "192.0.2.1:5000", "password",
-                           r.machine.users.get(user).credential, protocol="ftps", is_tls=True))["session"]
 
 
 def appe(session, name="f/a"):

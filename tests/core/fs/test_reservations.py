@@ -5,9 +5,9 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.fs.reservations import MAX_SLACK_BYTES
 from raftmft.core.outcome import Code
-from tests.core.fs.test_resumable_uploads import Resuming
-from tests.core.inspection.test_inspection import hold, rule
+from tests.support.core.inspections import hold, rule
 from tests.support.core.machine_world import content, path
+from tests.support.core.resumable_world import Resuming
 
 
 class Reserving(Resuming):

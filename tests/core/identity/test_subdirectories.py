@@ -5,9 +5,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import path
-from tests.support.core.tenant_world import change
-
-GRANT = {"folder": "t", "at": "/data", "path": "/", "rights": "all", "subdirectory": "/partners/{user}"}
+from tests.support.core.tenant_world import GRANT, change
 
 
 @pytest.fixture(autouse=True)

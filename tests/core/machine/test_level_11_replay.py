@@ -5,9 +5,9 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.levels import WEB_ACCESS
 from raftmft.core.options import OPTIONS
-from tests.core.machine.test_level_10_replay import assert_same_as_released
-from tests.core.rules.test_with_inspection_and_retention import set_rule
 from tests.support.cluster.released import is_in_history
+from tests.support.core.random_workflows import set_rule
+from tests.support.core.replay import assert_same_as_released
 from tests.support.core.tenant_world import change
 
 LEVEL_11 = "714e8a14"

@@ -14,13 +14,12 @@ from raftmft.core.pulls.files import STATES, Mark
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
 from raftmft.core.rules.commands import EventRetry
-from tests.core.identity.test_subdirectories import GRANT
-from tests.core.machine.test_level_10_replay import AtLevel, assert_same_as_released, assert_same_replay
-from tests.core.rules.test_with_inspection_and_retention import set_rule
 from tests.support.cluster.released import RELEASED_0_3, is_in_history
 from tests.support.core.machine_world import content, path
 from tests.support.core.pulls_world import Pulling, remote
-from tests.support.core.tenant_world import change
+from tests.support.core.random_workflows import set_rule
+from tests.support.core.replay import AtLevel, assert_same_as_released, assert_same_replay
+from tests.support.core.tenant_world import GRANT, change
 
 pytestmark = [pytest.mark.slow,
               pytest.mark.skipif(not is_in_history(RELEASED_0_3), reason="the git history of the releases is missing")]

@@ -8,19 +8,15 @@ from contextlib import suppress
 import msgpack
 import pytest
 
-from raftmft.core import commands as c
 from raftmft.core.levels import AUTOMATION
-from raftmft.core.rules.actions.commands import EventFile
-from raftmft.core.rules.commands import EventStep
 from raftmft.wire.commands import encode_envelope
-from tests.core.rules.test_with_inspection_and_retention import MOVES, Play, set_rule
 from tests.support.cluster.released import RELEASED_0_2, is_in_history, unpack
-from tests.support.core.machine_world import path
+from tests.support.core.random_workflows import MOVES, set_rule
+from tests.support.core.replay import OldPlay
 from tests.support.core.retention_world import Keeps
 from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the git history of the releases is missing")
-NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
 REPLAY = """
 import sys, msgpack
 from raftmft.core.machine import Entry, Machine
@@ -35,30 +31,6 @@ for log in msgpack.unpack(sys.stdin.buffer):
 class AtLevel5(Keeps):
     def rise(self):
         super().rise(AUTOMATION)
-
-
-class OldPlay(Play):
-    """With the commands of that level."""
-
-    def _name(self, names=NAMES):
-        return super()._name(names if "e" in names else NAMES)
-
-    def act(self):
-        event = self.dice.choice(self.w.machine.events.page(state="waiting", limit=4))
-        self._do(self.dice.choice((EventStep(event.id, event.turn, "later", 10**8), *(
-            EventFile(event.id, event.turn, verb, self._name()[1], self._flag())
-            for verb in ("copy", "move", "move", "delete")))))
-
-    def finish(self):
-        source, target = (path(f"f/{self.dice.choice(NAMES)}") for _ in range(2))
-        self._do(c.Rename(self.w.ann, source, target, self._flag()))
-
-    def read(self):
-        if opened := self._do(c.OpenRead(self.w.ann, self._name()[0])):
-            self._do(c.ReadEnd(((self.w.ann, opened["open"], opened["size"] - self._flag(), True),)))
-
-    def regrant(self):
-        self.w.grant("user ann", self.dice.choice(("all", "drop-box", "drop-box,read,overwrite")))
 
 
 @pytest.mark.slow

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.node.keys.sshkeys import make_ssh_key
-from tests.features.accounts.test_imported_hashes import HASHES, PASSWORD
 from tests.support.accounts.import_samples import HASH, SECRET, without_secrets, write
+from tests.support.accounts.password_hashes import HASHES, PASSWORD
 from tests.support.cluster.harness import Cluster
 
 

@@ -1,4 +1,4 @@
-"""Users of a real LDAP server at three nodes, by OpenSSH's client. The rules one by one: tests/directory."""
+"""Users of a real LDAP server at three nodes, by OpenSSH's client. Single rules are in tests/node/auth/directory."""
 
 from __future__ import annotations
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any
 
 import asyncssh
@@ -11,6 +10,7 @@ import pytest
 
 from raftmft.protocols.ssh.server import MAX_PASSWORDS
 from tests.support import tiers
+from tests.support.clients.failed_logins import Guesser
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster
 
@@ -36,37 +36,6 @@ def users(module_clusters: Clusters) -> Cluster:
     lone.run("config", "set", "login.rate_per_address", "10000")
     lone.settle()
     return lone
-
-
-class Guesser(asyncssh.SSHClient):
-    """Tries wrong passwords, or keys, until it is thrown out; notes how long each took, and all that it was told."""
-
-    def __init__(self, keys: list[Any]) -> None:
-        self.keys, self.took, self.told = list(keys), list[float](), list[Any]()
-        self.begun = 0.0
-
-    def connection_made(self, conn: Any) -> None:
-        self.connection = conn
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.told.append((type(exc).__name__, str(exc)))
-
-    def _refused(self) -> None:
-        now = time.perf_counter()
-        if self.begun:
-            self.took.append(now - self.begun)
-        self.told.append(list(self.connection._auth_methods))
-        self.begun = now
-
-    def public_key_auth_requested(self) -> Any:
-        if not self.keys:
-            return None
-        self._refused()
-        return self.keys.pop()
-
-    def password_auth_requested(self) -> str:
-        self._refused()
-        return "a wrong password"
 
 
 async def guess(cluster: Cluster, user: str, keys: list[Any]) -> Guesser:

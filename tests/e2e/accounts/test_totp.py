@@ -21,11 +21,11 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.keyring import KeyRing
 from raftmft.node.auth.totp import seed_of
-from tests.e2e.failures.test_recover_majority import recover, sftp_port
-from tests.e2e.keys.test_secrets import where
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.host_steps import recover, sftp_port
 from tests.support.cluster.hosts import Host, Hosts, port_options
 from tests.support.readiness import readable
+from tests.support.secret_search import where
 
 PASSWORD = "a password for this test only"
 ONE_TRY = ("-o", "NumberOfPasswordPrompts=1", "-o", "PreferredAuthentications=keyboard-interactive")

@@ -10,7 +10,7 @@ import pytest
 from raftmft.cli.common import impact
 from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
-from tests.cli.test_commands import LEAVES
+from tests.support.command_line import LEAVES
 from tests.support.suite import forked
 
 PREVIEWED = {words for words, command in LEAVES.items() if {"dry_run", "yes"} <= {one.name for one in command.params}}

@@ -10,8 +10,8 @@ import asyncssh
 import pytest
 
 from raftmft.core.audit.kinds import FAILURE_KINDS, Failure
-from tests.e2e.storage.test_small_files import connect
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.small_files import connect
 from tests.support.worker.raw_client import PUT
 
 

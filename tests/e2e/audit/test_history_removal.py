@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from raftmft.node.host.settings import load
-from tests.e2e.failures.test_recover_majority import add_user, put
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import add_user, put
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused
 
 OPTION = "audit.delete_after_s"

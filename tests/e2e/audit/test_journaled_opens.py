@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.sftp.test_local_reads import LOG_MESSAGES, Session, session
+from tests.support.clients.blocking_session import LOG_MESSAGES, Session, session
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.power import ForkedPoweredCluster, why_not

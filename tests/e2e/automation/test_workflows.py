@@ -2,7 +2,6 @@
 
 import asyncio
 import hashlib
-import json
 import os
 import struct
 import threading
@@ -12,8 +11,9 @@ import pytest
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.clients.test_interrupted_uploads import connect
+from tests.support.clients.sessions import connect
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.rule_events import events, push_to_itself
 from tests.support.worker.raw_client import RESUME, Status, s
 
 pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
@@ -26,14 +26,6 @@ def folder(cluster, name, rights="all"):
     cluster.run("folder", "grant", name, "--user", "demo", "--at", f"/{name}", "--rights", rights)
 
 
-def events(cluster, rule, *states):
-    """The rule's events, oldest first, once they are in these states."""
-    def look():
-        found = json.loads(cluster.run("event", "list", "--rule", rule, "-o", "json").stdout)[::-1]
-        return [one["state"] for one in found] == list(states) and found
-    return wait_for(f"events of {rule} that are {states}", look)
-
-
 def contents(cluster, directory):
     async def read():
         sftp = await connect(cluster, "n3")
@@ -42,13 +34,6 @@ def contents(cluster, directory):
         await sftp.close()
         return found
     return asyncio.run(read())
-
-
-def push_to_itself(cluster, to):
-    """The action, and the host that must be allowed for it."""
-    server = cluster.node("n2")["sftp"]
-    return (f"push server={server} user=demo key=@{cluster.about['users'][0]['key']} "
-            f"host_key=@{cluster.about['known_hosts']} to={to}"), server
 
 
 def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster):

@@ -18,11 +18,11 @@ import pytest
 
 from raftmft.cli.common.client import Client
 from raftmft.repository.storage.locations import open_storage
-from tests.e2e.backup.test_state_backup import host_key
-from tests.e2e.failures.test_recover_majority import PASSWORD, add_user, get, put, sftp_port
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import PASSWORD, add_user, get, put, sftp_port
 from tests.support.cluster.hosts import Done, Host, Hosts, port_options, refused, snapshot
 from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.keys import host_key
 from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
 
 FAST_COPY = {"features.backup.restore.copier.FIRST_RETRY_S": 0.1, "features.backup.restore.copier.LAST_RETRY_S": 0.3,

@@ -23,11 +23,11 @@ import pytest
 
 from raftmft.cli.common.client import Client
 from raftmft.node.host.settings import load
-from tests.e2e.keys.test_cluster_key_rotation import keys
 from tests.support.clients.changing_clients import ChangingClients, History, logged_in, upload
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.hosts import Host, Hosts, port_options
 from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.keys import keys
 from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy
 from tests.support.repository.servers import private_file
 

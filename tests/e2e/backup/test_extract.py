@@ -11,7 +11,7 @@ from pathlib import Path
 
 import asyncssh
 
-from tests.e2e.failures.test_recover_majority import PASSWORD, add_user, sftp_port
+from tests.support.cluster.host_steps import PASSWORD, add_user, sftp_port
 from tests.support.cluster.hosts import Host, Hosts, refused
 from tests.support.repository import independent_reader
 

@@ -14,9 +14,9 @@ import pytest
 
 from raftmft.cli.common.client import Client
 from raftmft.cluster.certificates import write_file
-from tests.e2e.storage.test_damaged_chunks import flip
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_SWEEP
+from tests.support.cluster.stored_files import flip
 
 pytestmark = pytest.mark.timings(FAST_SWEEP)
 MIB = 1 << 20

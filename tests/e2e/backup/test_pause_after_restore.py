@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from raftmft.node.host.settings import load
-from tests.e2e.failures.test_recover_majority import add_user, get, put
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import add_user, get, put
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused
 from tests.support.cluster.injection import FAST_REPAIR, FAST_SWEEP
 from tests.support.readiness import readable

@@ -5,22 +5,16 @@ from __future__ import annotations
 import json
 import shutil
 import signal
-import subprocess
 from pathlib import Path
 
 import asyncssh
 import pytest
 
-from tests.e2e.failures.test_recover_majority import get, names, put, sftp_port, three
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import get, names, put, sftp_port, three
 from tests.support.cluster.hosts import Hosts, port_options, refused
 from tests.support.cluster.injection import FAST_REPAIR
-
-
-def host_key(port: int) -> str:
-    found = subprocess.run(["ssh-keyscan", "-T", "60", "-t", "ed25519", "-p", str(port), "127.0.0.1"],
-                           capture_output=True, text=True, timeout=90)
-    return found.stdout.split()[-1]
+from tests.support.cluster.keys import host_key
 
 
 @pytest.mark.timings(FAST_REPAIR)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.clients.test_scenarios import contents, doors
 from tests.support.clients.base import Door, run
+from tests.support.clients.scenarios import contents, doors
 from tests.support.cluster.harness import Cluster
 
 MIB = 1 << 20

@@ -21,7 +21,7 @@ import zipfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -29,68 +29,34 @@ import pytest
 import trustme
 
 from raftmft.cli.common.client import NotFound
-from tests.e2e.clients.test_scenarios import MIB, THEN, doors
-from tests.e2e.clients.test_workflow_matrix import ATTEMPTS, MAX_EVENTS, api, grant
-from tests.e2e.ftp.test_port import HAPROXY, add_settings, haproxy
+from tests.support.clients.delivery_matrix import (
+    CELLS,
+    CUT_AFTER_BYTES,
+    DELIVERED,
+    FAILS,
+    REFUSED,
+    RESTARTED,
+    RESUMED,
+    SIZE,
+    Cell,
+)
 from tests.support.clients.https import Session, demo_login
 from tests.support.clients.network import NGINX, NGINX_PORT, FailingNetwork, is_listening, nginx
-from tests.support.clients.uploaders import FTPS, HTTPS, SFTP, UPLOADERS, Job, Uploader
+from tests.support.clients.scenarios import THEN, doors
+from tests.support.clients.uploaders import FTPS, HTTPS, SFTP, Job
+from tests.support.clients.workflow_matrix import ATTEMPTS, MAX_EVENTS, api, grant
 from tests.support.cluster.fixtures import Clusters
+from tests.support.cluster.haproxy import HAPROXY, add_settings, haproxy
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.suite.ports import own_address
 
 pytestmark = [pytest.mark.soak,
               pytest.mark.skipif(not (NGINX and HAPROXY), reason="a proxy is missing: ./scripts/setup workflows")]
 
-SIZE, CUT_AFTER_BYTES = 2 * MIB + 77, 7 * MIB // 4
 PARALLEL_CELLS = 6
 HAPROXY_PORT = 2121
 PASSIVE_PORTS = [range(first, first + 20) for first in (61000, 61100, 61200)]
 """Within the ranges that the manual's HAProxy configuration forwards to each node."""
-DELIVERED, RESUMED, RESTARTED, FAILS, REFUSED = "ok", "resumes", "restarts", "reports failure", "refused"
-
-
-@dataclass(frozen=True)
-class Destination:
-    """Where the file goes. With `earlier_size`, the user has just uploaded another file under the same name."""
-
-    name: str
-    is_drop_box: bool = False
-    earlier_size: int | None = None
-    size: int = SIZE
-
-
-DESTINATIONS = (
-    Destination("home"), Destination("home-empty-file", size=0),
-    Destination("drop-box", is_drop_box=True), Destination("drop-box-again", is_drop_box=True, earlier_size=SIZE),
-    Destination("existing-smaller", earlier_size=MIB // 2), Destination("existing-equal", earlier_size=SIZE),
-    Destination("existing-larger", earlier_size=SIZE + MIB // 2))
-BEHIND_PROXIES = ("home", "home-empty-file", "drop-box-again", "existing-smaller")
-"""A proxy changes how connections end, but not what a client sees of names and sizes, so one of each kind is enough."""
-
-
-@dataclass(frozen=True)
-class Cell:
-    client: Uploader
-    destination: Destination
-    is_cut: bool
-    has_proxy: bool
-
-    def __str__(self) -> str:
-        return (f"{self.client.name.replace('::', ' ')} by {self.client.protocol} to {self.destination.name}, "
-                f"{'cut' if self.is_cut else 'intact'}, {'proxy' if self.has_proxy else 'direct'}")
-
-    @property
-    def is_meaningful(self) -> bool:
-        if self.has_proxy and (self.client.protocol == SFTP or self.destination.name not in BEHIND_PROXIES):
-            return False
-        if self.client.refusal:
-            return self.destination.size > 0 and not self.is_cut
-        return self.destination.size > 0 or not self.is_cut
-
-
-CELLS = [cell for client in UPLOADERS for destination in DESTINATIONS for is_cut in (False, True)
-         for has_proxy in (False, True) if (cell := Cell(client, destination, is_cut, has_proxy)).is_meaningful]
 
 
 def user_of(cell: Cell) -> str:

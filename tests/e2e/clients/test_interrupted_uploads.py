@@ -8,22 +8,20 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import shutil
 import signal
 import subprocess
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import asyncssh
 import pytest
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.failures.test_leader_and_quorum_loss import partial_size
-from tests.support.clients.metered_ssh import RUN, Meter, program_in
+from tests.support.clients.metered_ssh import program_in
+from tests.support.clients.sessions import connect, lftp, metered, needs_lftp, needs_rclone, run
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.stored_files import partial_size
 from tests.support.worker.raw_client import PUT, RawSftp, Status
 
 MIB = 1 << 20
@@ -33,8 +31,6 @@ TREE = (MIB, 12 * MIB, MIB)
 BYTES_PER_S = 1_000_000
 """Of an upload that is to be cut off: it would take over 20 s, so a busy machine has time to do that."""
 WRITE_ONLY = p.FXF_WRITE | p.FXF_CREAT
-needs_lftp = pytest.mark.skipif(shutil.which("lftp") is None, reason="lftp is missing: apt-get install lftp")
-needs_rclone = pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing: apt-get install rclone")
 
 
 @pytest.fixture
@@ -54,14 +50,6 @@ def tree_in(folder: Path) -> Path:
     return tree
 
 
-def metered(folder: Path) -> tuple[Meter, dict[str, str]]:
-    """A meter that lets everything pass, and the environment of a client whose ssh is to be metered."""
-    file = folder / f"meter{time.monotonic_ns()}"
-    meter = Meter(file)
-    meter["gate"] = RUN
-    return meter, {**os.environ, "METER": str(file), "HOME": str(folder)}
-
-
 def cut_off(words: list[str], batch: str, is_time: Callable[[], Any], environment: dict[str, str]) -> None:
     """Runs a client until it is time, and kills it with its ssh: nobody can send a CLOSE."""
     client = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
@@ -77,11 +65,6 @@ def cut_off(words: list[str], batch: str, is_time: Callable[[], Any], environmen
         client.wait()
 
 
-def run(words: list[str], batch: str, environment: dict[str, str]) -> None:
-    done = subprocess.run(words, input=batch.encode(), capture_output=True, timeout=120, env=environment)
-    assert done.returncode == 0, done.stderr.decode()
-
-
 def check_content(cluster: Cluster, node: str, name: str, want: bytes, folder: Path) -> None:
     cluster.sftp(node, f"get {name} {folder}/back\n")
     assert (folder / "back").read_bytes() == want
@@ -95,15 +78,6 @@ def charged(cluster: Cluster) -> int:
 def listing(cluster: Cluster, node: str, folder: str) -> list[bytes]:
     """What stands in a directory."""
     return sorted(line.rsplit(b"/")[-1] for line in cluster.sftp(node, f"ls -1 {folder}\n").stdout.splitlines()[1:])
-
-
-def lftp(cluster: Cluster, node: str, folder: Path, commands: str) -> list[str]:
-    """lftp with metered ssh."""
-    host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    connect = (f"{program_in(folder)} -a -x -F /dev/null -i {cluster.about['users'][0]['key']} -o IdentitiesOnly=yes "
-               f"-o BatchMode=yes -o UserKnownHostsFile={cluster.about['known_hosts']}")
-    return ["lftp", "-c", f'set sftp:connect-program "{connect}"; set net:max-retries 1; '
-                          f"open -p {port} -u demo, sftp://{host}; {commands}"]
 
 
 def test_openssh_put_a(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
@@ -239,11 +213,3 @@ def test_winscp(shared_cluster: Cluster, source: Path, tmp_path: Path, target_ex
     assert whole == size and left is None and name.encode() in names and part.encode() not in names
     check_content(shared_cluster, three, name, data, tmp_path)
     assert charged(shared_cluster) - before == size
-
-
-async def connect(cluster: Cluster, node: str, user: str = "demo") -> RawSftp:
-    """A session of its own."""
-    host, port = cluster.node(node)["sftp"].rsplit(":", 1)
-    return await RawSftp.open(None, await asyncssh.connect(
-        host, int(port), username=user, client_keys=[cluster.about["users"][0]["key"]],
-        known_hosts=cluster.about["known_hosts"], config=[], agent_path=None))

@@ -20,10 +20,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.clients.test_mounts import git, needs_fuse, needs_git, needs_sshfs
-from tests.e2e.clients.test_scenarios import doors, judge
 from tests.support import tiers
 from tests.support.clients.base import Door, run
+from tests.support.clients.mounts import git, needs_fuse, needs_git, needs_sshfs
+from tests.support.clients.scenarios import doors, judge
 from tests.support.cluster.harness import Cluster, wait_for
 
 pytestmark = [needs_sshfs, needs_fuse]

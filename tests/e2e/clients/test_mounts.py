@@ -10,39 +10,24 @@ import shutil
 import sqlite3
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
 import asyncssh
 import pytest
 
-from tests.e2e.clients.test_scenarios import MIB, doors, judge
-from tests.support.clients.base import Door, run
+from tests.support.clients.base import run
 from tests.support.clients.fsx import Twins
+from tests.support.clients.mounts import NO_CACHE, git, mounted, needs_fuse, needs_git, needs_sshfs
 from tests.support.clients.programs import Rclone
+from tests.support.clients.scenarios import MIB, doors, judge
 from tests.support.cluster.harness import Cluster, wait_for
 
 IS_LONG = bool(os.environ.get("RAFTMFT_LONG"))
 """./scripts/clients --long"""
 STEPS = 10_000 if IS_LONG else 250
-needs_sshfs = pytest.mark.skipif(shutil.which("sshfs") is None, reason="sshfs is missing: apt-get install sshfs")
-needs_fuse = pytest.mark.skipif(not os.access("/dev/fuse", os.W_OK), reason="a writable /dev/fuse is missing")
-needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="git is missing: apt-get install git")
 needs_rclone = pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing: apt-get install rclone")
-NO_CACHE = ("-o", "dir_cache=no", "-o", "attr_timeout=0", "-o", "entry_timeout=0")
-
-
-@contextmanager
-def mounted(door: Door, remote: str, point: Path, *options: str) -> Iterator[Path]:
-    """The remote directory at `point`, through that node."""
-    point.mkdir()
-    run("sshfs", f"{door.user}@{door.host}:{remote}", point, "-p", door.port, *door.ssh_options(), "-o", "idmap=user",
-        *options)
-    try:
-        yield point
-    finally:
-        run("fusermount3", "-u", "-z", point)
 
 
 class Home:
@@ -136,12 +121,6 @@ def test_a_mount_that_follows_links_reads_the_old_file_after_an_interrupted_over
 
     asyncio.run(interrupt_an_overwrite())
     assert (home.at(0, "-o", "follow_symlinks") / "a").read_bytes() == old
-
-
-def git(folder: Path, *words: object) -> str:
-    """git, with nothing of the machine's own settings."""
-    return run("git", "-C", folder, "-c", "user.name=Ann", "-c", "user.email=ann@example.org", "-c",
-               "safe.directory=*", *words, GIT_CONFIG_NOSYSTEM="1", HOME=str(folder.parent))
 
 
 @needs_git

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.clients.test_scenarios import MIB, Place, contents, doors, judge
 from tests.support.clients.base import Client
 from tests.support.clients.programs import Lftp, Rclone
+from tests.support.clients.scenarios import MIB, Place, contents, doors, judge
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 

@@ -27,40 +27,33 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.common.client import Client as AdminClient
-from tests.e2e.clients.test_scenarios import CLIENTS, LIBRARIES, MIB, THEN, doors, old_keys, shared_cluster  # noqa: F401
 from tests.support.clients.backups import Duplicity, Restic
+from tests.support.clients.scenarios import CLIENTS, LIBRARIES, MIB, THEN, doors, old_keys, shared_cluster
 from tests.support.clients.senders import CURRENT, SENDERS, Sender, files_in, one_by_one
+from tests.support.clients.workflow_matrix import (
+    ATTEMPTS,
+    DESTINATIONS,
+    DROP_BOX,
+    MAX_EVENTS,
+    WRITE_ONCE,
+    Destination,
+    api,
+    grant,
+)
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
+
+__all__ = ["old_keys", "shared_cluster"]
 
 pytestmark = pytest.mark.soak
 
 SIZES = {"small.csv": 700, "empty.csv": 0, "large.bin": 2 * MIB + 77}
 PARALLEL_UPLOADS = 2
-MAX_EVENTS = 10_000
 READER = "reader"
-ATTEMPTS = "3"
-"""Of a rule's actions: few, so that a cell that goes wrong fails soon."""
 
 
-@dataclass(frozen=True)
-class Destination:
-    """A folder, and the upload rule of the same name, which delivers by `action`."""
-
-    name: str
-    rights: str
-    action: str
-    browser: str = ""
-    """The mode of the folder's inspection rule, if it has one."""
-
-
-DROP_BOX = Destination("drop-box", "drop-box", "move")
 ADD_ONLY = Destination("add-only", "drop-box,list,read", "copy")
 """Replaces the drop box for restic, which must read its repository (see `Restic`)."""
-WRITE_ONCE = Destination("write-once", "all", "copy")
-DESTINATIONS = (DROP_BOX, WRITE_ONCE, Destination("inspected", "all", "copy", "--wait"),
-                Destination("inspected-hold", "all", "copy", "--hold"))
 
 
 @dataclass(frozen=True)
@@ -109,19 +102,10 @@ BACKUP_CELLS = [Cell(client, column) for client in BACKUPS for column in DESTINA
 CELLS = [*FILE_CELLS, *BACKUP_CELLS]
 
 
-def grant(folder: str, rights: str) -> dict[str, str]:
-    return {"folder": folder, "at": f"/{folder}", "rights": rights}
-
-
 def digests(folder: Path) -> dict[str, str]:
     """The SHA-256 of every file below a local directory, by relative path."""
     return {str(path.relative_to(folder)): hashlib.sha256(path.read_bytes()).hexdigest()
             for path in folder.rglob("*") if path.is_file()}
-
-
-def api(cluster: Cluster, route: str, **query: object) -> dict[str, Any]:
-    """An answer of the admin API. Unlike a command, this is cheap enough to poll."""
-    return AdminClient(cluster.node("n1")["data_dir"], None).get(f"/api/v1/{route}", **query)
 
 
 def finished_events(cluster: Cluster, rule: str, user: str) -> list[dict[str, Any]]:
@@ -270,7 +254,7 @@ def inspector() -> Iterator[ThreadingHTTPServer]:
 
 
 @pytest.fixture(scope="module")
-def matrix(request: pytest.FixtureRequest, shared_cluster: Cluster, old_keys: None,  # noqa: F811
+def matrix(request: pytest.FixtureRequest, shared_cluster: Cluster, old_keys: None,
            module_clusters: Clusters, inspector: ThreadingHTTPServer,
            tmp_path_factory: pytest.TempPathFactory) -> Iterator[Matrix]:
     """Starts the uploads of the cells that were selected, in the order of their tests."""

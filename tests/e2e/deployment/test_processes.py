@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.keys.test_secrets import forms
 from tests.support import tiers
 from tests.support.cluster.harness import RAFTMFT, Cluster, process_is_alive, wait_for
 from tests.support.cluster.timeouts import STEADY_LEADER, run_with
 from tests.support.process_tree import workers_of
+from tests.support.secret_search import forms
 from tests.support.suite import forked
 
 Dev = Callable[[int], Cluster]

@@ -25,6 +25,7 @@ from tests.soaks.kill_rounds import Uploader, running
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.stored_files import partial_size
 
 pytestmark = pytest.mark.timings(FAST_REPAIR)
 
@@ -191,12 +192,6 @@ def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
     finally:
         client.kill()
         client.wait()
-
-
-def partial_size(cluster: Cluster, name: str, target: str) -> int:
-    done = cluster.sftp(name, f"ls -ln {target}\n", check=False)
-    fields = done.stdout.split(b"\n")[1].split() if done.returncode == 0 else []
-    return int(fields[4]) if len(fields) > 4 else 0
 
 
 @pytest.mark.timed

@@ -15,8 +15,8 @@ import pytest
 
 from raftmft.cluster.certificates import NODE_DAYS, expires_at
 from raftmft.node.host.datadir import DataDir
-from tests.e2e.failures.test_recover_majority import add_user, get, names, put, recover, three
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import add_user, get, names, put, recover, three
 from tests.support.cluster.hosts import Host, Hosts
 from tests.support.suite import forked
 

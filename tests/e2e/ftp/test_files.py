@@ -16,11 +16,11 @@ from socketserver import ThreadingTCPServer
 
 import pytest
 
-from tests.e2e.automation.test_inspection import Scanner
-from tests.e2e.https.test_port import metric
-from tests.protocols.ftp.test_transfers import wait_for_bytes
 from tests.support.clients.ftps import curl, curl_command, ftplib_client, lftp, rclone, relay
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.metrics import metric
+from tests.support.ftp.transfers import wait_for_bytes
+from tests.support.rules.icap_scanner import Scanner
 
 pytestmark = [
     pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}),

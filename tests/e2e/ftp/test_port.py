@@ -12,10 +12,8 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -27,23 +25,16 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from raftmft.cli.common.client import Client
 from raftmft.cli.server.dev import free_ports
 from raftmft.text.certificate_lists import fingerprints_of
-from tests.e2e.https.test_port import metric
 from tests.support.clients.ftps import ftplib_client, relay, serving_member
 from tests.support.clients.https import demo_login
 from tests.support.cluster.fixtures import Clusters
+from tests.support.cluster.haproxy import HAPROXY, add_settings, haproxy
 from tests.support.cluster.harness import Cluster, wait_for
-from tests.support.manual.fences import blocks
+from tests.support.cluster.metrics import metric
 from tests.support.suite.ports import own_address
 
 pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2, "server.doctor.passive_probe.LIMIT_S": 60})
-_UNPACKED = Path(sys.prefix) / "haproxy"
-HAPROXY = shutil.which("haproxy", path=f"{_UNPACKED}/usr/sbin:/usr/sbin")
 PASSWORD = "pässword"
-
-
-def add_settings(cluster: Cluster, name: str, **settings: object) -> None:
-    with open(cluster.folder / name / "raftmft.toml", "a") as file:
-        file.writelines(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
 
 
 def api(cluster: Cluster, method: str, path: str, node: str = "n1", **body: object) -> Any:
@@ -174,25 +165,6 @@ def test_a_replaced_certificate_is_served_without_a_restart_also_with_implicit_t
     with context.wrap_socket(socket.create_connection((host, port)), server_hostname=host) as connection:
         assert connection.recv(4) == b"220 "
     assert api(one, "GET", "/https")["members"][0]["certificate_group"] is None  # so no HTTPS is relayed to it
-
-
-@contextmanager
-def haproxy(cluster: Cluster, public: str) -> Iterator[None]:
-    """Runs the configuration of the manual with the cluster's addresses. One data port uses version 1 of the header."""
-    (config,) = [block.text for block in blocks("docs/operations/ftps.md") if "listen ftp" in block.text]
-    for number, name in enumerate(cluster.names, 1):
-        admin_port = cluster.node(name)["admin"].rpartition(":")[2]
-        config = config.replace(f"10.0.0.{number}:21 port 7480", f"{cluster.node(name)['ftp']} port {admin_port}")
-    config = re.sub(r"10\.0\.0\.\d", "127.0.0.1", config).replace("203.0.113.7", public).replace(":21\n", ":2121\n")
-    config = config.replace("mode tcp", f"mode tcp\n    source {public}").replace("1 send-proxy-v2", "1 send-proxy", 1)
-    (cluster.folder / "haproxy.cfg").write_text(f"global\n    maxconn 100\n{config}")
-    libraries = os.pathsep.join(map(str, _UNPACKED.glob("usr/lib/*-linux-*")))
-    with subprocess.Popen([HAPROXY, "-db", "-f", cluster.folder / "haproxy.cfg"],
-                          env={"LD_LIBRARY_PATH": libraries}) as process:
-        try:
-            yield
-        finally:
-            process.kill()
 
 
 def greeting(host: str, port: int) -> bytes:

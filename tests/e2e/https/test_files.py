@@ -15,10 +15,10 @@ import pytest
 from blake3 import blake3
 
 from raftmft.files.write.checkpoint import MAX_BEHIND_BYTES
-from tests.e2e.automation.test_inspection import Scanner
 from tests.support.clients.https import Session, connect, curl, demo_login
 from tests.support.clients.https_fuzz import fuzz
 from tests.support.cluster.harness import wait_for
+from tests.support.rules.icap_scanner import Scanner
 
 pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2,
                                   "features.rules.inspection.LOOK_EVERY_S": 0.2})

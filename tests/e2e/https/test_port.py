@@ -11,13 +11,13 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-import requests
 
 from raftmft.cli.common.client import Client
-from tests.node.listener.test_https_certificates import issue
 from tests.support.clients import https
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.metrics import metric
+from tests.support.https.certificates import issue
 from tests.support.readiness import readable
 
 pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2,
@@ -31,13 +31,6 @@ def about(cluster: Cluster, node: str) -> dict[str, Any]:
 
 def groups(cluster: Cluster, node: str) -> list[int | None]:
     return [member["certificate_group"] for member in about(cluster, node)["members"]]
-
-
-def metric(cluster: Cluster, node: str, name: str) -> float:
-    with requests.Session() as session:
-        session.trust_env = False
-        lines = session.get(f"{cluster.node(node)['admin']}/metrics").text.splitlines()
-    return next(float(line.split()[1]) for line in lines if line.startswith(f"raftmft_{name} "))
 
 
 def status_of(connection: ssl.SSLSocket) -> int:

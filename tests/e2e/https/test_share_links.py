@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import email
 import io
-import json
 import os
 import queue
 import re
@@ -18,6 +17,7 @@ from aiosmtpd.controller import Controller
 
 from tests.support.accounts.slapd import free_port
 from tests.support.clients.https import TIMEOUT_S, Session, curl
+from tests.support.cluster.share_links import create, listed
 
 CONTENT = os.urandom(300_000)
 
@@ -60,17 +60,6 @@ def mailbox(nodes):
              f"mail server={address} tls=no from=files@example.org to=ops@example.org")
     yield received
     server.stop()
-
-
-def create(owner, path, **terms):
-    """Returns the path of a new link's URL, and its id."""
-    answer = owner.post("/api/links", json={"path": path, **terms})
-    assert answer.status_code == 201, answer.text
-    return f"/s/{answer.json()['token']}", answer.json()["id"]
-
-
-def listed(cluster, *words):
-    return json.loads(cluster.run(*words, "-o", "json").stdout)
 
 
 def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owner, visitor):

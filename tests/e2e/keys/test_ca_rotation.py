@@ -3,28 +3,23 @@
 from __future__ import annotations
 
 import io
-import json
 import os
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.support.clients import ftps, https
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused
+from tests.support.cluster.keys import await_adoption, ca
 
 CONTENT = os.urandom(200_000)
 UNTRUSTED = 60
 """The exit code of curl."""
-
-
-def ca(cluster: Cluster, node: str, *words: str) -> Any:
-    return json.loads(cluster.run("ca", *words, "-o", "json", node=node).stdout)
 
 
 def install_bundle(cluster: Cluster, node: str) -> int:
@@ -32,12 +27,6 @@ def install_bundle(cluster: Cluster, node: str) -> int:
     bundle = cluster.run("https", "ca", node=node).stdout
     Path(cluster.ca).write_bytes(bundle)
     return bundle.count(b"BEGIN")
-
-
-def await_adoption(cluster: Cluster, *nodes: str) -> None:
-    files = [cluster.folder / node / "keys/ca.crt" for node in nodes]
-    wait_for("the members to drop the former CA", lambda: len(found := {file.read_bytes() for file in files}) == 1
-             and b"FORMER" not in found.pop() and not ca(cluster, nodes[0], "status")["awaited_members"])
 
 
 @contextmanager

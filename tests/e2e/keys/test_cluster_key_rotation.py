@@ -11,11 +11,8 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.node.host.datadir import DataDir
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.hosts import Hosts
+from tests.support.cluster.keys import keys
 from tests.support.cluster.timeouts import STEADY_LEADER
-
-
-def keys(cluster: Cluster, name: str) -> list[str]:
-    return KeyRing.load(Path(cluster.node(name)["data_dir"]) / "keys" / "cluster.key").names()
 
 
 def test_who_was_away_fetches_the_key_and_a_power_cut_changes_nothing(five: Cluster) -> None:

@@ -10,7 +10,6 @@ import shutil
 import socket
 import stat
 import time
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -41,12 +40,13 @@ from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
 from raftmft.wire import peer
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 from raftmft.wire.token import decode_token
-from tests.e2e.keys.test_ca_rotation import await_adoption
-from tests.e2e.listener.test_admission import greeting
-from tests.project.test_file_formats import unknown_files
+from tests.support.clients.greeting import greeting
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.keys import await_adoption
+from tests.support.file_formats import unknown_files
 from tests.support.live_files import read_existing
+from tests.support.secret_search import where
 
 SILENCE_S, ANSWER_S = 2.0, 60.0
 """How long it must stay silent to be taken for silent, and how long a busy machine may take to answer."""
@@ -127,30 +127,6 @@ def bound(sock: socket.socket, address: tuple[str, int]) -> bool:
     except OSError:
         return False
     return True
-
-
-def forms(secret: bytes) -> set[bytes]:
-    """The ways in which a secret may have been written: raw, hex, base64 at any place of a longer text."""
-    found = {secret, secret.hex().encode(), secret.hex().upper().encode()}
-    for before in range(3):
-        text = base64.b64encode(bytes(before) + secret + bytes(-(before + len(secret)) % 3))
-        inner = text[-(-before * 8 // 6):(before + len(secret)) * 8 // 6]
-        found |= {inner, inner.translate(bytes.maketrans(b"+/", b"-_"))}
-    return found
-
-
-def where(folder: Path, secret: bytes) -> set[str]:
-    """The files below a folder that hold the secret, in whatever form; also broken into lines, as in PEM."""
-    needles, found = forms(secret), set()
-    for path in folder.rglob("*"):
-        if not path.is_file():
-            continue
-        with suppress(FileNotFoundError):  # a running node replaces and deletes files
-            data = path.read_bytes()
-            joined = data.replace(b"\\n", b"").replace(b"\n", b"")
-            if any(needle in text for text in (data, joined) for needle in needles):
-                found.add(str(path.relative_to(folder)))
-    return found
 
 
 def test_the_search_finds_a_secret_however_it_was_written(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.support import tiers
+from tests.support.clients.greeting import greeting
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.templates import ForkedCluster
 
@@ -41,18 +42,6 @@ rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [connection.fi
 socket.socket(fileno=1).sendmsg([b"x"], rights)
 """
 """A balancer for OpenSSH's ProxyCommand, with ProxyUseFdpass: the header goes first, the rest is the client's own."""
-
-
-def greeting(cluster: Cluster, name: str, first: bytes = b"", port: str = "sftp") -> bytes:
-    """What the port answers to these bytes: the beginning of SSH's banner, or b"" when it is closed."""
-    host, number = cluster.node(name)[port].rsplit(":", 1)
-    with socket.create_connection((host, int(number)), 60) as connection:
-        try:
-            if first:
-                connection.sendall(first)
-            return connection.recv(8)
-        except ConnectionError:
-            return b""
 
 
 def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Cluster) -> None:

@@ -18,9 +18,9 @@ from pathlib import Path
 from raftmft.node.host.datadir import DataDir
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
-from tests.e2e.failures.test_recover_majority import get, names, put, recover, three
 from tests.support import tiers
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import get, names, put, recover, three
 from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.timeouts import run_with
 

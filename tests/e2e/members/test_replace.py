@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.failures.test_recover_majority import get, names, put, put_everywhere, recover, sftp_port, three
-from tests.e2e.members.test_growth import Writer, joined
 from tests.support import tiers
+from tests.support.clients.steady_writer import Writer
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import get, joined, names, put, put_everywhere, recover, sftp_port, three
 from tests.support.cluster.hosts import Host, Hosts, refused
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.timeouts import run_with

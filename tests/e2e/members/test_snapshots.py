@@ -17,24 +17,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.failures.test_recover_majority import add_user, get, put, three
-from tests.e2e.upgrade.test_from_0_1_and_0_2 import needs_release, old  # noqa: F401
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.host_steps import add_user, get, put, three
 from tests.support.cluster.hosts import Hosts
 from tests.support.cluster.released import RELEASED_0_3, released_commands
+from tests.support.cluster.stored_files import segments
 from tests.support.cluster.timeouts import STEADY_LEADER
+from tests.support.cluster.upgrades import needs_release, old
+
+__all__ = ["old"]
 
 pytestmark = pytest.mark.timings({
     "raft.compaction.SNAPSHOT_ENTRIES": tiers.scaled(100, 300), "raft.compaction.KEEP_BYTES": 0,
     "raft.journal.SEGMENT_BYTES": 16 << 10, "raft.journal.MEMORY_BYTES": 64 << 10})
 FILES_PER_SESSION = tiers.scaled(40, 100)
-
-
-def segments(cluster: Cluster, name: str) -> list[int]:
-    """The numbers of a node's journal segments."""
-    folder = Path(cluster.node(name)["data_dir"]) / "raft"
-    return sorted(int(path.suffix[1:]) for path in folder.glob("journal.*[0-9]"))
 
 
 def put_many(cluster: Cluster, name: str, source: Path, first: int, count: int) -> None:
@@ -169,7 +166,7 @@ runpy.run_module("raftmft", run_name="__main__")
 
 @pytest.mark.soak
 @needs_release(RELEASED_0_3)
-def test_0_3_0_exchanges_snapshots_with_this_version_and_takes_over_its_directory(old, tmp_path):  # noqa: F811
+def test_0_3_0_exchanges_snapshots_with_this_version_and_takes_over_its_directory(old, tmp_path):
     (source := tmp_path / "content").write_bytes(os.urandom(5000))
     count = 0
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.failures.test_recover_majority import get, put, recover, three
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.host_steps import get, put, recover, three
 from tests.support.cluster.hosts import Hosts
 
 

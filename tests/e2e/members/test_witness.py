@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.failures.test_recover_majority import add_user, get, put, sftp_port
-from tests.e2e.members.test_growth import Writer
 from tests.support import tiers
+from tests.support.clients.steady_writer import Writer
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.host_steps import add_user, get, put, sftp_port
 from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.live_files import read_existing

@@ -10,9 +10,9 @@ from pathlib import Path
 from socketserver import ThreadingTCPServer
 from typing import Any
 
-from tests.e2e.automation.test_inspection import Scanner
-from tests.e2e.storage.test_damaged_chunks import flip, places
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.stored_files import flip, places
+from tests.support.rules.icap_scanner import Scanner
 
 
 def test_a_home_is_restored_and_every_file_that_is_not_is_reported(lone: Cluster, tmp_path: Path) -> None:

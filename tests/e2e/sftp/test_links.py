@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.clients.test_interrupted_uploads import connect
+from tests.support.clients.sessions import connect
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.stored_copies import assert_added, stored
 from tests.support.cluster.timeouts import STEADY_COPIES

@@ -10,39 +10,24 @@ import os
 import re
 import signal
 import socket
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from typing import Any, TypeVar
 
 import asyncssh
 import pytest
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.members.test_snapshots import segments
-from tests.e2e.storage.test_small_files import connect, opens_of
+from tests.support.clients.blocking_session import LOG_MESSAGES, session
 from tests.support.cluster import injection
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.small_files import opens_of
+from tests.support.cluster.stored_files import segments
 from tests.support.process_tree import workers_of
-from tests.support.worker.raw_client import PUT, RawSftp, Status
+from tests.support.worker.raw_client import PUT, Status
 
 pytestmark = pytest.mark.timings(injection.FAST_SWEEP, {
     "raft.compaction.SNAPSHOT_ENTRIES": 100, "raft.compaction.KEEP_BYTES": 0, "raft.journal.SEGMENT_BYTES": 16 << 10,
     "raft.journal.MEMORY_BYTES": 64 << 10})
-T = TypeVar("T")
-LOG_MESSAGES = """
-from raftmft.worker.link import Link
-
-def logged(send):
-    def send_and_log(self, message, *more):
-        with open({file!r}, "a") as file:
-            print(message.NAME, file=file)
-        return send(self, message, *more)
-    return send_and_log
-
-Link.request, Link.notify = logged(Link.request), logged(Link.notify)
-"""
 
 
 @pytest.fixture(scope="module")
@@ -55,41 +40,6 @@ def leased(module_clusters: Clusters) -> Cluster:
     cluster.run("config", "set", "audit.opens", "relaxed")
     cluster.run("config", "set", "reads.mode", "leased")
     return cluster
-
-
-class Session:
-    """An SFTP session on one node, for a synchronous test."""
-
-    def __init__(self, cluster: Cluster, name: str, run: Callable[[Any], Any]) -> None:
-        self._messages, self._run = cluster.folder / f"{name}.messages", run
-        self.sftp: RawSftp = run(connect(cluster, name))
-
-    def do(self, work: Awaitable[T]) -> T:
-        return self._run(work)
-
-    def sent(self) -> list[str]:
-        """The worker's messages so far, except the report of its load, which it sends once a second."""
-        return [name for name in self._messages.read_text().split() if name != "load"]
-
-    def without_messages(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Repeats the work until the worker has a lease for all of it, and returns the last result."""
-        def attempt() -> list[T]:
-            before, result = self.sent(), self.do(work())
-            return [result] if self.sent() == before else []
-        return wait_for("requests without a message", attempt)[0]
-
-    def open_locally(self, name: str) -> bytes:
-        return self.without_messages(lambda: self.sftp.open_file(name, p.FXF_READ))
-
-
-@contextmanager
-def session(cluster: Cluster, name: str = "n1") -> Iterator[Session]:
-    with asyncio.Runner() as runner:
-        opened = Session(cluster, name, runner.run)
-        try:
-            yield opened
-        finally:
-            runner.run(opened.sftp.close())
 
 
 def swept(cluster: Cluster) -> list[int]:

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.clients.test_interrupted_uploads import connect
-from tests.e2e.clients.test_mounts import NO_CACHE, mounted, needs_fuse, needs_sshfs
-from tests.e2e.clients.test_scenarios import doors, judge
 from tests.support import tiers
+from tests.support.clients.mounts import NO_CACHE, mounted, needs_fuse, needs_sshfs
+from tests.support.clients.scenarios import doors, judge
+from tests.support.clients.sessions import connect
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.worker.raw_client import RawSftp, Status
 

@@ -13,7 +13,7 @@ import asyncssh
 import pytest
 
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.clients.test_interrupted_uploads import connect
+from tests.support.clients.sessions import connect
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.worker.raw_client import PUT, RESUME, RawSftp, Status, s

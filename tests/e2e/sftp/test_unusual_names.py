@@ -1,4 +1,4 @@
-"""Names that strain clients and servers, through OpenSSH's own client; the other corners stand in tests/alike."""
+"""Names that strain clients and servers, through OpenSSH's own client. See also test_openssh_requests.py."""
 
 from __future__ import annotations
 

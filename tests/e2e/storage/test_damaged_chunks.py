@@ -18,26 +18,10 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.store.format import hint_name
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.stored_files import flip, json_of, places
 
 pytestmark = pytest.mark.timings(FAST_REPAIR, {"coordination.swim.Timing.suspicion_s": 10.0})
 MIB = 1 << 20
-
-
-def places(cluster: Cluster, name: str, data: bytes) -> Iterator[tuple[Path, int]]:
-    """Where a member's segments have these bytes."""
-    for path, content in cluster.segments(name, Path.read_bytes):
-        at = content.find(data)
-        while at >= 0:
-            yield path, at
-            at = content.find(data, at + 1)
-
-
-def flip(path: Path, at: int) -> None:
-    with open(path, "r+b") as file:
-        file.seek(at)
-        (byte,) = file.read(1)
-        file.seek(at)
-        file.write(bytes([byte ^ 16]))
 
 
 def scrubbed(cluster: Cluster, *options: str, code: int = 0) -> dict[str, Any]:
@@ -45,12 +29,6 @@ def scrubbed(cluster: Cluster, *options: str, code: int = 0) -> dict[str, Any]:
     done = cluster.run("scrub", "--now", "-o", "json", *options, check=False)
     assert done.returncode == code, done.stderr.decode()
     return {row["name"]: row for row in json.loads(done.stdout)["members"]}
-
-
-def json_of(cluster: Cluster, *words: str, code: int = 0) -> Any:
-    done = cluster.run(*words, "-o", "json", check=False)
-    assert done.returncode == code, (words, done.returncode, done.stderr.decode())
-    return json.loads(done.stdout)
 
 
 def is_everywhere(cluster: Cluster, file: str) -> bool:

@@ -17,10 +17,10 @@ from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.clients.test_interrupted_uploads import lftp, metered, needs_lftp, needs_rclone, run
-from tests.e2e.storage.test_small_files import connect
+from tests.support.clients.sessions import lftp, metered, needs_lftp, needs_rclone, run
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.small_files import connect, entries_of_upload
 from tests.support.worker.raw_client import PUT, Status
 
 pytestmark = pytest.mark.timings(FAST_REPAIR, {"files.inline.MAX_AGE_S": 60.0, "node.chunks.confirmation.ROUND_S": 0.5})
@@ -33,14 +33,6 @@ def source(tmp_path):
     (tmp_path / "source").write_bytes(DATA)
     os.utime(tmp_path / "source", (1_000_000_000, 1_000_000_000))
     return tmp_path / "source"
-
-
-def entries_of_upload(cluster, part):
-    """The number of entries that opened or published the files whose path contains `part`."""
-    records = [record for record in cluster.audit() if part in (record["path"] or "")
-               and (record["kind"] == "publish" or record["outcome"] == "ok, to write")]
-    assert [record["kind"] for record in records] == ["open", "publish"]
-    return len({record["index"] for record in records})
 
 
 def read(cluster, node, *names):

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.storage.test_damaged_chunks import flip, json_of, places
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.stored_files import flip, json_of, places
 
 pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.chunks.survey.PATIENCE_S": 0.2})
 

@@ -7,9 +7,7 @@ import time
 from collections import Counter
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
-import asyncssh
 import pytest
 
 from raftmft.core.machine.database import open_reader
@@ -17,19 +15,12 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.small_files import connect, opens_of
 from tests.support.worker.raw_client import PUT, RawSftp
 
 FILES = 20
 QUIET_S = 0.7
 """Longer than ends of reads wait to be recorded together."""
-
-
-async def connect(cluster: Cluster, name: str) -> RawSftp:
-    host, port = cluster.node(name)["sftp"].rsplit(":", 1)
-    user = cluster.about["users"][0]
-    connection = await asyncssh.connect(host, int(port), username=user["name"], client_keys=[user["key"]],
-                                        known_hosts=cluster.about["known_hosts"], config=None, agent_path=None)
-    return await RawSftp.open(None, connection)
 
 
 def commits(cluster: Cluster) -> int:
@@ -54,11 +45,6 @@ def relaxed(cluster: Cluster) -> Cluster:
     cluster.run("config", "set", "audit.opens", "relaxed")
     cluster.settle()
     return cluster
-
-
-def opens_of(cluster: Cluster, path: str, node: str | None = None) -> list[dict[str, Any]]:
-    return [r for r in cluster.audit("--kind", "open", "--path", path, node=node)
-            if r["outcome"] != "ok, to write"]
 
 
 async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:

@@ -13,15 +13,9 @@ import pytest
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_SWEEP
+from tests.support.cluster.stored_files import MIB, PROMISED_S, on_disk
 
 pytestmark = [pytest.mark.timed, pytest.mark.timings(FAST_SWEEP)]
-MIB = 1 << 20
-PROMISED_S = 120
-
-
-def on_disk(cluster: Cluster) -> list[int]:
-    """What the chunks of each node take."""
-    return [sum(stat.st_blocks * 512 for _, stat in cluster.segments(name, Path.stat)) for name in cluster.names]
 
 
 def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.failures.test_recover_majority import add_user, get, put
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.host_steps import add_user, get, put
 from tests.support.cluster.hosts import Hosts
 from tests.support.cluster.injection import FAST_REPAIR
 

@@ -2,55 +2,28 @@
 
 import json
 import os
-import signal
 import time
 
 import pytest
 
 from raftmft import __version__
-from tests.e2e.automation.test_workflows import events, push_to_itself
-from tests.e2e.storage.test_inline_uploads import entries_of_upload
-from tests.e2e.storage.test_space_reclamation import MIB, PROMISED_S, on_disk
 from tests.support import tiers
-from tests.support.cluster.fixtures import timings_of
-from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
+from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_SWEEP
-from tests.support.cluster.released import RELEASED, RELEASED_0_2, is_in_history, libraries_of, start_released
-from tests.support.cluster.templates import ForkedCluster
+from tests.support.cluster.released import RELEASED, RELEASED_0_2
+from tests.support.cluster.rule_events import events, push_to_itself
+from tests.support.cluster.small_files import entries_of_upload
+from tests.support.cluster.stored_files import MIB, PROMISED_S, on_disk
+from tests.support.cluster.upgrades import ENDS, needs_release, old, restart
+
+__all__ = ["old"]
 
 OLD_VERSION = "0.1.0"
 """What both releases report."""
-ENDS = (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)
 FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(tiers.scaled(1, 3) * MIB + 1)}
 REFUSE_BYTES = 24 * MIB
 NODES = tiers.scaled(2, 3)
 """Two are enough for a mixed cluster. The latest release is always tested with three (test_from_0_3.py)."""
-
-
-class ReleasedCluster(ForkedCluster):
-    """`raftmft dev` of a release starts it. A node that is started again is a fork of the present version."""
-
-    start = Cluster.start
-
-    def start_release(self, commit, nodes):
-        self.options = ["--nodes", str(nodes)]
-        start_released(self, commit)
-
-
-def needs_release(commit):
-    if not is_in_history(commit):
-        return pytest.mark.skip(reason="the git history of the releases is missing")
-    return pytest.mark.skipif(not all(folder.is_dir() for folder in libraries_of(commit)),
-                              reason="the libraries of the releases are missing")
-
-
-@pytest.fixture
-def old(request, tmp_path):
-    cluster = ReleasedCluster(tmp_path / "c", timings_of(request))
-    try:
-        yield cluster
-    finally:
-        cluster.destroy()
 
 
 def fetched(cluster, node, tmp_path, directory="d"):
@@ -70,14 +43,6 @@ def assert_versions(cluster, upgraded):
             rows = [line.split() for line in cluster.run(*command, node=node).stdout.decode().splitlines()]
             shown = {row[0]: word for row in rows for word in row if word in (__version__, OLD_VERSION)}
             assert shown == wanted, (node, command)
-
-
-def restart(cluster, name, end):
-    """Ends a node with a signal, and starts the present version in its place."""
-    os.kill(pid := cluster.pid(name), end)
-    wait_for("its end", lambda: not process_is_alive(pid))
-    cluster.restart(name)
-    cluster.settle()
 
 
 def upgrade(cluster, name, end, wanted, tmp_path):

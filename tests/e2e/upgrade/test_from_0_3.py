@@ -4,13 +4,15 @@ import os
 
 import pytest
 
-from tests.e2e.automation.test_pull_jobs import Jobs, digests
-from tests.e2e.backup.test_targets import Backups
-from tests.e2e.https.test_share_links import create, listed
-from tests.e2e.upgrade.test_from_0_1_and_0_2 import ENDS, needs_release, old, restart  # noqa: F401
 from tests.support.clients.https import Session
+from tests.support.cluster.backups import Backups
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.pull_jobs import Jobs, digests
 from tests.support.cluster.released import RELEASED_0_3, released_commands
+from tests.support.cluster.share_links import create, listed
+from tests.support.cluster.upgrades import ENDS, needs_release, old, restart
+
+__all__ = ["old"]
 
 pytestmark = needs_release(RELEASED_0_3)
 CONTENT = os.urandom(300_000)
@@ -104,7 +106,7 @@ def assert_backups_continue(site, snapshot):
 
 
 @pytest.mark.timings({"features.pulls.scheduler.LOOK_EVERY_S": 0.2})
-def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_partner, tmp_path):  # noqa: F811
+def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_partner, tmp_path):
     old.start_release(RELEASED_0_3, nodes=3)
     old.settle()
     with released_commands(old, RELEASED_0_3):

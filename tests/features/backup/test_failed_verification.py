@@ -16,7 +16,7 @@ from raftmft.features.backup.progress import Progress
 from raftmft.features.backup.tasks.snapshots import prune_target, verify_target
 from raftmft.repository.snapshots import snapshot_ids
 from raftmft.repository.usage import no_progress
-from tests.repository.test_verify import damage, pack_with
+from tests.support.repository.damage import damage, pack_with
 from tests.support.repository.memory import back_up, blobs, new_storage, repository_in
 
 MACHINE = SimpleNamespace(now_ms=0, settings=SimpleNamespace(is_paused=True, cluster_id="", get=lambda *_: ""))

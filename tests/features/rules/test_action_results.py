@@ -23,14 +23,13 @@ from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
-from tests.node.chunks import test_sweep
-from tests.node.chunks.test_contents import contents_of
 from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 from tests.support.node.chunk_cluster import Cluster
+from tests.support.node.sweeping import contents_of, without_rest
 
 PIECE = bytes(100)
 SOURCE_BYTES = 100
-without_rest = test_sweep.without_rest  # virtual time would run on while a real thread works
+__all__ = ["without_rest"]  # virtual time would run on while a real thread works
 
 
 class Node(World):

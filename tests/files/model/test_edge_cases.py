@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -18,11 +18,11 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.attrs import encode_attrs
+from tests.support.session_model.expecting import FAILURE, NO_SUCH_FILE, fails, until
 from tests.support.session_model.world import Client, TwoNodes
-from tests.support.worker.raw_client import PUT, Status, s
+from tests.support.worker.raw_client import PUT, s
 
 R_PLUS = p.FXF_READ | p.FXF_WRITE
-NO_SUCH_FILE, FAILURE = 2, 4
 
 
 @asynccontextmanager
@@ -36,21 +36,10 @@ async def two_nodes(folder: Path) -> AsyncIterator[tuple[TwoNodes, Client, Clien
         await cluster.close()
 
 
-async def fails(code: int, work: Awaitable[Any]) -> None:
-    with pytest.raises(Status) as caught:
-        await work
-    assert caught.value.code == code, caught.value
-
-
 def upload_of(client: Client) -> Upload:
     """The only one that the session has."""
     (upload,) = client.server.session.uploads()
     return upload
-
-
-async def until(condition: Callable[[], Any]) -> None:
-    while not condition():
-        await asyncio.sleep(0)
 
 
 def begin_checkpoint(upload: Upload) -> None:

@@ -7,7 +7,7 @@ import pytest
 from raftmft.files import inline
 from raftmft.files.attrs import FileAttrs
 from raftmft.wire.worker.uploads import PutFile
-from tests.files.model.test_edge_cases import until
+from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
 
 

@@ -10,8 +10,8 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.files.model.test_edge_cases import FAILURE, fails
 from tests.support.session_model.answers import look
+from tests.support.session_model.expecting import FAILURE, fails
 from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import PUT, s
 

@@ -10,15 +10,10 @@ from blake3 import blake3
 from raftmft.core.commands import FeatureRaise
 from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.node.chunks.contents import Contents
-from tests.node.chunks.test_sweep import SETTLED_S, without_rest  # noqa: F401
 from tests.support.node.chunk_cluster import Cluster
+from tests.support.node.sweeping import SETTLED_S, contents_of, without_rest
 
-
-def contents_of(member) -> Contents:
-    member.number = member.machine.members.epoch(member.name)
-    return Contents(member.name, member.machine, member, member.fetcher, member.chunks._coverage, member.chunks.in_use,
-                    lambda: [bytes(32)], member.presence)
+__all__ = ["without_rest"]
 
 
 @pytest.mark.parametrize("size", [0, 7, 2 * CHUNK_SIZE + 1])

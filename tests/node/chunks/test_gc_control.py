@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 from raftmft.cluster.links import RequestFailed
 from raftmft.node.chunks.gc_control import NEEDS_UPGRADE, STATUS, GcControl
-from tests.node.chunks.test_locator import FakeLinks
+from tests.support.node.fake_links import FakeLinks
 
 
 async def test_an_older_member_needs_an_upgrade():

@@ -22,9 +22,8 @@ from raftmft.features.backup.sources.chunks import FOREIGN_KEY, ChunkImport, Chu
 from raftmft.features.retention.file_restore.execution import Executor
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.store.contentkeys import ContentKeys
-from tests.node.chunks.test_contents import contents_of
-from tests.node.chunks.test_sweep import SETTLED_S, without_rest
 from tests.support.node.chunk_cluster import Cluster
+from tests.support.node.sweeping import SETTLED_S, contents_of, without_rest
 
 __all__ = ["without_rest"]
 SECRET = bytes(32)

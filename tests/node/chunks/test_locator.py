@@ -2,39 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
-import trio
 
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.node.chunks.locator import ASK_LIMIT_S, MAX_IDS, ChunkLocator
+from tests.support.node.fake_links import FakeLinks
 
 IDS = [bytes([n]) * 32 for n in range(3)]
 
 
 async def find_many(ids):
     return ["a place" if chunk_id == IDS[1] else None for chunk_id in ids]
-
-
-class FakeLinks:
-    """Answers by script: a value, or an exception."""
-
-    def __init__(self, answers: dict[str, Any]) -> None:
-        self.answers = answers
-        self.handler: Any = None
-        self.asked: list[tuple[str, float]] = []
-
-    def handle(self, op: str, handler: Any) -> None:
-        self.handler = handler
-
-    async def request(self, member: str, op: str, args: dict[str, Any], *, timeout_s: float) -> Any:
-        self.asked.append((member, timeout_s))
-        await trio.lowlevel.checkpoint()
-        answer = self.answers[member]
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
 
 
 async def test_each_member_is_asked_and_this_one_looks_for_itself() -> None:

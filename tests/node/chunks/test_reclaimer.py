@@ -14,6 +14,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import TidySegment
 from tests.support.steady_clock import steady_clock  # noqa: F401
+from tests.support.store.waiting import until
 
 MIB = 1 << 20
 
@@ -52,12 +53,6 @@ def world(tmp_path):
     yield SimpleNamespace(store=store, worker=worker, damaged=damaged, uploads=uploads, reclaimer=reclaimer)
     store.close()
     worker.writer.close()
-
-
-async def until(condition):
-    with trio.fail_after(30):
-        while not condition():
-            await trio.sleep(0.01)
 
 
 async def test_space_of_open_segments_comes_back_once_nothing_is_stored_any_more(world):

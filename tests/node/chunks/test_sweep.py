@@ -40,27 +40,14 @@ from tests.support.node.chunk_cluster import (
     surplus_and_missing,
 )
 from tests.support.node.reference_workload import ReferenceStorm
+from tests.support.node.sweeping import SETTLED_S, without_rest
 from tests.support.tiers import scaled
+
+__all__ = ["without_rest"]
 
 SEEDS = scaled(3, 9)
 """Three in a row cover one, two and three copies."""
 MUTANT_SEEDS = 200
-SETTLED_S = 600.0
-"""Virtual seconds after which all must be as it should be."""
-
-
-@pytest.fixture(autouse=True)
-def without_rest(monkeypatch):
-    """Sweeps follow one another, and threads' work is done at once, so that a seed replays."""
-    monkeypatch.setattr(sweep, "SETTLE_S", 0.5)
-    monkeypatch.setattr(sweep, "PAUSE_S", 0.2)
-
-    async def run_sync(work, *args, **_):
-        await trio.lowlevel.checkpoint()
-        return work(*args)
-
-    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
-    monkeypatch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
 
 
 def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: int = 4, level: int = 2) -> Cluster:

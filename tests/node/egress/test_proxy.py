@@ -13,8 +13,8 @@ import trio
 from raftmft.features.rules.actions import webhook
 from raftmft.node.egress import allowed_addresses, proxies
 from raftmft.node.egress.errors import Failed
-from tests.features.rules.actions.test_webhook import receiver
 from tests.support.rules.action_world import CA_PEM, checked, do, job, serve, server_tls
+from tests.support.rules.webhook_receiver import receiver
 
 CREDENTIALS = "me%40corp:se:sa@me%25"
 AUTHORIZATION = "proxy-authorization: Basic " + base64.b64encode(b"me@corp:se:sa@me%").decode()

@@ -27,7 +27,7 @@ from raftmft.node.members.rollover import DAY_MS, Rollover
 from raftmft.server.attention.authority import authority_attention
 from raftmft.wire import joining
 from raftmft.wire.token import JoinToken
-from tests.node.keys.test_certificate_renewal import CLUSTER, KEY, NOW, World, now_ms
+from tests.support.node.renewal_world import CLUSTER, KEY, NOW, World, now_ms
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 

@@ -15,12 +15,13 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_network
+from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.options import Startups
 from raftmft.node.host import filters
 from raftmft.node.listener import client_listener, early_drop, throttle
 from raftmft.node.listener.client_listener import ClientListener, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
+from tests.support.node.listeners import FakeRules
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 
@@ -44,35 +45,6 @@ class FakeWorkers:
         await trio.lowlevel.wait_readable(connection)
         self.got = connection.recv(4096)
         connection.close()
-
-
-class FakeRules:
-    """Rules that let everybody in, to be changed."""
-
-    def __init__(self, **changes: Any) -> None:
-        self.networks: tuple[Network, ...] = ()
-        self.proxies: tuple[Network, ...] = ()
-        self.banned: tuple[Network, ...] = ()
-        self.max_startups, self.rate, self.limit = Startups(100, 30, 300), 30, 30.0
-        self.__dict__.update(changes)
-
-    def trusted(self) -> tuple[Network, ...]:
-        return self.networks
-
-    def reverse_proxies(self) -> tuple[Network, ...]:
-        return self.proxies
-
-    def startups(self) -> Startups:
-        return self.max_startups
-
-    def rate_per_address(self) -> int:
-        return self.rate
-
-    def limit_s(self) -> float:
-        return self.limit
-
-    def is_banned(self, address: Address | None) -> bool:
-        return any(covers(network, address) for network in self.banned)
 
 
 LOOPBACK = parse_network("127.0.0.0/8")

@@ -9,11 +9,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
 
 from raftmft.cluster import certificates
-from raftmft.cluster.certificates import Issued, is_signed_by, load_key, make_authority, make_key, sign
+from raftmft.cluster.certificates import Issued, is_signed_by, make_authority, make_key, sign
 from raftmft.cluster.derived_rsa import derive_rsa_key
 from raftmft.cluster.https_certificates import PERIOD, https_authority, issue_https
 from raftmft.errors import ConfigError
@@ -23,6 +21,7 @@ from raftmft.node.host.tls_files import alternative_names, server_context
 from raftmft.node.listener.https_certificate import Certificate, CertificateSource
 from raftmft.server.doctor.https import examine
 from raftmft.text.addresses import https_origin_of
+from tests.support.https.certificates import issue
 
 CLUSTER = make_authority("files")
 HOSTS = ["a.example", "192.0.2.2", "2001:db8::3"]
@@ -44,18 +43,6 @@ def handshake(certificate: Certificate, trusted: bytes, name: str) -> None:
         with pytest.raises(ssl.SSLWantReadError):
             side.do_handshake()
     client.do_handshake()
-
-
-def issue(issuer: Issued | None, subject: str, *names: str, days: int = 90) -> Issued:
-    """A site's certificate for these names, or without names a CA's. It is self-signed if there is no issuer."""
-    key, name = make_key(), certificates.common_name(subject)
-    signer = load_key(issuer.key if issuer else key)
-    builder = certificates.certificate_builder(
-        name, x509.load_pem_x509_certificate(issuer.certificate).subject if issuer else name,
-        load_key(key).public_key(), datetime.now(UTC) - timedelta(days=10), days + 10, signer.public_key())
-    extension = x509.SubjectAlternativeName(alternative_names(names)) if names else x509.BasicConstraints(True, None)
-    return Issued(certificates.certificate_pem(builder.add_extension(extension, False).sign(signer, hashes.SHA256())),
-                  key)
 
 
 def test_all_members_compute_one_certificate_that_is_valid_for_each_of_them(tmp_path: Path) -> None:

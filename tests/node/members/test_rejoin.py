@@ -21,7 +21,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
 from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.wire import joining
-from tests.node.keys.test_certificate_renewal import CLUSTER, KEY, World, now_ms
+from tests.support.node.renewal_world import CLUSTER, KEY, World, now_ms
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 DAMAGE = PromisesLost("the journal is damaged")

@@ -5,8 +5,9 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
+from raftmft.node.api.operations import V1
 from raftmft.node.config.view import read_view
-from tests.node.api.test_sorted_lists import V1, World
+from tests.support.node.clocked_api_world import World
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
 

@@ -28,8 +28,8 @@ from raftmft.wire import link as wire
 from raftmft.wire.worker.handover import ReportPipe
 from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, ConfirmReports, OpenedLocally, RecordedId
-from tests.node.services.test_reads import ME, Log
 from tests.support.core.machine_world import World, content
+from tests.support.node.reads_world import ME, Log
 
 
 class Node:

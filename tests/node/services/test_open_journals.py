@@ -21,9 +21,9 @@ from raftmft.node.services import reads as reads_module
 from raftmft.node.services.reads import End, Reads
 from raftmft.polling import Poller
 from raftmft.store import open_journal
-from tests.node.services.test_reads import ME, Log, open_file, until
-from tests.store.test_open_journal import damage
 from tests.support.core.machine_world import World, path
+from tests.support.node.reads_world import ME, Log, open_file, until
+from tests.support.store.open_journals import damage
 
 LIMIT_S = 60
 

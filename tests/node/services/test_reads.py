@@ -4,62 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
 import trio.testing
 
 from raftmft.core import commands as c
-from raftmft.core.outcome import Code, Outcome
+from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node.runtime.errors import Rejected, value_of
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services import reads as module
 from raftmft.node.services.reads import End, Reads
 from tests.support.core.machine_world import World, path
-from tests.support.node.serving import CallbackEpoch, responded
-
-ME = "id-n1"
-
-
-class Log(CallbackEpoch):
-    """A cluster of one for Reads: its state and its epoch. `trouble` is raised instead of, or after, applying."""
-
-    def __init__(self, world: World) -> None:
-        self.world, self.machine = world, world.machine
-        self.trouble: RaftmftError | None = None
-        self.applies = True
-        self.commands: list[c.Command] = []
-        self.at_barrier = lambda: None
-        self.barriers = 0
-
-    @property
-    def applied(self) -> int:
-        return self.machine.applied
-
-    async def barrier(self) -> None:
-        await trio.lowlevel.checkpoint()
-        self.barriers += 1
-        self.at_barrier()
-
-    async def execute(self, command: c.Command) -> Outcome:
-        await trio.sleep(0.01)
-        if self.applies:
-            self.commands.append(command)
-            outcome = self.world.apply(command)
-        if self.trouble is not None:
-            raise self.trouble
-        return outcome
-
-    async def value(self, command: c.Command) -> dict[str, Any]:
-        return value_of(await self.execute(command))
-
-    def batches(self) -> list[int]:
-        """How many opens each batch had."""
-        return [len(command.opens) for command in self.commands if isinstance(command, c.RecordOpens | c.RecordReads)]
-
-    def records(self, kind: str = "open") -> list[dict[str, Any]]:
-        return [r for r in self.machine.audit.query(kind=kind) if r["outcome"] != "ok, to write"]
+from tests.support.node.reads_world import ME, Log, open_file, until
 
 
 @pytest.fixture
@@ -76,21 +33,8 @@ def reads(log: Log) -> Reads:
     return Reads(log, log, ME)  # type: ignore[arg-type]
 
 
-async def open_file(reads: Reads, session: int, name: c.Path) -> dict[str, Any]:
-    return await responded(lambda reply: reads.open(session, name, reply, reply.send, reply.fail))
-
-
 def relax(log: Log, value: str = "relaxed") -> None:
     log.world.ok(c.ConfigSet("audit.opens", value))
-
-
-def until(condition: Any, within_s: float) -> Any:
-    """Waits in the loop's own time."""
-    async def wait() -> None:
-        with trio.fail_after(within_s):
-            while not condition():
-                await trio.sleep(0.005)
-    return wait()
 
 
 async def test_a_strict_open_is_in_the_log_before_its_answer(log: Log, reads: Reads) -> None:

@@ -1,26 +1,18 @@
-"""When, and whether, a client begins TLS on a data connection. test_relayed.py runs these tests too."""
+"""When, and whether, a client begins TLS on a data connection, in direct and in relayed sessions."""
 
 import os
 import socket
-import ssl
 import struct
 
 import pytest
 
-from tests.protocols.ftp.test_transfers import endings, next_ending
 from tests.support.ftp.client import connect
+from tests.support.ftp.relaying import node
+from tests.support.ftp.transfers import VERSIONS, endings, next_ending, without_handshake
 from tests.support.readiness import readable
 from tests.support.worker.fake_node import wait_for
 
-VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
-
-
-def without_handshake(ftp, command, end=lambda data: None):
-    """Returns the last reply after the client has closed the data connection without a handshake."""
-    with ftp.data_socket() as data:
-        assert ftp.ask(command).startswith("150")
-        end(data)
-    return ftp.reply()
+__all__ = ["node"]
 
 
 @pytest.mark.parametrize("version", VERSIONS)

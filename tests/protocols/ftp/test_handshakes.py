@@ -11,8 +11,8 @@ import trustme
 
 from raftmft.protocols.ftp import limits
 from raftmft.wire.worker import handover
-from tests.protocols.ftp.test_data_tls import VERSIONS, without_handshake
 from tests.support.ftp.client import HOST, connect, dial
+from tests.support.ftp.transfers import VERSIONS, without_handshake
 from tests.support.worker.fake_node import FakeNode, wait_for
 
 RSA_ONLY, OLD = "ECDHE-RSA-AES128-GCM-SHA256", "AES128-SHA"

@@ -3,79 +3,24 @@
 import asyncio
 import os
 import socket
-from pathlib import Path
 
 import pytest
 
-from raftmft.core.protocols import FTPS, SFTP
+from raftmft.core.protocols import SFTP
 from raftmft.wire import link as wire
 from raftmft.wire.worker import handover
-from raftmft.wire.worker.relays import CutRelay, RelayEnded
-from tests.cluster.test_pump import tcp_pair
-from tests.protocols.ftp.test_data_tls import (  # noqa: F401
-    test_a_connection_without_a_handshake_damages_nothing,
-    test_an_empty_transfer_needs_no_handshake,
-    test_the_handshake_may_precede_the_command,
-)
-from tests.protocols.ftp.test_transfers import (  # noqa: F401 (these depend on how connections end, so they run here too)
-    test_a_download_is_closed_only_when_the_client_has_read_all_of_it,
-    test_a_partial_never_has_the_size_of_the_whole_file,
-    test_abor_ends_a_transfer_that_waits_for_its_connection_or_for_bandwidth,
-    test_an_allowed_unclean_close_publishes_nothing_after_a_sign_of_a_cut,
-    test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notify,
-    test_other_commands_wait_for_the_transfer,
-    wait_for_bytes,
-)
+from raftmft.wire.worker.relays import CutRelay
 from tests.support.ftp.client import HOST, TIMEOUT_S, connect, dial
-from tests.support.worker.fake_node import FakeNode, wait_for
-
-
-class RelayingNode(FakeNode):
-    """Its preface is only the number of the relay."""
-
-    relays = 0
-
-    async def _accept_ftp(self, listener, *, is_implicit):
-        while True:
-            client, (host, port) = await self._loop.sock_accept(listener)
-            self.relays += 1
-            address, peer_port = f"{host}:{port}", socket.create_server((HOST, 0))
-            near = socket.create_connection(peer_port.getsockname())
-            self._pass(handover.NewFtpConnection(address, port, 120.0, is_implicit, "127.0.0.99", False,
-                                                 self._relay_sign(self.relays)), peer_port.accept()[0])
-            self._pass(handover.NewRelay(self.relays, FTPS, address, HOST), client, near)
-            self._spawn(self._accept_links(peer_port))
-
-    async def _accept_links(self, peer_port):
-        with peer_port:
-            peer_port.setblocking(False)
-            while True:
-                link, _ = await self._loop.sock_accept(peer_port)
-                self._pass(handover.NewFtpLink(await self._loop.sock_recv(link, 4)), link)
-
-    def _pass(self, message, *sockets):
-        socket.send_fds(self.handover_socket, [handover.encode(message)], [sock.fileno() for sock in sockets])
-        for sock in sockets:
-            sock.close()
-
-    def _relay_sign(self, relay):
-        return relay.to_bytes(4)
-
-    def wait_for_relays(self):
-        wait_for("the relays", lambda: sum(isinstance(note, RelayEnded) for _, note in self.notes) == self.relays)
-
-    def sockets(self):
-        """Returns the number of the worker's sockets."""
-        return sum(path.is_socket() for path in Path(f"/proc/{self.process.pid}/fd").iterdir())
+from tests.support.ftp.relaying import RelayingNode, relaying_node
+from tests.support.ftp.transfers import wait_for_bytes
+from tests.support.sockets import tcp_pair
+from tests.support.worker.fake_node import wait_for
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with RelayingNode(tmp_path_factory.mktemp("node"), ftp=True) as fake:
-        before = fake.sockets()
+    with relaying_node(tmp_path_factory.mktemp("node")) as fake:
         yield fake
-        fake.wait_for_relays()
-        wait_for("no socket to be left", lambda: fake.sockets() <= before)
 
 
 def problems(node):

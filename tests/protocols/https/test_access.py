@@ -16,7 +16,7 @@ from raftmft.protocols.https.access import Access, Credential, pool
 from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.http.messages import HttpError
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, ConfirmLogin, HttpsLogin, LogInByCredential
-from tests.files.model.test_edge_cases import until
+from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
 
 KEY = render_api_key(17, "x" * 43)

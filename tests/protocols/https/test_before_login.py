@@ -25,11 +25,10 @@ from raftmft.protocols.https.http.messages import HttpError, Response
 from raftmft.protocols.https.proxies import ReverseProxies
 from raftmft.server.attention import entries
 from raftmft.wire.worker import https_clients as m
-from tests.node.listener.test_client_listener import FakeRules
-from tests.node.listener.test_https_listener import Member
-from tests.node.services.https.test_logins import Node
-from tests.protocols.https.test_connection import answer, ask, request, rest_of
+from tests.support.https.login_node import Node
+from tests.support.https.raw_requests import answer, ask, request, rest_of
 from tests.support.https.server import certificates, serving
+from tests.support.node.listeners import FakeRules, Member
 
 LOGIN, BANNED, PROXY = "Authorization: Basic YTpi", "127.0.0.66", "127.0.0.2"
 

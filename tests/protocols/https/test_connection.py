@@ -1,7 +1,6 @@
 """TLS and HTTP/1.1 of the HTTPS port, against real sockets: framing, limits, cut bodies and delivery."""
 
 import hashlib
-import http.client
 import json
 import os
 import queue
@@ -15,6 +14,7 @@ import pytest
 from raftmft.protocols.https.http import limits, replies
 from raftmft.protocols.https.http.messages import BodyCut, Response, json_response
 from raftmft.protocols.https.http.routing import Route, Router
+from tests.support.https.raw_requests import answer, ask, request, rest_of
 from tests.support.https.server import serving
 
 
@@ -70,27 +70,6 @@ def site():
     with serving(lambda request: router.handler_of(request)(request)) as served:
         served.events = events
         yield served
-
-
-def request(line, *headers):
-    return "\r\n".join([f"{line} HTTP/1.1", "Host: files.example", *headers, "", ""]).encode("latin-1")
-
-
-def answer(connection, method="GET"):
-    response = http.client.HTTPResponse(connection, method=method)
-    response.begin()
-    response.body = response.read()
-    return response
-
-
-def ask(site, data):
-    with site.connect() as connection:
-        connection.sendall(data)
-        return answer(connection)
-
-
-def rest_of(connection):
-    return b"".join(iter(lambda: connection.recv(1 << 16), b""))
 
 
 def test_requests_share_a_connection_and_may_be_pipelined(site):

@@ -8,9 +8,7 @@ CVE-2002-20001 (D(HE)at: key exchanges that are dear to the server alone).
 from __future__ import annotations
 
 import asyncio
-import socket
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -24,59 +22,15 @@ from asyncssh.constants import (
     MSG_SERVICE_REQUEST,
     MSG_USERAUTH_REQUEST,
 )
-from asyncssh.packet import Boolean, SSHPacket, String, UInt32
+from asyncssh.packet import Boolean, String, UInt32
 
-from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode
+from tests.support.worker.fake_node import FakeNode
+from tests.support.worker.handshakes import is_refused, offer, sending
 
 STRICT = b"kex-strict-s-v00@openssh.com"
 CTR = {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com"]}
 """Packet numbers are part of these MACs, and of nothing in AES-GCM."""
 PASSWORD = (String("anna"), String("ssh-connection"), String("password"), Boolean(False), String("anna-secret"))
-
-
-def offer(port: int) -> list[list[bytes]]:
-    """The name lists of the server's KEXINIT."""
-    with socket.create_connection(("127.0.0.1", port), 60) as connection:
-        connection.sendall(b"SSH-2.0-reads\r\n")
-        stream = connection.makefile("rb")
-        stream.readline()
-        size = int.from_bytes(stream.read(4))
-        packet = SSHPacket(stream.read(size)[1:])
-    packet.get_bytes(17)
-    return [list(packet.get_namelist()) for _ in range(8)]
-
-
-def sending(before: int, inject: Callable[[Any], None], *, strict: bool) -> type[asyncssh.SSHClient]:
-    """A client that sends something more before its first packet of this type. Without `strict` it does not offer
-    strict key exchange, as clients before 2024.
-    """
-    class Client(asyncssh.SSHClient):
-        def connection_made(self, conn: Any) -> None:
-            send, done = conn.send_packet, []
-
-            def send_packet(kind: int, *args: Any, **options: Any) -> None:
-                if kind == before and not done:
-                    done.append(kind)
-                    inject(conn)
-                send(kind, *args, **options)
-
-            conn.send_packet = send_packet
-            if not strict:
-                conn._get_extra_kex_algs = lambda: [b"ext-info-c"]
-
-    return Client
-
-
-def is_refused(node: FakeNode, reason: str, client: type[asyncssh.SSHClient], **options: Any) -> None:
-    """The worker ends the client's connection for exactly this reason, and nobody has logged in."""
-    sessions = len(node.ops("auth.login")) + len(node.ops("auth.password"))
-
-    async def main() -> None:
-        with node.disconnects(reason), pytest.raises(CONNECTION_ENDED):
-            connection = await asyncio.wait_for(node.connect(client_factory=client, **options), 60)
-            connection.close()
-    asyncio.run(main())
-    assert len(node.ops("auth.login")) + len(node.ops("auth.password")) == sessions
 
 
 def test_terrapin_strict_key_exchange_is_offered_and_nothing_that_needs_it(node: FakeNode) -> None:

@@ -18,9 +18,9 @@ from asyncssh.packet import String
 
 from raftmft.protocols.ssh.quirks import MAX_SERVICE_REQUESTS, MAX_UNASKED_ANSWERS
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.test_advisories import is_refused, sending
 from tests.support.clients.node import PACKAGES
 from tests.support.worker.fake_node import FakeNode
+from tests.support.worker.handshakes import is_refused, sending
 from tests.support.worker.raw_client import RawSftp, s
 
 KEY_TYPES = (["-t", "ed25519"], ["-t", "ecdsa"], ["-t", "rsa", "-b", "2048"])

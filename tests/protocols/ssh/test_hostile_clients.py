@@ -32,6 +32,7 @@ from raftmft.protocols.ssh.hardening import (
 from raftmft.protocols.ssh.server import MAX_CHANNELS, MAX_PASSWORDS
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support import tiers
+from tests.support.worker.channels import channel
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, File, wait_for
 from tests.support.worker.raw_client import RawSftp, Status, s
 
@@ -215,15 +216,6 @@ def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
         await until_cut(connection)
     with node.disconnects("Too many requests during a key exchange"):
         withstands(node, attack)
-
-
-async def channel(connection: Any, **options: Any) -> RawSftp:
-    """A further channel of a connection, with a window and a packet size as given."""
-    stdin, stdout, _ = await connection.open_session(subsystem="sftp", encoding=None, **options)
-    sftp = RawSftp(connection, stdin, stdout, stdin.channel)
-    sftp.raw(b"\x01\x00\x00\x00\x03")
-    await sftp._packet()
-    return sftp
 
 
 @pytest.mark.timed

@@ -19,8 +19,8 @@ import pytest
 
 from raftmft.protocols.ssh.options import KEEPALIVES_MISSED
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.test_hostile_clients import channel
 from tests.support import tiers
+from tests.support.worker.channels import channel
 from tests.support.worker.fake_node import FakeNode, key_of, random_file, wait_for
 from tests.support.worker.raw_client import RawSftp, s
 

@@ -24,7 +24,7 @@ from raftmft.server.panel import names
 from raftmft.server.panel.forms import RESOURCES, definitions, form_of
 from raftmft.server.panel.onboarding import Onboarding
 from raftmft.server.panel.uploads import Uploads
-from tests.cli.accounts.importing.test_sftpgo import dump, user
+from tests.support.accounts.sftpgo_dumps import dump, user
 from tests.support.core.machine_world import key_line
 from tests.support.node.api_world import Client
 from tests.support.node.document_world import Cluster

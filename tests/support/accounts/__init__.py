@@ -1,0 +1,1 @@
+"""Sample accounts of other servers, and a real LDAP server."""

@@ -12,7 +12,7 @@ from raftmft.cli.accounts.importing.reading import read
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Findings
 from raftmft.node.keys.sshkeys import make_ssh_key
-from tests.features.accounts.test_imported_hashes import HASHES
+from tests.support.accounts.password_hashes import HASHES
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 TODAY = 20454

@@ -1,0 +1,1 @@
+"""Operates the panel and the web client in Chromium."""

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from playwright.sync_api import Browser, Locator, Page, expect
 
-from tests.panel.conftest import PATIENCE_MS
-from tests.panel.test_accessibility import faults
 from tests.support import tiers
+from tests.support.browser.accessibility import faults
+from tests.support.browser.people import PATIENCE_MS
 
 DESKTOP, PHONE, NARROWEST = ({"width": width, "height": 800} for width in (1280, 390, 320))
 

@@ -33,6 +33,7 @@ ENABLED_FEATURES = (
     # Likewise, these repeat what Playwright enables.
     "CDPScreenshotNewSurface", "SkipListAccountsWithoutGaiaCookies")
 _numbers = itertools.count(2)
+PATIENCE_MS = 90_000
 
 
 def invite(cluster: Cluster, name: str, role: str = "admin", *options: str) -> str:

@@ -1,1 +1,1 @@
-"""SFTP clients that people use, each behind the same few verbs: test_scenarios.py takes each through every scenario."""
+"""Real clients for a test cluster. README.md describes the SFTP clients and their common verbs."""

@@ -1,0 +1,1 @@
+"""Clusters of real node processes, and common steps on them."""

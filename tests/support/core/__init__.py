@@ -1,0 +1,1 @@
+"""State machines that a test drives command by command."""

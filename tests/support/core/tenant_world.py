@@ -4,6 +4,8 @@ from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
 from tests.support.core.machine_world import World
 
+GRANT = {"folder": "t", "at": "/data", "path": "/", "rights": "all", "subdirectory": "/partners/{user}"}
+
 
 def change(words, actor="", **fields):
     return Arrange(encode([Change(*words.split(), fields)]), actor)

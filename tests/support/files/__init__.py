@@ -1,0 +1,1 @@
+"""The file layer over a real state machine and chunk store."""

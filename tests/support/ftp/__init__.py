@@ -1,0 +1,1 @@
+"""An FTP client and a relaying node for tests of the FTP server."""

@@ -1,0 +1,1 @@
+"""A server, requests and certificates for tests of the HTTPS port."""

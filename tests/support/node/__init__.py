@@ -1,0 +1,1 @@
+"""Parts of a node that run in the test's process."""

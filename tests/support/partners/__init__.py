@@ -1,1 +1,1 @@
-"""Real servers of partners for any test, and the tests of their clients (raftmft/outbound)."""
+"""Real and scripted servers of partners."""

@@ -1,0 +1,1 @@
+"""Members that communicate within one process."""

@@ -1,0 +1,1 @@
+"""Raft replicas and clusters within one process."""

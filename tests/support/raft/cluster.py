@@ -12,6 +12,7 @@ from random import Random
 import pytest
 import trio
 
+from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.core.machine import database
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
@@ -218,3 +219,7 @@ async def until(condition: Callable[[], bool]) -> None:
     """Waits for a condition; the test's own timeout bounds it."""
     while not condition():
         await trio.sleep(0.005)
+
+
+def command(text: bytes, seq: int = 0) -> Envelope:
+    return Envelope(NoOp(text), CommandId("test", 1, seq) if seq else None)

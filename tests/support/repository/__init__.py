@@ -1,0 +1,1 @@
+"""Backup repositories, and real or faulty storage for them."""

@@ -1,0 +1,1 @@
+"""Receivers and inputs for the actions of rules."""

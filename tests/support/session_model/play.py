@@ -161,7 +161,7 @@ class Play:
             return
         path, flags = self._path(actor), self.random.choice(FLAGS)
         if flags == m.READ and self.model.is_directory(actor.session, path):
-            return  # gives a directory's handle: tests/alike
+            return  # gives a directory's handle: test_openssh_requests.py
         await self._open_at(actor, path, flags)
 
     async def _open_at(self, actor: Actor, path: str, flags: int) -> m.Handle | None:

@@ -1,0 +1,1 @@
+"""Schedules the tests, assigns their ports, and shortens their start-up."""

@@ -26,5 +26,6 @@ def precompile(source: Path) -> None:
 
 
 if __name__ == "__main__":
+    tests = Path(__file__).parents[2]
     with ProcessPoolExecutor(initializer=gc.disable) as pool:  # syntax trees have no cycles
-        list(pool.map(precompile, Path(__file__).parents[2].rglob("test_*.py"), chunksize=10))
+        list(pool.map(precompile, [*tests.rglob("test_*.py"), *tests.glob("support/**/*.py")], chunksize=10))

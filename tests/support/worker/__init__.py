@@ -1,0 +1,1 @@
+"""A real worker process with a fake node, and raw SSH and SFTP clients."""

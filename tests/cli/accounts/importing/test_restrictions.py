@@ -12,8 +12,8 @@ from raftmft.cli.accounts.importing.sending import send
 from raftmft.core.identity.access.profiles import name_fits
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Fields, Findings
-from tests.cli.accounts.importing.test_sftpgo import POOL, dump, user
 from tests.support.accounts.import_samples import HASH, SECRET, found_in, mistake_in, said
+from tests.support.accounts.sftpgo_dumps import POOL, dump, user
 
 PRIMARY, SECONDARY, MEMBERSHIP = ([{"name": "g", "type": kind}] for kind in (1, 2, 3))
 FILESYSTEM = {"provider": 0, "osconfig": {}, "s3config": {"access_secret": {}}, "gcsconfig": {"credentials": {}},

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -12,18 +11,7 @@ from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.support.accounts.import_samples import HASH, KEY, SECRET, found_in, mistake_in, said, write
-
-FOLDERS = [{"name": "pool", "mapped_path": "/srv/pool"}, {"name": "own", "mapped_path": "/srv/own/%username%"}]
-POOL = {"name": "pool", "virtual_path": "/pool"}
-
-
-def user(name: str = "acme", **more: Any) -> Fields:
-    return {"id": 1, "username": name, "status": 1, "home_dir": f"/srv/{name}", "permissions": {"/": ["*"]},
-            "total_data_transfer": 0, "filters": {"hooks": {"pre_login_disabled": True}}, **more}
-
-
-def dump(folder: Path, *users: Fields, **more: Any) -> Path:
-    return write(folder / "dump", json.dumps({"users": users, "groups": None, "folders": FOLDERS, **more}, indent=1))
+from tests.support.accounts.sftpgo_dumps import POOL, dump, user
 
 
 def grants(found: Findings, name: str = "acme") -> dict[str, Any]:

@@ -11,13 +11,15 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.settings import Settings as ClusterSettings
 from raftmft.errors import NoQuorum
 from raftmft.features.rules import action_tests
-from tests.features.rules.actions.test_mail import Post
-from tests.features.rules.actions.test_push import HOST, SECOND, remote  # noqa: F401
-from tests.features.rules.actions.test_queues import Kafka
-from tests.features.rules.actions.test_webhook import receiver
 from tests.support.node.api_world import Client, bearer
 from tests.support.rules.action_tester import ROUTE, ActionTestWorld
 from tests.support.rules.action_world import CA_PEM, serve, server_tls
+from tests.support.rules.kafka_broker import Kafka
+from tests.support.rules.push_target import HOST, SECOND, remote
+from tests.support.rules.smtp_server import Post
+from tests.support.rules.webhook_receiver import receiver
+
+__all__ = ["remote"]
 
 
 @pytest.fixture
@@ -105,7 +107,7 @@ async def test_an_inspector_scans_the_sample(w, nursery, status, text):
     assert text in result["text"] and result["ok"] == (status == "204 OK") and got[0][2] == action_tests.SAMPLE
 
 
-async def test_a_push_shows_an_unknown_host_key_and_then_logs_in_without_writing(w, remote):  # noqa: F811
+async def test_a_push_shows_an_unknown_host_key_and_then_logs_in_without_writing(w, remote):
     (remote.root / "raftmft-test.txt").write_bytes(b"theirs")
     for pin in ("", SECOND.get_fingerprint()):
         result = await w.test("push", remote.options | {"host_key": pin})

@@ -19,10 +19,11 @@ from raftmft.features.rules.actions.kinds import KINDS
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from tests.support.rules.action_world import NAMES, checked, do, job
+from tests.support.rules.push_target import HOST, LOGIN, SECOND, USER, remote
 from tests.support.rules.sftp_partner import Files, Partner
 
-HOST, SECOND, USER = map(asyncssh.generate_private_key, ("ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-ed25519"))
-LOGIN = {"user": "u", "host_key": "h " + HOST.export_public_key().decode(), "key": USER.export_private_key().decode()}
+__all__ = ["remote"]
+
 LARGE = os.urandom(3 << 20)
 CUT_BYTES = 2 << 20
 LATE_CUT_BYTES = 8 << 20
@@ -62,15 +63,6 @@ class Event:
         with pytest.raises(Failed, match=match) as failure:
             await self.push(member, **options)
         assert failure.value.final == final
-
-
-@pytest.fixture
-def remote(listen: Any, tmp_path: Path) -> Partner:
-    remote = Partner(tmp_path)
-    remote.options = LOGIN | {"server": listen(lambda _: asyncssh.listen(
-        "127.0.0.1", 0, server_host_keys=[HOST], gss_host=None, sftp_factory=lambda channel: Files(channel, remote),
-        authorized_client_keys=asyncssh.import_authorized_keys(USER.export_public_key().decode())))}
-    return remote
 
 
 @pytest.fixture

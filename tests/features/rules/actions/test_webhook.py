@@ -6,14 +6,11 @@ import base64
 import csv
 import hmac
 import json
-import ssl
 import time
 from email.utils import formatdate
-from typing import Any
 from urllib.parse import parse_qs, unquote
 from xml.etree import ElementTree
 
-import h11
 import pytest
 import standardwebhooks
 import trio
@@ -22,28 +19,8 @@ from raftmft.core.names import text_of
 from raftmft.features.rules.actions import bodies, webhook
 from raftmft.node.egress import http
 from raftmft.node.egress.errors import Failed
-from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, serve, server_tls
-
-
-async def receiver(nursery: trio.Nursery, head: str = "204 OK", endless: bytes = b"",
-                   tls: ssl.SSLContext | None = None) -> tuple[str, list[Any]]:
-    got: list[Any] = []
-
-    async def handle(stream: Any) -> None:
-        stream = trio.SSLStream(stream, tls, server_side=True) if tls else stream
-        connection, events = h11.Connection(h11.SERVER), list[Any]()
-        while not isinstance(event := connection.next_event(), h11.EndOfMessage):
-            if event is h11.NEED_DATA:
-                connection.receive_data(await stream.receive_some())
-            else:
-                events.append(event)
-        got.append((events[0].target.decode(), {k.decode(): v.decode() for k, v in events[0].headers},
-                    b"".join(event.data for event in events[1:])))
-        await stream.send_all(f"HTTP/1.1 {head}\r\n\r\n".encode())
-        while endless:
-            await stream.send_all(endless)
-
-    return f"http{'s' * bool(tls)}://127.0.0.1:{await serve(nursery, handle)}", got
+from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, server_tls
+from tests.support.rules.webhook_receiver import receiver
 
 
 @pytest.mark.parametrize("secret", ["sesame\n", "whsec_c2VzYW1l"])

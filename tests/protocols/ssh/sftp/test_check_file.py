@@ -20,7 +20,7 @@ from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.engine import MAX_BACKGROUND
 from raftmft.protocols.ssh.sftp.extended import OFFERED
 from raftmft.wire.worker.reads import DigestComputed
-from tests.protocols.ssh.sftp.test_uploads import expect, run
+from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, s
 

@@ -19,7 +19,7 @@ from raftmft.files.handles import MAX_HANDLES
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.attrs import encode_attrs
 from raftmft.protocols.ssh.sftp.extended import OFFERED
-from tests.protocols.ssh.sftp.test_uploads import expect, run
+from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, File, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, Status, _names, s
 

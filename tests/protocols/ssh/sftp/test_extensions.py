@@ -12,7 +12,7 @@ import pytest
 from raftmft.core.manifest import IDS_PER_INDEX
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.sftp.test_uploads import expect, run
+from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, s
 

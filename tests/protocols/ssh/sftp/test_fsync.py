@@ -9,7 +9,7 @@ from blake3 import blake3
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.sftp.test_uploads import MIB, expect, run
+from tests.support.worker.channels import MIB, expect, run
 from tests.support.worker.fake_node import FakeNode, key_of, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, s
 

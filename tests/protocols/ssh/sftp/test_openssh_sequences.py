@@ -1,7 +1,7 @@
 """Random short sequences of whole steps, to both servers: the same answers, and the same homes afterwards.
 
 A step leaves nothing open, since what is open is where the two differ on purpose (the table of docs/contract.md on what
-sessions see, compared with a model in tests/table).
+sessions see, compared with a model in tests/files/model).
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.sftp.test_openssh_requests import compare, run
 from tests.support import tiers
 from tests.support.openssh import requests as a
+from tests.support.openssh.comparing import compare, run
 from tests.support.openssh.requests import APPEND, CREAT, EXCL, PUT, READ, TRUNC, WRITE, Ask, by_handle, by_path
 from tests.support.openssh.server_pair import Pair
 

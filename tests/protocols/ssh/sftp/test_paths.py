@@ -1,4 +1,4 @@
-"""Paths: what they say by themselves. What ".." and a slash at the end lead to is shown in tests/alike."""
+"""Parsing of paths. test_openssh_requests.py shows where ".." and a trailing slash lead."""
 
 from __future__ import annotations
 

@@ -6,7 +6,7 @@ import pytest
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.protocols.ssh.sftp.test_uploads import expect, run
+from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, key_of
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp
 

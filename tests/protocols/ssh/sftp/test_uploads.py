@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -16,29 +15,9 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.wire.worker.uploads import RevokeUpload
 from tests.support import tiers
+from tests.support.worker.channels import MIB, expect, run
 from tests.support.worker.fake_node import FakeNode, key_of, wait_for
-from tests.support.worker.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s
-
-MIB = 1 << 20
-
-
-def run(node: FakeNode, test: Callable[[RawSftp], Awaitable[Any]], **options: Any) -> Any:
-    """Runs a test on a channel of its own."""
-    async def main() -> Any:
-        sftp = await RawSftp.open(node, **options)
-        try:
-            async with asyncio.timeout(120):
-                return await test(sftp)
-        finally:
-            await sftp.close()
-
-    return asyncio.run(main())
-
-
-async def expect(code: int, text: str, work: Awaitable[Any]) -> None:
-    with pytest.raises(Status) as caught:
-        await work
-    assert caught.value.code == code and text in caught.value.text, caught.value
+from tests.support.worker.raw_client import PUT, RESUME, RW_CREAT, RawSftp, s
 
 
 def test_only_a_close_publishes(node: FakeNode) -> None:

@@ -1,0 +1,120 @@
+"""Replays logs with an older program from the git history, and compares its results with this program's."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+from contextlib import suppress
+
+import msgpack
+
+from raftmft.core import commands as c
+from raftmft.core.rules.actions.commands import EventFile
+from raftmft.core.rules.commands import EventStep
+from raftmft.wire.commands import encode_envelope, encode_outcome
+from tests.support.cluster.released import unpack
+from tests.support.core.machine_world import path
+from tests.support.core.random_workflows import MOVES, Play, set_rule
+from tests.support.core.retention_world import Keeps
+from tests.support.core.tenant_world import change
+from tests.support.tiers import scaled
+
+REPLAY = """
+import os, sys, msgpack, raftmft
+assert os.path.samefile(raftmft.__path__[0], "raftmft"), "this is not the older program"
+from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.wire.commands import decode_envelope, decode_outcome, encode_outcome
+results = []
+for log in msgpack.unpack(sys.stdin.buffer):
+    machine = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
+    entries = [Entry(index, stamp, decode_envelope(body)) for index, stamp, body in log]
+    # In the batch that raises the level, SQLite parses the whole schema again after each rejected command.
+    outcomes = [*machine.apply_batch(entries[:20]), *machine.apply_batch(entries[20:])]
+    results.append(([encode_outcome(outcome) for outcome in outcomes], machine.digest()))
+msgpack.pack(results, sys.stdout.buffer)
+"""
+NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
+
+
+class AtLevel(Keeps):
+    def __init__(self, level, file=":memory:"):
+        self.outcomes, self.highest = [], level
+        super().__init__(file)
+
+    def rise(self):
+        super().rise(self.highest)
+
+    def apply(self, command, **options):
+        self.outcomes.append(encode_outcome(outcome := super().apply(command, **options)))
+        return outcome
+
+
+def change_accounts(w):
+    """Applies the commands that end web sign-ins and HTTPS sessions from level 11 on."""
+    w.ok(change("set user bob", max_sessions=2))
+    member = "id-n1"
+    for _ in range(3):
+        w.apply(c.Login(member, w.machine.members.epoch(member), "bob", "192.0.2.1:5000", "password",
+                        w.machine.users.get("bob").credential))
+    w.ok(c.LoginRefused(member, (("192.0.2.1:5000", "bob", "wrong password", 2),)))
+    w.apply(c.UserTotp("bob", b"sealed"))
+    w.ok(c.UserSet("bob", password_hash="", enabled=False))
+    for fields in ({"enabled": True}, {"must_change_password": True}, {"enabled": False}):
+        w.apply(change("set user bob", **fields))
+    w.apply(c.UserRemove("bob"))
+
+
+def assert_same_as_released(commit, level, use_newer_names, folder):
+    """Plays random logs at a level, and compares the outcomes and states with those of the program of `commit`."""
+    moves = {move.__name__: weight for move, weight in MOVES.items()} | {"finish": 4, "read": 3, "regrant": 1}
+    worlds = []
+    for seed in range(scaled(1, 20)):
+        w, dice = AtLevel(level), random.Random(seed)
+        w.policy("/:f", versions=2, write_once_s=1200 * (seed & 1))
+        set_rule(w, "all", on=["upload", "download", "rename", "delete", "login", "login-refused", "upload-failed"])
+        set_rule(w, "scan", on=["inspect"], names="*.csv", hold=seed % 2 == 0)
+        use_newer_names(w)
+        play = OldPlay(w, dice)
+        for name in dice.choices(list(moves), list(moves.values()), k=400):
+            with suppress(IndexError):  # nothing to choose from
+                getattr(play, name)()
+        change_accounts(w)
+        worlds.append(w)
+    assert_same_replay(commit, worlds, folder)
+
+
+def assert_same_replay(commit, worlds, folder):
+    """The program of `commit` must get the same outcomes and the same final state from the log of each world."""
+    logs = [[(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries] for w in worlds]
+    unpack(commit, folder)
+    replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=folder,
+                              stdout=subprocess.PIPE, check=True)
+    for w, (outcomes, digest) in zip(worlds, msgpack.unpackb(replayed.stdout), strict=True):
+        for entry, ours, theirs in zip(w.entries, w.outcomes, outcomes, strict=True):
+            assert ours == theirs, entry
+        assert w.machine.digest() == digest
+
+
+class OldPlay(Play):
+    """With the commands of feature level 5."""
+
+    def _name(self, names=NAMES):
+        return super()._name(names if "e" in names else NAMES)
+
+    def act(self):
+        event = self.dice.choice(self.w.machine.events.page(state="waiting", limit=4))
+        self._do(self.dice.choice((EventStep(event.id, event.turn, "later", 10**8), *(
+            EventFile(event.id, event.turn, verb, self._name()[1], self._flag())
+            for verb in ("copy", "move", "move", "delete")))))
+
+    def finish(self):
+        source, target = (path(f"f/{self.dice.choice(NAMES)}") for _ in range(2))
+        self._do(c.Rename(self.w.ann, source, target, self._flag()))
+
+    def read(self):
+        if opened := self._do(c.OpenRead(self.w.ann, self._name()[0])):
+            self._do(c.ReadEnd(((self.w.ann, opened["open"], opened["size"] - self._flag(), True),)))
+
+    def regrant(self):
+        self.w.grant("user ann", self.dice.choice(("all", "drop-box", "drop-box,read,overwrite")))

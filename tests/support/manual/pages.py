@@ -1,0 +1,61 @@
+"""Which pages and commands of the manual tests/docs/test_pages.py runs, and why it omits the others."""
+
+from __future__ import annotations
+
+ROUTINE_OPERATIONS = (*(f"docs/operations/{name}.md" for name in ("status", "monitoring", "storage", "members", "keys",
+                                                                  "cli")),
+                      "docs/recovery/backups.md")
+"""Pages that run in this order on one shared cluster, which is faster than starting a cluster for each."""
+HERE = (
+    "README.md",
+    "docs/getting-started/tutorial.md",
+    "docs/partners/sftp.md",
+    "docs/operations/configuration.md",
+    "docs/automation/audit.md",
+    "docs/automation/expected-files.md",
+    "docs/accounts/import.md",
+    "docs/accounts/limits.md",
+    "docs/accounts/links.md",
+    "docs/operations/panel.md",
+    "docs/automation/pull-jobs.md",
+    "docs/recovery/retention.md",
+    "docs/automation/rules.md",
+    "docs/accounts/sharing.md",
+    "docs/accounts/users.md",
+    "docs/accounts/web-accounts.md",
+    "docs/operations/availability.md",
+    "docs/recovery/recover-cluster.md",
+    "docs/operations/upgrade.md",
+    *ROUTINE_OPERATIONS,
+)
+ELSEWHERE = {
+    "docs/automation/connections.md":
+        "its servers are examples; tests/e2e/automation/test_connections.py uses real ones",
+    "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
+    "docs/recovery/restore-files.md":
+        "its snapshots are examples; tests/e2e/backup/test_file_restore.py makes real ones",
+    "docs/accounts/directories.md": "its servers are examples; tests/e2e/accounts/test_ldap.py uses a real one",
+    "docs/getting-started/install.md": "tests/e2e/deployment/test_installation.py runs it",
+    "docs/getting-started/containers.md":
+        "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py",
+    "docs/develop.md":
+        "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist",
+}
+"""Pages whose commands are not run here, and why."""
+ABSENT = {
+    "export PATH=/opt/raftmft/bin:$PATH RAFTMFT_DATA_DIR=/var/lib/raftmft": "terminals are set up for the tests' hosts",
+    "./scripts/demo": ".ci/run runs it",
+    "./scripts/test": "it would run this test again",
+    "./scripts/setup": "the tests run in the environment that it created",
+    "./scripts/install /opt/raftmft": "tests/e2e/deployment/test_installation.py runs it",
+    "/opt/raftmft/bin/raftmft systemd install":
+        "it changes the host; tests/e2e/deployment/test_installation.py runs it",
+    "install -d -m 700 -o raftmft -g raftmft $RAFTMFT_DATA_DIR": "there is no such user",
+}
+"""Lines that are not run here, and why."""
+LASTING = {
+    "raftmft dev": "try: sftp",
+    "raftmft node --data-dir raftmft-dev/n2": "is serving in epoch",
+    "raftmft audit tail --follow": "login",
+}
+"""Lines that run until Ctrl-C, and the text that shows that they have started."""

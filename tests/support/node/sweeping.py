@@ -1,0 +1,33 @@
+"""Stores content in the cluster of chunk_cluster.py, and runs its sweeps in virtual time."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+import trio.testing
+
+from raftmft.node.chunks import sweep
+from raftmft.node.chunks.contents import Contents
+
+SETTLED_S = 600.0
+"""Virtual seconds after which all must be as it should be."""
+
+
+def contents_of(member) -> Contents:
+    member.number = member.machine.members.epoch(member.name)
+    return Contents(member.name, member.machine, member, member.fetcher, member.chunks._coverage, member.chunks.in_use,
+                    lambda: [bytes(32)], member.presence)
+
+
+@pytest.fixture(autouse=True)
+def without_rest(monkeypatch):
+    """Sweeps follow one another, and threads' work is done at once, so that a seed replays."""
+    monkeypatch.setattr(sweep, "SETTLE_S", 0.5)
+    monkeypatch.setattr(sweep, "PAUSE_S", 0.2)
+
+    async def run_sync(work, *args, **_):
+        await trio.lowlevel.checkpoint()
+        return work(*args)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+    monkeypatch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)

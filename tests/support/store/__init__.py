@@ -1,0 +1,1 @@
+"""Chunks, damage and power cuts for tests of the chunk store."""
