@@ -8,7 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.fs.commands import ReadReport
 from raftmft.core.fs.downloads import CLOSED, ENDINGS
-from raftmft.core.levels import PULL_JOBS
+from raftmft.core.levels import EXPECTED_FILES, PULL_JOBS, WEB_ACCESS
 from raftmft.core.options import OPTIONS
 from raftmft.core.pulls.files import STATES, Mark
 from raftmft.core.retention.commands import FileRestore
@@ -18,7 +18,7 @@ from tests.support.cluster.released import RELEASED_0_3, is_in_history
 from tests.support.core.machine_world import content, path
 from tests.support.core.pulls_world import Pulling, remote
 from tests.support.core.random_workflows import set_rule
-from tests.support.core.replay import AtLevel, assert_same_as_released, assert_same_replay
+from tests.support.core.replay import AtLevel, assert_same_replay, random_logs
 from tests.support.core.tenant_world import GRANT, change
 
 pytestmark = [pytest.mark.slow,
@@ -41,6 +41,36 @@ class AtLevel12(AtLevel, Pulling):
         if opened := self.apply(c.OpenRead(session, path(name))).value:
             size = opened["size"]
             self.apply(ReadReport(((session, opened["open"], size, size, ending, ((0, size),)),)))
+
+
+def use_names_of_level_11(w):
+    """Applies old commands that contain new fields, options, triggers and conditions."""
+    for holder in ("user ann", "group all", "folder f"):
+        for fields in ({"protocols": "all"}, {"links": "share"}, {"links": 1}, {"unknown": 1}):
+            w.apply(change(f"set {holder}", **fields))
+    for key in (*(key for key, option in OPTIONS.items() if option.level > EXPECTED_FILES), "unknown"):
+        w.apply(c.ConfigSet(key, "1"))
+    for number, spec in enumerate(({"on": ["link-used"]}, {"protocols": "https"}, {"protocols": 1})):
+        set_rule(w, f"new{number}", **{"on": ["upload"], **spec})
+
+
+def use_names_of_level_12(w):
+    """Applies old commands that contain new protocols, fields and options."""
+    lists = ("ftps", "sftp, ftps", "all,ftps", "pull", "all")
+    for holder in ("user ann", "group all", "folder f"):
+        for fields in (*({"protocols": text} for text in lists), {"ftp_certificate_required": True},
+                       {"ftp_certificates": ""}, {"unknown": 1}):
+            w.apply(change(f"set {holder}", **fields))
+    for key in (*(key for key, option in OPTIONS.items() if option.level > WEB_ACCESS), "unknown"):
+        w.apply(c.ConfigSet(key, "on"))
+    for text in lists:
+        w.apply(c.ConfigSet("login.protocols", text))
+    set_rule(w, "new", on=["upload", "login"], protocols="ftps,pull")
+    login = ("id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.1:5000", "password",
+             w.machine.users.get("ann").credential)
+    for protocol in ("ftps", "pull", "https"):
+        w.apply(c.ProtocolLogin(*login, protocol=protocol))
+        w.apply(c.ProtocolLoginRefused("id-n1", (("192.0.2.1", "ann", "wrong password", 1),), protocol))
 
 
 def use_names_of_level_13(w):
@@ -152,12 +182,9 @@ def pull_files_with_wrong_sizes(w):
     w.end()
 
 
-def test_a_random_log_gives_the_released_programs_state_and_outcomes(tmp_path):
-    assert_same_as_released(RELEASED_0_3, PULL_JOBS, use_names_of_level_13, tmp_path)
-
-
-def test_links_deletions_and_pulls_give_the_released_programs_state_and_outcomes(tmp_path):
-    worlds = []
+def test_logs_give_the_released_programs_state_and_outcomes(tmp_path):
+    worlds = [*random_logs(EXPECTED_FILES, use_names_of_level_11), *random_logs(WEB_ACCESS, use_names_of_level_12),
+              *random_logs(PULL_JOBS, use_names_of_level_13)]
     for scenario in (leave_subdirectories_by_links, delete_after_downloads, pull_files_with_wrong_sizes):
         worlds.append(w := AtLevel12(PULL_JOBS, tmp_path / scenario.__name__))
         scenario(w)

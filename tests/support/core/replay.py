@@ -65,8 +65,8 @@ def change_accounts(w):
     w.apply(c.UserRemove("bob"))
 
 
-def assert_same_as_released(commit, level, use_newer_names, folder):
-    """Plays random logs at a level, and compares the outcomes and states with those of the program of `commit`."""
+def random_logs(level, use_newer_names):
+    """Returns worlds that have played random commands at a level, after those of `use_newer_names`."""
     moves = {move.__name__: weight for move, weight in MOVES.items()} | {"finish": 4, "read": 3, "regrant": 1}
     worlds = []
     for seed in range(scaled(1, 20)):
@@ -81,7 +81,7 @@ def assert_same_as_released(commit, level, use_newer_names, folder):
                 getattr(play, name)()
         change_accounts(w)
         worlds.append(w)
-    assert_same_replay(commit, worlds, folder)
+    return worlds
 
 
 def assert_same_replay(commit, worlds, folder):
