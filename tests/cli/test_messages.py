@@ -19,8 +19,8 @@ def test_one_thing_is_singular() -> None:
 @pytest.mark.parametrize(("me", "owner", "wanted"), [
     (1000, 1000, ["raftmft node --data-dir"]), (0, 0, ["raftmft node --data-dir", "chown -R raftmft:"]),
     (0, 999, ["systemctl enable --now raftmft"])])
-def test_who_made_a_member_is_told_how_to_run_it(me: int, owner: int, wanted: list[str], tmp_path: Path,
-                                                 monkeypatch: pytest.MonkeyPatch) -> None:
+def test_creating_a_member_prints_how_to_run_it(me: int, owner: int, wanted: list[str], tmp_path: Path,
+                                                monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: me)
     real = Path.stat
     monkeypatch.setattr(Path, "stat", lambda path, **more: os.stat_result([*real(path)[:4], owner, *real(path)[5:]]))

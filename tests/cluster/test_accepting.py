@@ -57,7 +57,7 @@ async def test_an_error_is_passed_over_after_a_pause(name: str, autojump_clock: 
     listening.there.close()
 
 
-async def test_a_socket_that_does_not_listen_is_told_of() -> None:
+async def test_a_socket_that_does_not_listen_is_reported() -> None:
     with trio.socket.socket() as bare, pytest.raises(OSError, match="Invalid argument"):
         await accept(bare, LimitedLog(Log()), "the port")  # type: ignore[arg-type]
 

@@ -90,7 +90,7 @@ async def test_a_slow_member_holds_up_neither_the_one_before_nor_the_one_behind(
 
 
 @pytest.mark.timed
-async def test_who_is_behind_comes_last_in_a_chain(tmp_path, monkeypatch):
+async def test_a_member_that_is_behind_comes_last_in_a_chain(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
     monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     gate = threading.Event()
@@ -106,7 +106,7 @@ async def test_who_is_behind_comes_last_in_a_chain(tmp_path, monkeypatch):
 
 
 @pytest.mark.timed
-async def test_who_cannot_be_reached_through_the_chain_is_sent_its_copy_at_once(tmp_path, monkeypatch):
+async def test_a_member_that_the_chain_cannot_reach_is_sent_its_copy_at_once(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
     monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     async with cluster_of(tmp_path, *OWNERS) as cluster:

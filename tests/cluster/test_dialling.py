@@ -18,7 +18,7 @@ def test_the_greater_id_dials() -> None:
     assert wanted(DialSchedule("c"), 0, known="abde") == "ab", "whether it is among the known or not"
 
 
-def test_who_lacks_a_majority_for_a_while_dials_all() -> None:
+def test_a_member_that_lacks_a_majority_for_a_while_dials_all_others() -> None:
     turns = DialSchedule("a")
     assert wanted(turns, 10.0) == "" and wanted(turns, 9.9 + ALONE_S) == ""
     assert wanted(turns, 10.0 + ALONE_S) == "bcde"
@@ -37,7 +37,7 @@ def test_a_majority_of_those_that_are_known(known: str, linked: str, is_alone: b
     assert bool(wanted(turns, ALONE_S, linked, known)) == is_alone
 
 
-def test_who_moved_dials_all_that_it_is_not_linked_to_at_once() -> None:
+def test_a_member_that_moved_dials_all_unlinked_members_at_once() -> None:
     assert wanted(DialSchedule("c"), 0, linked="e", is_moved=True) == "abd"
 
 
@@ -47,7 +47,7 @@ def test_out_of_turn_it_is_done_patiently() -> None:
     assert turns.backoff_max_s("d", is_moved=False) == MAX_ALONE_BACKOFF_S
 
 
-def test_it_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_it_is_reported_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
     turns = DialSchedule("a")
     for now in range(20):

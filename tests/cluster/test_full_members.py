@@ -59,7 +59,7 @@ async def put(others: Others, need: int = 1) -> str:
     return trouble
 
 
-async def test_the_next_in_rank_stands_in_for_a_full_owner_from_the_beginning(autojump_clock: object) -> None:
+async def test_the_next_in_rank_replaces_a_full_owner_from_the_beginning(autojump_clock: object) -> None:
     others = Others()
     others.full = {"n3", "n4"}
     assert not await put(others, need=2)
@@ -73,7 +73,7 @@ async def test_one_that_has_not_said_yet_that_it_is_full_is_stood_in_for_as_well
     assert sorted(others.held) == ["n4", "n5"]
 
 
-async def test_where_too_few_have_room_a_put_fails_soon(autojump_clock: object) -> None:
+async def test_a_put_fails_soon_if_too_few_members_have_space(autojump_clock: object) -> None:
     others = Others()
     others.full = {"n2", "n4", "n5"}
     began = trio.current_time()

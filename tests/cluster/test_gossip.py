@@ -92,7 +92,7 @@ async def test_members_find_each_other_die_and_come_back():
         assert told[-1] == ("c", "alive")
 
 
-async def test_loads_get_around_and_watchers_are_told_until_they_end_it():
+async def test_loads_spread_and_watchers_are_notified_until_they_unsubscribe():
     async with cluster_of("a", "b", "c") as cluster:
         told: list[tuple[str, str]] = []
         end = cluster.nodes["b"].subscribe(lambda member, what: told.append((member, what)))
@@ -189,7 +189,7 @@ async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):
         await until(lambda: all_alive(cluster))
 
 
-async def test_host_names_are_resolved_and_those_that_cannot_be_are_no_trouble(monkeypatch, caplog):
+async def test_host_names_are_resolved_and_unresolvable_ones_cause_no_error(monkeypatch, caplog):
     monkeypatch.setattr(gossip_module, "RESOLVE_FAILED_EVERY_S", 0.02)
     real = trio.socket.getaddrinfo
 

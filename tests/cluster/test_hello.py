@@ -111,7 +111,7 @@ def pair(tmp_path: Path) -> dict[str, Member]:
 
 @BOTH_WAYS
 @pytest.mark.parametrize("times", [1, 2, peer.MAX_ENDORSEMENTS])
-async def test_who_lists_an_older_certificate_links_and_lists_the_new_one(
+async def test_a_member_that_lists_an_older_certificate_links_and_lists_the_new_one(
         pair: dict[str, Member], dialler: str, times: int) -> None:
     old, new = pair["old"], pair["new"]
     new.renew(times)
@@ -133,7 +133,7 @@ async def test_both_may_have_renewed(pair: dict[str, Member], dialler: str) -> N
 
 @BOTH_WAYS
 @pytest.mark.parametrize("how", ["revoked", "too often", "no chain", "another's chain", "expired", "never listed"])
-async def test_who_convinces_nobody_is_told_so(
+async def test_a_member_that_no_peer_accepts_is_notified(
         pair: dict[str, Member], tmp_path: Path, dialler: str, how: str) -> None:
     old, new = pair["old"], pair["new"]
     first = new.issued
@@ -181,7 +181,7 @@ async def test_one_members_chain_is_no_other_members(pair: dict[str, Member], tm
     assert old.judged == ["new"] and not old.welcomed
 
 
-async def test_who_asks_twice_is_closed(pair: dict[str, Member]) -> None:
+async def test_a_peer_that_asks_twice_is_disconnected(pair: dict[str, Member]) -> None:
     old, new = pair["old"], pair["new"]
     async with new.listening() as address:
         connection = await trio.open_tcp_stream(*address)

@@ -78,7 +78,7 @@ async def test_admitted(tmp_path):
 
 
 @pytest.mark.parametrize("change", [{"ca_fingerprint": "00" * 32}, {"cluster_id": "other"}])
-async def test_the_secret_is_not_told_to_another_cluster(tmp_path, change):
+async def test_the_secret_is_not_sent_to_another_cluster(tmp_path, change):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
         other = JoinToken(**{"cluster_id": token.cluster_id, "ca_fingerprint": token.ca_fingerprint,
@@ -89,7 +89,7 @@ async def test_the_secret_is_not_told_to_another_cluster(tmp_path, change):
     assert asked == []
 
 
-async def test_the_secret_is_not_told_to_who_was_a_member_once(tmp_path):
+async def test_the_secret_is_not_sent_to_a_former_member(tmp_path):
     """Its certificate is genuine, but it does not know the key that the cluster took when it was shut out."""
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
@@ -178,7 +178,7 @@ async def test_a_refusal_is_final_and_nobody_is_unreachable(tmp_path):
 
 @pytest.mark.parametrize("data", [b"\x8aRMFTJ9\n" + b"x" * 100, b"\x8a", joining.MAGIC + b"GET / HTTP/1.1\r\n\r\n",
                                   joining.MAGIC + b"\x16\x03\x01\x01\xf0" + b"\xff" * 500])
-async def test_strangers_at_the_door_are_closed(tmp_path, data):
+async def test_unknown_clients_of_the_join_listener_are_disconnected(tmp_path, data):
     async with door(tmp_path, [ADMITTED], []) as token:
         host, port = token.addresses[0].split(":")
         stream = await trio.open_tcp_stream(host, int(port))

@@ -26,7 +26,7 @@ def held(path: Path) -> set[str]:
     return set(KeyRing.load(path).names())
 
 
-def test_the_file_is_private_and_tells_nothing_when_shown(path: Path) -> None:
+def test_the_file_is_private_and_keys_reveal_nothing_when_printed(path: Path) -> None:
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     current = KeyRing.load(path).current(FIRST)
     assert current is not None and current.key == K1 and "\\x01" not in repr(current)
@@ -82,7 +82,7 @@ def test_old_rotations_that_are_replayed_erase_nothing(path: Path) -> None:
     assert path.read_bytes() == before
 
 
-def test_who_missed_the_offer_has_nothing_until_it_fetched_the_key(path: Path) -> None:
+def test_a_member_that_missed_the_offer_has_no_key_until_it_fetches_it(path: Path) -> None:
     ring = KeyRing.load(path)
     ring.rotated(FIRST, name_of(K2))
     assert ring.current(name_of(K2)) is None and held(path) == set()

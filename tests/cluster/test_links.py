@@ -76,7 +76,7 @@ async def test_a_message_leaves_in_the_call_that_sends_it_and_a_burst_in_one_wri
         await until(lambda: len(got) == 100)
 
 
-async def test_ups_and_downs_are_told_once_each_and_links_come_back(tmp_path):
+async def test_ups_and_downs_are_reported_once_each_and_links_come_back(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
         n1.events.clear()
@@ -141,7 +141,7 @@ async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path, monk
         assert len(downs) <= 20, "a link out of turn was replaced by one in turn, at most once at either end"
 
 
-async def test_who_is_shut_out_hears_so_though_others_were_to_dial_it(tmp_path, monkeypatch, caplog):
+async def test_an_excluded_member_is_notified_although_others_were_to_dial_it(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(dialling, "ALONE_S", 0.3)
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2, n3 = cluster.nodes.values()
@@ -161,7 +161,7 @@ async def test_who_is_shut_out_hears_so_though_others_were_to_dial_it(tmp_path, 
 
 
 @pytest.mark.parametrize("objection", [WAS_REMOVED, "no certificate that is listed here endorses it"])
-async def test_who_was_removed_and_missed_that_hears_it_from_whoever_knows(tmp_path, objection):
+async def test_a_member_that_missed_its_removal_learns_of_it_from_any_peer_that_knows(tmp_path, objection):
     """It is cut off by the entry that removes it, so that it may never learn that this was committed."""
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
@@ -176,7 +176,7 @@ async def test_who_was_removed_and_missed_that_hears_it_from_whoever_knows(tmp_p
         assert bool(heard) == (objection == WAS_REMOVED)
 
 
-async def test_nobody_believes_that_it_was_removed_who_has_not_proven_who_it_is(tmp_path):
+async def test_a_removal_notice_from_an_unauthenticated_peer_is_ignored(tmp_path):
     async with cluster_of(tmp_path, "n1") as cluster:
         n1 = cluster.nodes["n1"]
         guest, _ = make_self(tmp_path / "guest", "n9", cluster.authority)
@@ -311,7 +311,7 @@ async def test_requests_are_answered_refused_or_lost(tmp_path):
         assert lost and not n2.links._asked
 
 
-async def test_keys_change_and_nothing_is_lost_overtaken_or_told(tmp_path, monkeypatch):
+async def test_keys_change_and_nothing_is_lost_reordered_or_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(links, "LOOK_AT_KEYS_S", 0.01)
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
@@ -402,7 +402,7 @@ async def test_a_successor_is_read_when_the_old_link_has_said_its_last_word(tmp_
         stream.close()
 
 
-async def test_what_the_old_link_lost_is_told_as_a_link_that_went_down(tmp_path, monkeypatch):
+async def test_a_loss_on_the_old_link_is_reported_as_a_link_that_went_down(tmp_path, monkeypatch):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         n1.events.clear()

@@ -90,7 +90,7 @@ async def test_no_certificate_and_tls_1_2_get_no_further_than_the_handshake(tmp_
         await until(lambda: node.listener.counts["refused"] == 1)
 
 
-async def test_an_unlisted_certificate_of_our_own_ca_is_refused_and_told_why(tmp_path):
+async def test_an_unlisted_certificate_of_our_own_ca_is_refused_with_a_reason(tmp_path):
     async with cluster_of(tmp_path, "n1") as cluster:
         node = cluster.nodes["n1"]
         guest, _ = make_self(tmp_path / "guest", "n9", cluster.authority)
@@ -206,7 +206,7 @@ async def test_a_relayed_connection_is_handed_over_unread(tmp_path):
 
 
 @pytest.mark.timed
-async def test_who_is_unlisted_is_cut_off_at_once_and_stays_out(tmp_path):
+async def test_an_unlisted_member_is_disconnected_at_once_and_stays_out(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
         stream = await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory)
@@ -264,7 +264,7 @@ async def test_the_port_is_free_again_after_the_end(tmp_path):
     listener.open_port(*node.address).close()
 
 
-async def test_who_connects_is_asked_by_the_kernel_whether_it_is_there():
+async def test_the_kernel_probes_whether_a_connected_peer_is_alive():
     """Else a client whose host lost its power would have a session for ever."""
     with listener.open_port("127.0.0.1", 0) as listening, socket.create_connection(listening.getsockname()):
         taken, _ = await accept(trio.socket.from_stdlib_socket(listening), LimitedLog(logging.getLogger()), "here")

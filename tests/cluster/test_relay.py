@@ -42,7 +42,7 @@ def test_a_preface_is_taken_once_by_the_member_it_is_for():
 
 
 @pytest.mark.parametrize(("left_s", "said_ms"), [(29.5, 29_500), (-1.0, 0), (1e9, LIMIT_MOST_MS)])
-def test_a_preface_tells_the_time_that_is_left_within_bounds(left_s, said_ms):
+def test_a_preface_carries_the_remaining_time_within_bounds(left_s, said_ms):
     n1, n2, _ = guards()
     assert n2.check(n1.make("n2", "192.0.2.7", 50022, left_s)).limit_ms == said_ms
 

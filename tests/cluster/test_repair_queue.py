@@ -75,7 +75,7 @@ async def test_what_no_member_has_counts_once(world):
     assert (world.repairer.missing, world.repairer.lacking) == (2, 2)
 
 
-async def test_another_placement_is_counted_anew(world, nursery):
+async def test_another_placement_is_counted_again(world, nursery):
     world.owned = lambda chunk_id: False
     world.publish_small(4)
     await world.repairer.look(world.applied)

@@ -71,7 +71,7 @@ async def test_only_own_data_chunks_but_every_index_chunk(world):
     assert world.asked[0] == index_id
 
 
-async def test_a_checkpoints_last_chunks_stand_beside_its_index_chunks(world):
+async def test_a_checkpoints_last_chunks_are_listed_beside_its_index_chunks(world):
     ids = [world.add(os.urandom(40)) for _ in range(67)]
     index_id = world.add(b"".join(ids[:64]))
     world.publish(Manifest(CHUNK_SIZE * 67, 2, index_id + b"".join(ids[64:])))

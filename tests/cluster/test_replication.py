@@ -291,7 +291,7 @@ async def test_a_cancelled_put_breaks_nobody_elses(tmp_path):
         assert sum(1 for _ in n1.pool._peers["n2"].connections) <= bulk.CONNECTIONS_PER_PEER
 
 
-async def test_a_peers_death_fails_all_under_way_and_returns_their_budget(tmp_path):
+async def test_a_peers_death_fails_all_requests_in_progress_and_returns_their_budget(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()

@@ -44,11 +44,11 @@ def judge(shown: certs.Issued, known: dict[str, bool], member: str = MEMBER, clu
 
 
 @pytest.mark.parametrize("missed", [1, 2, 3])
-def test_who_lists_a_predecessor_believes_however_many_renewals_it_missed(missed: int) -> None:
+def test_a_member_that_lists_a_predecessor_accepts_any_number_of_missed_renewals(missed: int) -> None:
     assert judge(LINE[3], {LINE[3 - missed].fingerprint: True}) == ""
 
 
-def test_who_lists_nobody_of_the_line_believes_nobody() -> None:
+def test_a_member_that_lists_no_certificate_of_the_chain_accepts_none() -> None:
     assert "no certificate that" in judge(LINE[3], {OTHER.fingerprint: True})
     assert "no certificate that" in judge(LINE[0], {OTHER.fingerprint: True}), "the authority's signature alone"
 
@@ -120,7 +120,7 @@ def test_an_expired_certificate_vouches_for_nobody_and_leaves_the_chain() -> Non
     assert chain_of(after(LINE[0], now=NOW + timedelta(days=120)).certificate) == ()
 
 
-def test_a_chain_stands_behind_its_certificate_and_disturbs_nobody(tmp_path: Path) -> None:
+def test_a_chain_follows_its_certificate_and_disturbs_nobody(tmp_path: Path) -> None:
     files = certs.CertificateFiles(tmp_path / "ca.crt", tmp_path / "node.crt", tmp_path / "node.key")
     certs.write_member_files(files, AUTHORITY.certificate, LINE[3])
     assert certs.load_member(files) == LINE[3] and len(chain_of(files.certificate.read_bytes())) == 3

@@ -31,7 +31,7 @@ def all_idle(members=THREE):
 
 
 @pytest.mark.parametrize("door", ["a", "b", "c"])
-def test_thirty_connections_at_one_door_spread_evenly_before_any_report(door):
+def test_thirty_connections_at_one_listener_spread_evenly_before_any_report(door):
     routed = Counter()
     for _ in range(30):
         routed[choose(THREE, all_idle(), routed, door)] += 1
@@ -61,7 +61,7 @@ def test_thirty_connections_spread_evenly_while_reports_come_in_late(seed, gap_s
     assert sorted(Counter(member for _, member in arrivals).values()) in ([10, 10, 10], [9, 10, 11])
 
 
-def test_many_doors_do_not_herd_onto_one_stale_minimum():
+def test_many_listeners_do_not_herd_onto_one_stale_minimum():
     members = [Member(name) for name in "abcdef"]
     loads = {**all_idle(members), **{m: replace(IDLE, sessions=5) for m in "abc"}}
     picked = Counter(choose(members, loads, {}, door) for door in "abcdef")
@@ -70,7 +70,7 @@ def test_many_doors_do_not_herd_onto_one_stale_minimum():
 
 
 @pytest.mark.parametrize("members, picks", [("abc", 3), ("abcde", 5)])
-def test_of_equals_each_door_begins_at_home(members, picks):
+def test_each_listener_prefers_its_own_member_among_equals(members, picks):
     listed = [Member(name) for name in members]
     assert len({choose(listed, all_idle(listed), {}, door) for door in members}) == picks
 
@@ -119,7 +119,7 @@ def test_a_standby_only_when_no_active_member_can():
 
 
 @pytest.mark.parametrize("mode", ["witness", "draining", "learner", ""])
-def test_who_may_not_serve_is_never_chosen(mode):
+def test_a_member_that_may_not_serve_is_never_chosen(mode):
     members = [Member("a", mode), Member("b")]
     assert choose(members, {"a": IDLE, "b": replace(IDLE, sessions=99)}, {}, "a") == "b"
     assert choose(members, {"a": IDLE}, {}, "a") is None
@@ -178,7 +178,7 @@ def test_a_report_is_trusted_again_when_routing_has_settled():
     assert routed.counts(load, 9.9 + SETTLE_S + 0.01) == {}
 
 
-def test_sessions_from_other_doors_raise_the_floor():
+def test_sessions_from_other_listeners_raise_the_floor():
     routed = Routed()
     routed.note("b", 0, 1.0)
     routed.note("b", 10, 1.1)

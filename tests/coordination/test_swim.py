@@ -32,7 +32,7 @@ def test_members_find_each_other_at_once(count):
 
 @pytest.mark.parametrize("seed", range(20))
 @pytest.mark.parametrize("count", [3, 5])
-def test_a_dead_member_is_held_for_dead_by_all_within_about_two_seconds(count, seed):
+def test_a_dead_member_is_declared_dead_by_all_within_about_two_seconds(count, seed):
     world = World(count, seed)
     world.settle()
     world.run(seed * 0.05)
@@ -83,7 +83,7 @@ def test_a_fifth_of_all_datagrams_lost_kills_nobody(seed):
     assert world.never("dead")
 
 
-def test_no_false_alarm_without_trouble():
+def test_no_false_alarm_without_faults():
     world = World(5)
     world.settle()
     world.run(120)
@@ -248,7 +248,7 @@ def test_a_load_stops_ageing_only_when_a_new_one_comes():
 
 
 # --- members and hostile or odd input --------------------------------------------------------------
-def test_who_is_no_member_is_ignored():
+def test_a_non_member_is_ignored():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
     stranger = Rumour("x", State.ALIVE, 5, 1, Load())
@@ -270,7 +270,7 @@ def test_a_removed_member_is_no_longer_probed_nor_spoken_of():
     assert world.never("suspect") and world.never("dead")
 
 
-def test_a_lie_about_myself_is_refuted_in_the_answer():
+def test_a_false_claim_about_a_member_is_refuted_in_its_answer():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
     for said in (5, 9, 1 << 40):

@@ -50,7 +50,7 @@ def test_when_a_drill_has_passed(kind, record, lost, torn, reasons):
     assert (found["passed"], found["reasons"]) == (not reasons, reasons)
 
 
-def test_the_page_tells_of_a_failure_and_what_servers_said_stays_text(tmp_path):
+def test_the_page_reports_a_failure_and_escapes_what_servers_said(tmp_path):
     drill = judge("disk-full", replace(WELL, failures=Counter(["<script>"])), [], [], [], 5)
     told = dict.fromkeys(("cluster", "began", "ended", "by", "program", "user", "rounds", "fault_s", "max_gap_s"), "x")
     told |= {"passed": False, "stopped": "", "asked": [], "members": [], "audit": None, "rate": 4, "restore": None,

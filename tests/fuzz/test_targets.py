@@ -62,7 +62,7 @@ FOUND = [
 
 
 @pytest.mark.parametrize(("name", "value"), FOUND, ids=lambda value: str(value)[:40])
-def test_what_was_found_stays_mended(name: str, value: list[object]) -> None:
+def test_earlier_findings_stay_fixed(name: str, value: list[object]) -> None:
     """Each of these, said by a worker, ended its node."""
     assert link.parse(value)
     TARGETS[name].run(for_choice(1, msgpack.packb(value)))

@@ -99,7 +99,7 @@ def test_a_refusal_does_not_say_what_was_wrong_but_the_audit_log_does(cluster):
                                           if record["address"] == person.address}) == 4)
 
 
-def test_who_guesses_is_held_up_and_locks_nobody_out(cluster):
+def test_wrong_passwords_are_delayed_and_lock_nobody_out(cluster):
     person, guesser = Person(cluster).enrolled(), Person(cluster)
     answers = [guesser.sign_in(name=person.name, password=str(number)).status for number in range(30)]
     assert answers[:10] == [403] * 10 and answers.count(429) > 10

@@ -94,7 +94,7 @@ def test_a_removed_provider_is_no_longer_offered(lone, provider):
     assert 400 <= Person(lone).ask("POST", "/panel/oidc").status < 500
 
 
-def test_who_is_disabled_here_stays_out_under_any_name(cluster, provider):
+def test_a_locally_disabled_administrator_stays_out_under_any_name(cluster, provider):
     person = Person(cluster)
     assert comes_as(person, way_back(person, provider, sub="3", preferred_username="max")) == "operator"
     cluster.run("admin", "disable", "max")

@@ -191,7 +191,7 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
 
 
 @ONE_NODE
-def test_wrong_attempts_stand_beside_the_bans(page, cluster, ann):
+def test_failed_attempts_are_listed_beside_the_bans(page, cluster, ann):
     assert ann.ask("PUT", f"/api/v1/config/{ALWAYS_KEY}", {"value": "192.0.2.1"}).status == 200
     cluster.settle()
     with paramiko.Transport(cluster.node("n1")["sftp"]) as ssh, pytest.raises(paramiko.AuthenticationException):

@@ -27,7 +27,7 @@ def cluster(clusters, tmp_path, site, monkeypatch):
     return cluster.start()
 
 
-def test_only_a_provider_of_a_known_authority_is_believed_and_the_cookie_is_secure(browser, cluster, site):
+def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secure(browser, cluster, site):
     with browser.new_context(ignore_https_errors=True) as context:
         page = context.new_page()
         for authority in (trustme.CA(), site):

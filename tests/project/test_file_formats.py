@@ -241,7 +241,7 @@ def test_a_clean_mark_that_is_none_means_a_crash(member: DataDir) -> None:
     assert member.take_clean_mark()
 
 
-def test_a_hint_of_another_version_is_made_anew(member: DataDir) -> None:
+def test_a_hint_of_another_version_is_rebuilt(member: DataDir) -> None:
     (path,) = member.path.glob("chunks/*.hint")
     whole = path.read_bytes()
     rewrite(path, format.VERSION, (8, ">I"))
@@ -252,7 +252,7 @@ def test_a_hint_of_another_version_is_made_anew(member: DataDir) -> None:
     assert any("hint file" in line for line in index.problems)
 
 
-def test_a_repair_mark_of_another_version_is_made_anew(member: DataDir, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_repair_mark_of_another_version_is_rebuilt(member: DataDir, caplog: pytest.LogCaptureFixture) -> None:
     Marker(member.repair_mark).move(7, 3)
     head = struct.pack(">8sHQQ", b"RMFTHELD", OTHER, 7, 3)
     member.repair_mark.write_bytes(head + zlib.crc32(head).to_bytes(4, "big"))

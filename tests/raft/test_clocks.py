@@ -57,7 +57,7 @@ def bench() -> Iterator[Bench]:
         yield made.start()
 
 
-def test_an_acknowledgement_tells_the_clock(bench: Bench) -> None:
+def test_an_acknowledgement_carries_the_clock(bench: Bench) -> None:
     ((_, reply),) = bench.tell("a", AppendEntries(1, 1, 1, 0, []))
     assert isinstance(reply, AppendReply) and reply.clock_ms == 5
 

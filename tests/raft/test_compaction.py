@@ -233,7 +233,7 @@ async def test_a_member_whose_state_is_lost_begins_with_its_checkpoint(cluster: 
 
 
 @with_files
-async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluster: LiveCluster) -> None:
+async def test_the_older_of_two_snapshots_replaces_a_damaged_one(cluster: LiveCluster) -> None:
     with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()

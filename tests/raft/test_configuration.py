@@ -130,7 +130,7 @@ def test_a_restart_finds_the_configuration_in_the_log(three: Bench) -> None:
     assert restarted(three).engine.configuration == Configuration(("a", "c"), ("b",))
 
 
-def test_a_host_that_joined_learns_and_neither_stands_nor_leads(tmp_path: Path) -> None:
+def test_a_host_that_joined_is_a_learner_and_neither_campaigns_nor_leads(tmp_path: Path) -> None:
     bench = Bench("d", ["d"])
     with patches.use_clock(lambda: bench.now):
         bench.ids = []

@@ -41,7 +41,7 @@ def grant(question: PreVote) -> PreVoteReply:
 
 
 # --- asking ---------------------------------------------------------------------------------------------------------
-def test_who_hears_no_leader_asks_and_raises_no_term(bench: Bench) -> None:
+def test_a_member_that_hears_no_leader_asks_and_raises_no_term(bench: Bench) -> None:
     for _ in range(30):
         bench.ask()
     assert (bench.engine.state(), bench.engine.term()) == (FOLLOWER, 0)
@@ -61,7 +61,7 @@ def test_of_simultaneous_pre_votes_the_longer_log_or_the_lower_id_prevails(
     assert bench.engine.state() == state
 
 
-def test_a_majority_of_yes_lets_it_stand(five: Bench) -> None:
+def test_a_majority_of_pre_votes_starts_a_campaign(five: Bench) -> None:
     question = five.ask()
     assert question == PreVote(0, question.round, 1, 0)
     five.tell("b", grant(question))
@@ -120,7 +120,7 @@ def test_a_candidate_that_did_not_win_asks_again_before_it_raises_its_term_again
     assert bench.engine.term() == 1
 
 
-def test_a_no_tells_the_term_to_who_lags(bench: Bench) -> None:
+def test_a_refusal_carries_the_term_to_a_member_that_lags(bench: Bench) -> None:
     question = bench.ask()
     bench.tell("a", PreVoteReply(7, question.round, False))
     assert bench.engine.term() == 7
@@ -146,7 +146,7 @@ def test_an_answer_changes_nothing(bench: Bench) -> None:
     assert bench.tell("c", PreVote(9, 9, 11, 1)) == [("c", PreVoteReply(9, 9, True))]
 
 
-def test_who_hears_its_leader_says_no_and_takes_no_term(bench: Bench) -> None:
+def test_a_member_that_hears_its_leader_refuses_and_takes_no_term(bench: Bench) -> None:
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
     bench.tell("c", Vote(2))
     assert bench.tell("c", PreVote(2, 1, 1, 0)) == [("c", PreVoteReply(2, 1, True))], "that leader's term is over"

@@ -81,7 +81,7 @@ def test_what_was_said_a_moment_ago_is_not_said_again_but_after_a_new_link_or_in
     assert bench.tell("c", news(2)) == [("c", AppendReply(2, True, 11, 12))], "a new leader was told nothing"
 
 
-def test_all_are_told_of_a_commit_at_once(bench: Bench) -> None:
+def test_all_are_notified_of_a_commit_at_once(bench: Bench) -> None:
     bench.lead()
     bench.tick(0.04)
     while not bench.tick():
@@ -152,7 +152,7 @@ def test_what_answers_an_offer_is_within_the_log_of_who_offers(bench: Bench) -> 
         assert short.start().tell("c", offer) == [("c", AppendReply(2, False, 6, 2))], "it has its first entry"
 
 
-def test_a_deposed_leader_is_told(bench: Bench) -> None:
+def test_a_deposed_leader_is_notified(bench: Bench) -> None:
     bench.tell("a", AppendEntries(5, 1, 1, 0, []))
     ((_, reply),) = bench.tell("c", AppendEntries(4, 1, 1, 0, NO_OPS))
     assert reply == AppendReply(5, False, 1, 1) and bench.replica.journal.last_index == 1
@@ -288,7 +288,7 @@ def test_a_higher_term_in_any_message_deposes_a_leader(bench: Bench, kind: int) 
     assert Journal("j", disk=bench.disk).getCurrentTerm() == term
 
 
-def test_who_is_not_in_the_configuration_counts_for_nothing(bench: Bench) -> None:
+def test_a_member_outside_the_configuration_is_not_counted(bench: Bench) -> None:
     assert bench.tell("b", RequestVote(99, 1, 0)) == [] and bench.engine.term() == 0, "its own name is not heard"
     bench.stand()
     term = bench.engine.term()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.raft.progress import WINDOW_BYTES, WINDOW_MESSAGES, Progress
 
 
-def test_an_acknowledgement_never_sends_again_what_is_under_way() -> None:
+def test_an_acknowledgement_never_resends_what_is_in_flight() -> None:
     progress = Progress(2)
     for last in (10, 20, 30):
         progress.sent(last, 100)

@@ -79,7 +79,7 @@ def test_a_leader_answers_once_a_majority_has_confirmed_its_term(leader: Bench) 
     assert not leader.tell("e", Confirmed(term, question.round)) and told == [commit]
 
 
-def test_who_asks_during_a_round_waits_for_the_next(leader: Bench) -> None:
+def test_a_request_during_a_round_waits_for_the_next(leader: Bench) -> None:
     term = leader.engine.term()
     leader.tell("c", ReadIndexRequest(term, 7))
     first = confirm(leader.tick())
@@ -201,7 +201,7 @@ def test_a_lone_member_needs_nobody() -> None:
 
 
 # --- a follower -------------------------------------------------------------------------------------------------------
-def test_a_follower_confirms_the_term_it_is_in_and_tells_of_a_later_one(follower: Bench) -> None:
+def test_a_follower_confirms_its_term_and_reports_a_later_one(follower: Bench) -> None:
     assert follower.tell("a", Confirm(3, 9)) == [("a", Confirmed(3, 9))]
     assert follower.tell("c", Confirm(2, 4)) == [("c", Confirmed(3, 4))]
     assert follower.tell("c", Confirm(8, 1)) == [("c", Confirmed(8, 1))] and follower.engine.term() == 8
@@ -256,7 +256,7 @@ def test_a_question_waits_for_a_leader(follower: Bench) -> None:
     assert len(of(ReadIndexRequest, follower.tick())) == 1 and not told
 
 
-def test_a_forgotten_question_tells_nobody(follower: Bench) -> None:
+def test_a_forgotten_question_notifies_nobody(follower: Bench) -> None:
     told = asked(follower)
     ((_, question),) = of(ReadIndexRequest, follower.tick())
     assert isinstance(question, ReadIndexRequest)

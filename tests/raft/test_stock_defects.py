@@ -40,7 +40,7 @@ COVERED = {
         "raft.test_compaction:test_a_member_whose_state_is_lost_begins_with_its_checkpoint"],
     "a damaged dump is swallowed, and the node leads": [
         "raft.test_snapshots:test_a_flipped_bit_anywhere_is_found",
-        "raft.test_compaction:test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one"],
+        "raft.test_compaction:test_the_older_of_two_snapshots_replaces_a_damaged_one"],
     # appending and acknowledging
     "a duplicate truncates": ["raft.test_engine:test_late_and_repeated_appends_change_nothing"],
     "a stale heartbeat truncates": ["raft.test_engine:test_late_and_repeated_appends_change_nothing"],
@@ -58,7 +58,7 @@ COVERED = {
         "raft.test_engine:test_a_member_that_was_stopped_does_not_disturb_a_live_leader",
         "raft.test_quiet:test_a_member_that_was_stopped_wakes_unnoticed"],
     "a member that was cut off raises terms": [
-        "raft.test_elections:test_who_hears_no_leader_asks_and_raises_no_term",
+        "raft.test_elections:test_a_member_that_hears_no_leader_asks_and_raises_no_term",
         "raft.test_quiet:test_a_member_that_was_cut_off_for_minutes_comes_back_unnoticed"],
     "a member that was cut off deposes the leader": [
         "raft.test_elections:test_a_leader_with_a_majority_says_no_and_stays",
@@ -95,7 +95,7 @@ def test_nothing_that_is_shown_is_left_uncovered(stock: dict[str, bool]) -> None
 
 
 @pytest.mark.parametrize("test", sorted({test for tests in COVERED.values() for test in tests}))
-def test_what_stands_in_its_place_is_tested(test: str) -> None:
+def test_each_replacement_is_tested(test: str) -> None:
     module, name = test.split(":")
     path = Path(__file__).parents[1] / f"{module.replace('.', '/')}.py"
     assert f"def {name}(" in path.read_text()

@@ -93,7 +93,7 @@ def test_agrees_with_trying_every_order() -> None:
     assert 100 < bad < 500, "the random histories are all alike"
 
 
-def test_a_long_history_is_checked_quickly_and_one_late_lie_is_found() -> None:
+def test_a_long_history_is_checked_quickly_and_one_late_wrong_result_is_found() -> None:
     rng, history, value, now = Random(2), [], 0, 0.0
     for number in range(1, 2001):
         now += 1

@@ -122,7 +122,7 @@ def run_seed(seed: int, seconds: float = 12.0, **faults: float) -> Cluster:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_nothing_acknowledged_is_lost_in_any_storm(seed: int) -> None:
+def test_nothing_acknowledged_is_lost_under_any_faults(seed: int) -> None:
     cluster = run_seed(seed)
     assert cluster.acknowledged, "the storm let nothing through: it proves nothing"
 

@@ -106,7 +106,7 @@ def test_nothing_lost_when_only_the_process_died(left):
         assert (Path(copied) / where[0].segment).stat().st_size == format.aligned(where[-1].offset + where[-1].length)
 
 
-def test_a_header_on_disk_without_its_data_is_not_believed(left):
+def test_a_header_on_disk_without_its_data_is_rejected(left):
     directory, where, _ = left
     with copy_of(directory) as copied:
         path = Path(copied) / where[0].segment

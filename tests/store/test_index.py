@@ -36,7 +36,7 @@ def test_a_finished_segment_opens_by_its_hint_without_a_look_at_the_records(tmp_
 
 
 @pytest.mark.parametrize("harm", ["flip", "cut", "empty", "version", "short segment"])
-def test_a_damaged_hint_is_made_anew(tmp_path, harm):
+def test_a_damaged_hint_is_rebuilt(tmp_path, harm):
     _, where = written(tmp_path)
     (hint,) = tmp_path.glob("*.hint")
     content = bytearray(hint.read_bytes())
@@ -71,7 +71,7 @@ def test_another_format_version_is_named_with_both_versions(tmp_path):
     assert path.read_bytes() == content
 
 
-def test_a_damaged_segment_header_costs_nothing_while_the_hint_stands(tmp_path):
+def test_a_damaged_segment_header_costs_nothing_while_the_hint_is_intact(tmp_path):
     _, where = written(tmp_path)
     with (tmp_path / where[0].segment).open("r+b") as file:
         file.write(b"\xff" * 8)

@@ -65,7 +65,7 @@ def test_a_segment_that_is_being_read_is_not_closed_under_the_reading_thread(tmp
     assert open_segments() == before
 
 
-def test_an_unreadable_sector_is_a_corrupt_chunk_and_other_trouble_is_not(tmp_path, monkeypatch):
+def test_an_unreadable_sector_is_a_corrupt_chunk_and_other_errors_are_not(tmp_path, monkeypatch):
     writer = make(tmp_path)
     chunk_id, _ = chunk(1)
     where = writer.append(*chunk(1))

@@ -119,7 +119,7 @@ def test_what_was_given_up_does_not_come_back_when_its_writer_dies(tmp_path):
     store.close()
 
 
-def test_a_bad_copy_is_kept_until_the_chunk_lies_elsewhere(tmp_path):
+def test_a_bad_copy_is_kept_until_the_chunk_is_stored_elsewhere(tmp_path):
     """It may be the last one, and a person may get something out of it."""
     store = opened(tmp_path)
     (bad, place), *others = filled(store, [20_000] * 9)
@@ -134,7 +134,7 @@ def test_a_bad_copy_is_kept_until_the_chunk_lies_elsewhere(tmp_path):
     store.close()
 
 
-def test_a_damaged_chunk_is_not_moved_and_told(tmp_path):
+def test_a_damaged_chunk_is_reported_and_not_moved(tmp_path):
     store = opened(tmp_path, punches=False)
     chunks = filled(store, [20_000] * 9)
     damaged = []
@@ -276,7 +276,7 @@ def small_disk(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.parametrize("size", [4096, 60_000])
-def test_a_full_disk_has_room_again(small_disk, size, punches):
+def test_a_full_disk_has_space_again(small_disk, size, punches):
     store = SegmentStore(small_disk / "chunks", punches=punches)
     assert store.writer.segment_size == SEGMENT
     chunks = []
@@ -296,7 +296,7 @@ def test_a_full_disk_has_room_again(small_disk, size, punches):
     store.close()
 
 
-def test_a_hint_that_finds_no_room_is_written_later(tmp_path, monkeypatch):
+def test_a_hint_that_finds_no_space_is_written_later(tmp_path, monkeypatch):
     store = opened(tmp_path)
     chunks = filled(store, [50_000] * 19)
     for (chunk_id, _), place in chunks[3:12]:

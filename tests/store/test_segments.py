@@ -67,7 +67,7 @@ def test_a_sync_that_waits_covers_what_was_appended_before_it(tmp_path, disk):
     writer.close()
 
 
-def test_the_synced_mark_lags_behind_a_sync_under_way(tmp_path, disk):
+def test_the_synced_mark_lags_behind_a_sync_in_progress(tmp_path, disk):
     """A record appended while a sync runs must not say that what the sync covers is durable."""
     writer = make(tmp_path)
     writer.append(*chunk(1))
@@ -110,7 +110,7 @@ def test_a_failed_fdatasync_breaks_the_writer_for_ever(tmp_path, disk):
     assert good[0] in ChunkIndex(tmp_path), "and its lock is free"
 
 
-def test_all_who_wait_for_a_sync_that_fails_are_told(tmp_path, disk):
+def test_a_failed_sync_is_reported_to_all_who_wait_for_it(tmp_path, disk):
     writer = make(tmp_path)
     writer.append(*chunk(1))
     disk.hold, failed = threading.Event(), []
@@ -312,7 +312,7 @@ def test_a_record_is_bound_to_its_segment_and_its_place():
         assert codec.parse(bytes(bad), 800) is None
 
 
-def test_disk_layout_stands_as_documented():
+def test_the_disk_layout_is_as_documented():
     """What is written today must be read for ever: a change here needs a new VERSION."""
     assert format.pack_segment_header(b"0123456789abcdef").hex() == (
         "524d46545345474d00000001" "30313233343536373839616263646566" "16668af1")

@@ -66,7 +66,7 @@ def test_each_copy_is_read_once_in_its_order_and_a_walk_can_go_on_anywhere(tmp_p
 
 @pytest.mark.parametrize("finished", [True, False])
 @pytest.mark.parametrize("direct", [True, False])
-def test_bad_copies_are_told_and_no_others(
+def test_bad_copies_are_reported_and_no_others(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, finished: bool, direct: bool) -> None:
     opened, where = store(tmp_path, finished=finished)
     if not direct:

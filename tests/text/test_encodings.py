@@ -14,7 +14,7 @@ def test_encodings(encoding: str, text: str) -> None:
     assert text_of_bytes(text.replace("\n", "\r\n").encode(encoding)) == text
 
 
-def test_what_is_no_text_is_told_by_its_line() -> None:
+def test_invalid_text_is_reported_with_its_line() -> None:
     for data in (b"one\nt\xfcwo", b"one\n\xff\xfe"):
         with pytest.raises(ValueError, match="line 2 is no UTF-8 text; save it as UTF-8"):
             text_of_bytes(data)

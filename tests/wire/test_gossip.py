@@ -57,7 +57,7 @@ class Net:
         assert self.send(a, b) == [(b, a, PING)] and self.send(b, a) == [(a, b, PING)]
 
 
-def test_strangers_become_acquainted_by_one_lost_message_and_then_all_is_believed():
+def test_the_first_message_between_strangers_is_lost_and_all_later_ones_are_accepted():
     net = Net()
     assert net.send("a", "b") == []
     assert len(net.captured) == 4, "PING, HELLO, HELLO, WELCOME"
@@ -66,7 +66,7 @@ def test_strangers_become_acquainted_by_one_lost_message_and_then_all_is_believe
     assert len(net.captured) == 6
 
 
-def test_both_speaking_first_at_once_is_no_trouble():
+def test_both_members_may_send_their_first_message_at_once():
     net = Net()
     first, second = net.at["a"].encode("b", PING), net.at["b"].encode("a", PING)
     net.deliver("b", first)
@@ -89,7 +89,7 @@ def test_any_lost_datagram_of_the_handshake_is_made_good_by_the_next_ping(lost):
     assert net.send("a", "b") and net.send("b", "a")
 
 
-def test_a_datagram_is_believed_once():
+def test_a_datagram_is_accepted_once():
     net = Net()
     net.acquaint()
     datagram = net.at["a"].encode("b", PING)
@@ -99,7 +99,7 @@ def test_a_datagram_is_believed_once():
     assert net.at["b"].dropped["replayed"] == 3
 
 
-def test_reordered_datagrams_are_each_believed_once_within_the_window():
+def test_reordered_datagrams_are_each_accepted_once_within_the_window():
     net = Net()
     net.acquaint()
     datagrams = [net.at["a"].encode("b", PING) for _ in range(100)]
@@ -108,7 +108,7 @@ def test_reordered_datagrams_are_each_believed_once_within_the_window():
     assert not any(net.deliver("b", d) for d in datagrams)
 
 
-def test_nothing_captured_before_the_receivers_restart_is_believed_after_it():
+def test_nothing_captured_before_the_receivers_restart_is_accepted_after_it():
     net = Net()
     net.acquaint()
     withheld = [net.at["a"].encode("b", PING) for _ in range(5)]
@@ -123,7 +123,7 @@ def test_nothing_captured_before_the_receivers_restart_is_believed_after_it():
         assert net.deliver("b", datagram) == []
 
 
-def test_nothing_captured_before_the_senders_restart_is_believed_once_it_has_spoken_again():
+def test_nothing_captured_before_the_senders_restart_is_accepted_once_it_has_sent_again():
     net = Net()
     net.acquaint()
     withheld = [net.at["a"].encode("b", PING) for _ in range(5)]
@@ -375,7 +375,7 @@ def test_a_members_activity_arrives_and_an_invalid_one_is_ignored():
     assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 10], ["0123456789"])} == {None}
 
 
-def test_an_odd_load_is_sent_as_a_valid_one():
+def test_an_invalid_load_is_sent_as_a_valid_one():
     net = acquainted()
     odd = Load(-5, 1 << 80, math.nan, -1, "m" * 99, 3.7, 0, "v" * 99, True)  # type: ignore[arg-type]
     ((_, _, got),) = net.send("a", "b", Message(Kind.PING, 1, "b", (Rumour("a", State.ALIVE, 1, 1, odd),)))

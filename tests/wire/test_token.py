@@ -45,7 +45,7 @@ def test_a_mail_may_have_folded_and_quoted_it(form: str, folded: str) -> None:
     assert find_token(form.format(folded.join(parts))) == TOKEN
 
 
-def test_the_last_of_several_counts_and_a_broken_one_is_told() -> None:
+def test_the_last_of_several_counts_and_a_broken_one_is_reported() -> None:
     text, other = encode_token(TOKEN), encode_token(replace(TOKEN, cluster_id="other"))
     assert find_token(f"{other}\n{text}\n") == TOKEN
     with pytest.raises(ConfigError, match="truncated or altered"):

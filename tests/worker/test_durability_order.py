@@ -108,7 +108,7 @@ def test_when_all_disks_are_full_writes_and_close_fail(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_after_a_failed_sync_nothing_is_acknowledged_and_the_process_is_told(tmp_path: Path) -> None:
+def test_after_a_failed_sync_nothing_is_acknowledged_and_the_process_is_notified(tmp_path: Path) -> None:
     async def main() -> None:
         account, broken = Account(tmp_path, random.Random(1)), []
         account.breaks = True

@@ -165,7 +165,7 @@ def test_an_internal_error_that_ends_a_session_is_logged(tmp_path: Path, capfd: 
         node.close()
 
 
-def test_the_load_is_told(node: FakeNode, tmp_path: Path) -> None:
+def test_the_load_is_reported(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 100_000)
     node.sftp(f"put {tmp_path}/s load\nget load {tmp_path}/b\n")
     load = wait_for("the load", lambda: next(
@@ -251,7 +251,7 @@ def _alive(pid: int) -> bool:
         return False
 
 
-def test_a_connection_that_comes_and_goes_between_reports_is_told(node: FakeNode) -> None:
+def test_a_connection_that_comes_and_goes_between_reports_is_counted(node: FakeNode) -> None:
     """Or its node would count it for ever among those that may still log in."""
     def loads() -> int:
         return sum(op == "load" for op, _ in node.notes)

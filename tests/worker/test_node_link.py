@@ -73,7 +73,7 @@ def test_replies_find_their_requests_in_any_order() -> None:
 
 @pytest.mark.parametrize(("status", "kind"), [
     (wire.REJECTED, Refused), (wire.NO_QUORUM, NoQuorum), (wire.UNKNOWN, OutcomeUnknown), (wire.FAILED, RaftmftError)])
-def test_trouble_is_told_apart(status: str, kind: type[Exception]) -> None:
+def test_errors_are_distinguished(status: str, kind: type[Exception]) -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
         await node.send(wire.failure((await node.next()).id, status, "full", "quota"))
@@ -97,7 +97,7 @@ def test_a_cancelled_request_is_forgotten() -> None:
     run(test)
 
 
-def test_requests_under_way_are_bounded() -> None:
+def test_requests_in_progress_are_bounded() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         asked = [asyncio.create_task(link.request(ASK)) for _ in range(MAX_REQUESTS + 10)]
         requests = [await node.next() for _ in range(MAX_REQUESTS)]

@@ -111,7 +111,7 @@ def test_reads_end_where_the_file_does(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_a_read_that_was_not_closed_is_told_too(own_node: FakeNode) -> None:
+def test_a_read_that_was_not_closed_is_reported_too(own_node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await put(sftp, "f", b"content")
         handle = await sftp.open_file("f", p.FXF_READ)

@@ -97,7 +97,7 @@ def test_what_is_wrong_gets_one_line_and_no_file(member: DataDir, passphrase: Pa
 
 
 @pytest.mark.slow
-def test_verify_tells_an_export_that_is_out_of_date_or_of_another_cluster(
+def test_verify_reports_an_export_that_is_out_of_date_or_of_another_cluster(
         member: DataDir, passphrase: Path, tmp_path: Path) -> None:
     out = tmp_path / "export"
     assert run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", out).returncode == 0
@@ -128,7 +128,7 @@ def test_every_flipped_bit_and_every_cut_is_found(monkeypatch: pytest.MonkeyPatc
         decode_export("f", whole, PASSPHRASE + " ")
 
 
-def test_what_is_changed_by_somebody_who_mends_the_checksum_does_not_open(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_modified_export_with_a_corrected_checksum_does_not_open(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keyexport, "SCRYPT_N", 2)
     whole = encode_export(KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1),)), PASSPHRASE)
     for at in range(16, len(whole)):

@@ -92,7 +92,7 @@ def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys:
     assert "n4 is still a member, and its content is still being copied" in capsys.readouterr().err
 
 
-def test_a_node_of_the_first_release_tells_names(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_node_of_the_first_release_reports_names(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
     wait({"mode": "leaving", "waiting_for": ["n1"], "sessions": 0}, {"mode": "x", "waiting_for": [], "sessions": 0})
     assert capsys.readouterr().err == "removing n4: waiting for n1\n"
 

@@ -136,7 +136,7 @@ def test_no_password(run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes, sai
     assert code == 2 and not sent and said in line
 
 
-def test_a_blank_at_an_end_of_a_password_is_told(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_space_at_either_end_of_a_password_is_reported(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(b"secret \n")))
     _, [(_, _, body)], line = run("user", "set", "ann", "--password-stdin")
     assert body == {"password": "secret "} and "ends with a space" in line

@@ -25,7 +25,7 @@ class ReadyNode:
                 "ca": "a certificate"}
 
 
-def test_settings_may_be_in_the_writing_once_cluster_json_stands(
+def test_settings_may_be_edited_once_cluster_json_exists(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     cluster = DevCluster(tmp_path / "d")
     cluster.prepare(2, 1, 2)

@@ -100,7 +100,7 @@ def test_sweep_repair_and_survey_know_packs(world):
     assert world.labels(world.index)[0].endswith("(audit pack)")
 
 
-def test_a_bad_pack_is_told_by_just_those_answers_that_need_it(world):
+def test_a_bad_pack_is_reported_only_by_the_answers_that_need_it(world):
     world.chunks[pack(world, 16).content.ids] = packs.encode([b"[1]"] * 16)
     assert world.log.query(user="zoë") and not world.reads
     assert world.log.page(AuditQuery(), world.log.count - 16, newest=True)[1]
@@ -116,7 +116,7 @@ def test_a_changed_record_is_neither_packed_nor_signed(world):
             ask(world.log, 32)
 
 
-def test_a_copy_leaves_out_the_room_of_what_was_packed(world, tmp_path, monkeypatch):
+def test_a_copy_omits_the_space_of_packed_records(world, tmp_path, monkeypatch):
     monkeypatch.setattr(database, "MAX_FREE_PAGES", 0)
     session, copy = world.login(), str(tmp_path / "copy.db")
     for number in range(4096):  # the records must outweigh the empty tables

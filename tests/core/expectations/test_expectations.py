@@ -102,7 +102,7 @@ async def test_holidays_and_other_days_have_no_deadline(x):
     assert x.misses() == ["01 open", "03 open", "08 open"]
 
 
-async def test_after_a_long_outage_the_latest_deadlines_are_checked_and_one_miss_stands_for_the_rest(x):
+async def test_after_a_long_outage_the_latest_deadlines_are_checked_and_one_miss_represents_the_rest(x):
     await x.expect()
     x.now_ms = moment("30 05:00")
     x.upload("f/a")

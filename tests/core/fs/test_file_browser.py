@@ -88,7 +88,7 @@ def test_a_version_leads_to_its_file(world: World) -> None:
     ("/bob/x", Code.NO_USER), ("/ann/missing", Code.NOT_FOUND), ("/ann/d", Code.IS_A_DIRECTORY),
     ("/ann/f/x", Code.NOT_A_DIRECTORY), ("/ann/missing/x", Code.NOT_FOUND), ("/ann/..", Code.BAD_NAME),
     ("/ann/a\0", Code.BAD_NAME), ("/ann/" + "x" * 256, Code.NAME_TOO_LONG)])
-def test_what_is_wrong_is_told(world: World, where: str, code: Code) -> None:
+def test_errors_are_reported(world: World, where: str, code: Code) -> None:
     world.user()
     session = world.login()
     world.ok(c.Mkdir(session, (b"d",)))

@@ -60,7 +60,7 @@ def test_a_target_is_followed_inside_the_home(world: World, session: int, where:
     assert (record["kind"], record["path"]) == ("symlink", "/" + where)
 
 
-def test_links_stand_in_the_middle_of_paths(world: World, session: int) -> None:
+def test_links_are_followed_in_the_middle_of_paths(world: World, session: int) -> None:
     world.ok(c.Symlink(session, path("one"), b"d"))
     world.ok(c.Symlink(session, path("d/two"), b"/one/e"))
     assert world.stat("one/two/f.txt") == world.stat("d/e/f.txt")
@@ -139,7 +139,7 @@ def test_remove_and_rename_act_on_the_link(world: World, session: int) -> None:
     assert lstat(world, "n")["kind"] == "link" and used(world) == (1, 10), "a link replaces a file, which is paid back"
 
 
-def test_a_rename_through_links_is_told_of_without_them(world: World, session: int) -> None:
+def test_a_rename_through_links_is_recorded_with_resolved_paths(world: World, session: int) -> None:
     world.ok(c.Symlink(session, path("l"), b"d/e"))
     world.ok(c.Rename(session, path("l/f.txt"), path("l/x")))
     assert (world.last()["path"], world.last()["target"]) == ("/d/e/f.txt", "/d/e/x")

@@ -77,7 +77,7 @@ def test_a_path_has_a_bounded_length(world: World, session: int) -> None:
     assert world.refused(c.Mkdir(session, (*deep, b"x"))) == Code.NAME_TOO_LONG
 
 
-def test_rejections_of_odd_names_are_one_line(world: World, session: int) -> None:
+def test_rejections_of_unusual_names_are_one_line(world: World, session: int) -> None:
     name = (b"a\nb\x1b",)
     world.ok(c.Mkdir(session, name))
     assert world.refused(c.Mkdir(session, name)) == Code.EXISTS
@@ -278,7 +278,7 @@ def test_a_read_only_user_changes_nothing(world: World, session: int) -> None:
 
 
 # --- catching up -------------------------------------------------------------------------------------------------
-def test_manifests_since_tells_what_a_member_that_was_away_must_get(world: World, session: int) -> None:
+def test_manifests_since_returns_what_a_member_that_was_away_must_get(world: World, session: int) -> None:
     since = world.index
     assert [m.size for _, m in world.machine.browser.contents.manifests_since(0, 10)] == [10, 20]
     new = world.put(session, "new", 30, seed=9)

@@ -126,7 +126,7 @@ def test_a_file_that_was_removed_before_its_open_was_recorded(relaxed: World) ->
 
 
 # --- what may be deleted ---------------------------------------------------------------------------------------------
-def test_strict_opens_tell_of_the_oldest_read_themselves(world: World) -> None:
+def test_strict_opens_report_the_oldest_read_themselves(world: World) -> None:
     world.user()
     session = world.login()
     world.put(session, "f")

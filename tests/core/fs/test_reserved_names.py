@@ -74,7 +74,7 @@ def test_a_held_name_is_not_free_for_other_things_either(risen: World, sessions:
     risen.publish(other, unfinished)
 
 
-def test_who_does_not_ask_for_it_is_not_held_off(risen: World, sessions: tuple[int, int]) -> None:
+def test_a_session_that_does_not_ask_for_exclusivity_is_not_blocked(risen: World, sessions: tuple[int, int]) -> None:
     """But the holder hears of it, and so does whoever wants to be alone where somebody writes already."""
     holder, other = sessions
     (upload,) = [row[0] for row in risen.machine._db.execute("SELECT id FROM uploads")]

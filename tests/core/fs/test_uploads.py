@@ -377,7 +377,7 @@ def test_the_writing_session_removes_what_it_is_writing_others_do_not_see_it(wor
     assert world.machine._db.execute("SELECT count(*) FROM inodes WHERE kind = 1").fetchone() == (0,)
 
 
-def test_a_take_over_tells_whose_upload_it_revoked(world: World, session: int) -> None:
+def test_a_takeover_reports_whose_upload_it_revoked(world: World, session: int) -> None:
     upload = world.begin(session, "f")["upload"]
     world.checkpoint(session, upload, 100)
     value = world.begin(world.login(), "f")
@@ -470,7 +470,7 @@ def test_expiry_goes_on_entry_by_entry_when_there_is_much(world: World, session:
     assert left == [300, 100, 0]
 
 
-def test_partials_are_told_to_a_member_that_was_away(world: World, session: int) -> None:
+def test_partials_are_reported_to_a_member_that_was_away(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     assert world.machine.browser.contents.manifests_since(0, 10) == [(world.index, content(100))]

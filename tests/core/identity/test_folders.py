@@ -73,7 +73,7 @@ def test_rights_count_at_close_as_they_are_then(w):
     assert w.refused(c.Checkpoint(w.ann, revoked, content(5), w.placement)) == DENIED
 
 
-def test_who_may_not_read_is_given_no_content_to_continue(w):
+def test_a_user_who_may_not_read_is_given_no_content_to_continue(w):
     w.grant("user ann", "overwrite")
     assert w.refused(c.BeginUpload(w.ann, path("f/d/x"), append=True)) == DENIED
     w.publish(w.ann, w.begin(w.ann, "f/d/x", truncate=True)["upload"], attrs=c.Attrs(mode=0o777))
@@ -174,7 +174,7 @@ def test_partials_are_their_users_and_count_in_the_folder(w):
     assert w.names() == [] == w.machine.catalog.groups_of("ann"), "a new user of the name inherits nothing"
 
 
-def test_a_folder_that_is_removed_takes_what_is_under_way_along(w):
+def test_removing_a_folder_ends_its_operations_in_progress(w):
     w.grant("user ann", "all")
     new, over = (w.begin(w.ann, name)["upload"] for name in ("f/y", "f/d/x"))
     w.checkpoint(w.ann, new, 3)

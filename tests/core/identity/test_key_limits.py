@@ -71,7 +71,7 @@ def test_patterns_fit_as_openssh_has_it(sources: str, address: str, taken: bool)
     assert admits(parse_sources(sources), parse_host(address)) is taken
 
 
-def test_limits_beside_a_line_stand_before_its_options() -> None:
+def test_limits_beside_a_line_are_prepended_to_its_options() -> None:
     line = with_limits(f"no-pty\t{KEY}\n", "10.0.0.0/8", 1803859200000)
     assert parse_key_line(line) == (KEY, parse_key_line(KEY)[1], KeyRestrictions(("10.0.0.0/8",), 1803859200000))
     assert with_limits(KEY, None, None) == KEY

@@ -92,7 +92,7 @@ def test_a_login_forgives_only_its_own_mistakes(w):
     assert guess(w, 0) == 250
 
 
-def test_an_ipv6_network_is_one_guesser_and_the_table_is_bounded(w, monkeypatch):
+def test_an_ipv6_network_counts_as_one_client_and_the_table_is_bounded(w, monkeypatch):
     monkeypatch.setattr(brute_force, "MAX_ROWS", 5)
     for number in range(20):
         guess(w, 1, address=f"[2001:db8::{number}]:1")

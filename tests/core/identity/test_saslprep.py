@@ -37,7 +37,7 @@ def test_a_name_that_can_log_in_stays(name: str) -> None:
     ("labor²", "'²' (U+00B2) in a user name reaches the server as '2'"), ("labor²", "call the user labor2"),
     ("x😀", "'😀' (U+1F600) cannot be"), ("ﬁles", "call the user files"), ("aשb", "from right to left"),
 ])
-def test_who_could_never_log_in_is_told_by_which_character(name: str, said: str) -> None:
+def test_credentials_that_could_never_log_in_are_refused_with_the_character(name: str, said: str) -> None:
     with pytest.raises(ValueError) as refusal:
         login_name(name)
     assert said in str(refusal.value) and "\n" not in str(refusal.value)

@@ -42,7 +42,7 @@ def ann(world: World) -> World:
     return world
 
 
-def test_who_needs_codes_does_not_get_in_without_and_nobody_else_with_one(ann: World) -> None:
+def test_a_code_is_required_of_enrolled_users_and_refused_for_others(ann: World) -> None:
     now = ann.now_ms // STEP_MS
     assert ann.refused(login(ann, 0)) == Code.INVALID
     ann.ok(login(ann, now))
@@ -81,7 +81,7 @@ def test_one_mad_member_cannot_use_up_the_future(ann: World) -> None:
     ann.ok(login(ann, now + 1))
 
 
-def test_time_that_stands_still_turns_nobody_away(ann: World) -> None:
+def test_a_stopped_clock_refuses_nobody(ann: World) -> None:
     real_ms = ann.now_ms
     ann.now_ms += 400 * 24 * TRY_EVERY_MS
     ann.ok(c.UserSet("ann", quota_bytes=5))
@@ -113,7 +113,7 @@ def test_only_who_could_log_in_has_a_try(ann: World) -> None:
     ann.ok(attempt(ann))
 
 
-def test_the_vault_is_made_once_and_sealed_anew_with_the_cluster_key(ann: World) -> None:
+def test_the_vault_is_made_once_and_sealed_again_with_the_cluster_key(ann: World) -> None:
     settings = ann.machine.settings
     assert ann.refused(c.VaultMake("other", b"v0")) == Code.CONFLICT
     ann.ok(c.VaultMake("", b"v1"))

@@ -49,7 +49,7 @@ def problem(world: World, key: bytes, **where: str) -> str:
     return "" if outcome.rejection is None else outcome.rejection.text
 
 
-def test_a_certificate_lets_its_principal_in_and_is_told_of_in_the_audit_log(trusting: World) -> None:
+def test_a_certificate_admits_its_principal_and_is_recorded_in_the_audit_log(trusting: World) -> None:
     trusting.ok(login(certificate()))
     print_, authority = fingerprint_of(KEY.public_data), "staff"
     assert trusting.last()["target"] == f"publickey {print_} id ann's laptop serial 7 ca {authority}"

@@ -36,7 +36,7 @@ def test_equal_claims_are_no_news() -> None:
     assert comparison("a", a=A, b=A, c=A).judge("abc") == []
 
 
-def test_the_one_that_differs_from_two_of_three_is_odd_and_the_two_say_who() -> None:
+def test_the_member_that_differs_from_two_others_is_divergent_and_both_name_it() -> None:
     claims = {"a": A, "b": A, "c": B}
     assert comparison("c", **claims).judge("abc") == [Difference(POINT_EVERY, "outcomes", ("a", "b"), ("c",), True)]
     for me in "ab":
@@ -46,7 +46,7 @@ def test_the_one_that_differs_from_two_of_three_is_odd_and_the_two_say_who() -> 
 
 
 @pytest.mark.parametrize("me", list("abcd"))
-def test_of_two_against_two_nobody_is_odd_and_all_say_so(me: str) -> None:
+def test_with_two_against_two_no_member_is_divergent_and_all_say_so(me: str) -> None:
     (difference,) = comparison(me, a=A, b=A, c=B, d=B).judge("abcd")
     assert not difference.is_odd and len(difference.differing) == len(difference.agreeing) == 2
 
@@ -67,14 +67,14 @@ def test_a_majority_is_one_of_all_voters_not_of_those_heard() -> None:
     assert difference.is_odd
 
 
-def test_who_does_not_vote_neither_counts_nor_is_excused() -> None:
+def test_a_non_voter_neither_counts_nor_is_excused() -> None:
     (difference,) = comparison("a", a=A, b=A, x=B, y=B, z=B).judge("abc") or [None]
     assert difference is None, "the claims of those who do not vote are dropped"
     (difference,) = comparison("x", x=B, a=A, b=A).judge("abc")
     assert difference.is_odd, "a learner that differs from a majority is the odd one"
 
 
-def test_three_values_of_three_make_nobody_odd() -> None:
+def test_three_different_values_make_no_member_divergent() -> None:
     (difference,) = comparison("a", a=A, b=B, c=b"c" * 32).judge("abc")
     assert not difference.is_odd
 
@@ -98,7 +98,7 @@ def test_rows_are_compared_where_both_have_them() -> None:
     assert difference.is_odd
 
 
-def test_a_member_that_was_made_anew_takes_its_claim_back() -> None:
+def test_a_rebuilt_member_withdraws_its_claim() -> None:
     made = comparison("a", a=A, b=A, c=B)
     assert made.judge("abc")
     made.add("c", Claim(POINT_EVERY, A))
@@ -134,7 +134,7 @@ def test_digests_of_every_row_take_a_fiftieth_of_the_time_and_meet_at_common_poi
     assert len(made[1.0] & made[3.0]) >= len(made[3.0]) // 2, "what the slow one makes, the quicker one has too"
 
 
-def test_who_catches_up_makes_none_before_the_last_point_that_is_committed() -> None:
+def test_a_member_that_catches_up_makes_no_claim_before_the_last_committed_point() -> None:
     committed = 5 * POINT_EVERY + 7
     assert [at for at in range(1, 7) if not divergence.is_catching_up(at * POINT_EVERY, committed)] == [5, 6]
 

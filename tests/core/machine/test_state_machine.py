@@ -24,7 +24,7 @@ def envelope(command: c.Command, seq: int, epoch: int, acked_below: int = 0) -> 
 
 
 # --- batches and applied -----------------------------------------------------------------------------------------
-def test_outcomes_stand_in_the_order_of_the_entries_and_name_their_index(world: World) -> None:
+def test_outcomes_are_in_the_order_of_the_entries_and_name_their_index(world: World) -> None:
     start = world.index
     entries = [Entry(start + 1 + i, 5, c.Envelope(c.UserAdd(f"user{i}"))) for i in range(3)]
     outcomes = world.machine.apply_batch(entries)
@@ -163,7 +163,7 @@ def test_a_mark_beyond_the_commands_own_number_does_not_make_it_stale(world: Wor
     assert world.apply(c.UserAdd("bob"), identity=c.CommandId("id-n1", epoch, 4)).ok
 
 
-def test_a_member_that_never_acknowledges_costs_a_bounded_room(world: World) -> None:
+def test_a_member_that_never_acknowledges_takes_bounded_space(world: World) -> None:
     epoch = world.boot()
     count = MAX_KEPT + 500
     entries = [Entry(world.index + 1 + i, 1, envelope(c.NoOp(), i, epoch)) for i in range(count)]
@@ -231,7 +231,7 @@ def test_an_outcome_that_cannot_be_encoded_is_an_internal_error_and_rolled_back(
 
 @pytest.mark.parametrize("error", [OSError("disk"), MemoryError(), sqlite3.OperationalError("disk I/O error"),
                                    sqlite3.DatabaseError("malformed"), KeyboardInterrupt()])
-def test_trouble_of_this_host_stops_the_machine_and_commits_nothing(world: World, error: BaseException) -> None:
+def test_an_error_of_this_host_stops_the_machine_and_commits_nothing(world: World, error: BaseException) -> None:
     def failing(command: c.UserSet) -> dict:
         raise error
 

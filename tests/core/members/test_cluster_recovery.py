@@ -57,7 +57,7 @@ def test_the_secrets_are_under_another_key_from_there_on(world: World, command: 
     assert settings.host_public_key == line
 
 
-def test_nothing_that_was_under_way_in_the_old_cluster_is_applied(world: World) -> None:
+def test_nothing_that_was_in_progress_in_the_old_cluster_is_applied(world: World) -> None:
     machine = world.machine
     old = {m.id: machine.members.epoch(m.id) for m in MEMBERS}
     assert world.apply(c.UserAdd("kept"), identity=c.CommandId("id-n1", old["id-n1"], 1)).rejection is None

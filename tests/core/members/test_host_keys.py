@@ -51,7 +51,7 @@ def test_a_cluster_begins_with_one_key(world: World) -> None:
     assert (world.machine.settings.host_public_key, world.machine.settings.host_keys_at) == (FIRST, 0)
 
 
-def test_another_type_stands_beside_and_the_same_type_replaces(world: World) -> None:
+def test_another_type_is_added_and_the_same_type_replaces(world: World) -> None:
     command = change(world, ADD, ecdsa(1))
     world.ok(command)
     assert keys(world) == {FIRST: "current", ecdsa(1): "current"}
@@ -138,7 +138,7 @@ def test_nobody_is_locked_out_by_algorithms(world: World) -> None:
     world.ok(change(world, REMOVE, FIRST))
 
 
-def test_who_seals_foresees_what_is_left(world: World) -> None:
+def test_the_member_that_seals_predicts_which_keys_remain(world: World) -> None:
     rows = world.machine.host_keys.list()
     world.ok(change(world, ROTATE, ed25519(2), overlap_ms=5))
     assert world.machine.host_keys.list() == after(rows, ROTATE, (ed25519(2),), 5, world.now_ms)

@@ -113,7 +113,7 @@ def test_a_member_counts_in_the_placement_once_it_is_ready(world: World) -> None
 
 
 @pytest.mark.parametrize("mode", STORELESS)
-def test_who_stops_storing_moves_the_placement(world: World, mode: str) -> None:
+def test_a_member_that_stops_storing_changes_the_placement(world: World, mode: str) -> None:
     before = world.machine.settings.placement
     world.ok(c.MemberSet("id-n1", mode="draining"))
     assert world.machine.settings.placement == before, "a draining member keeps its chunks"
@@ -236,7 +236,7 @@ def test_what_a_host_says_of_its_zone_counts_until_somebody_says_otherwise(world
     assert world.ok(c.MemberZone("id-n1", "a", is_first=True)) == {"zone": ""}, "an operator said: none"
 
 
-def test_who_takes_a_dead_members_place_stands_in_its_zone(world: World) -> None:
+def test_the_replacement_of_a_dead_member_is_in_its_zone(world: World) -> None:
     rise(world)
     world.ok(c.MemberZone("id-n2", "b"))
     world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))

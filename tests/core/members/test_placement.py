@@ -106,7 +106,7 @@ def test_another_process_agrees(_):
     assert said.strip() == repr(here)
 
 
-def test_where_no_zone_is_set_chunks_lie_where_the_released_version_puts_them():
+def test_without_zones_chunks_are_placed_as_in_the_released_version():
     lists = [[StorageMember(f"m{n}", 50 + n * 37 % 200) for n in range(count)] for count in range(1, 9)]
     answers = repr([ranking(i, members) for members in lists for i in many(100)])
     assert hashlib.sha256(answers.encode()).hexdigest() == RELEASED
@@ -128,7 +128,7 @@ def test_no_zone_has_a_second_copy_before_each_has_its_first(chunk_id, members, 
 
 
 @given(chunk_ids, zoned_lists, st.integers(1, 9), st.integers(1, 400), zone_names)
-def test_who_comes_takes_one_copy_at_most_and_moves_no_other(chunk_id, members, replicas, weight, zone):
+def test_a_new_member_takes_at_most_one_copy_and_moves_no_other(chunk_id, members, replicas, weight, zone):
     before = set(owners(chunk_id, members, replicas))
     after = set(owners(chunk_id, [*members, StorageMember("NEW", weight, zone)], replicas))
     assert after - before <= {"NEW"} and len(before - after) <= 1

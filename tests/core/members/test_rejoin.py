@@ -69,7 +69,7 @@ def test_a_late_request_of_a_killed_process_leaves_the_certificate_of_its_succes
     world.ok(c.CertAdd(NEW.id, "9" * 64, 5))
 
 
-def test_who_is_not_taken_back(world: World) -> None:
+def test_which_members_may_not_rejoin(world: World) -> None:
     assert world.refused(replace(BACK, certificate="7" * 64)) == Code.PERMISSION
     assert world.refused(replace(BACK, certificate=MEMBERS[0].fingerprint)) == Code.PERMISSION, "another member's"
     assert world.refused(replace(BACK, supports=1)) == Code.CONFLICT
@@ -82,7 +82,7 @@ def test_who_is_not_taken_back(world: World) -> None:
     assert world.refused(BACK) == Code.PERMISSION
 
 
-def test_chunks_lie_where_they_lay() -> None:
+def test_chunks_keep_their_placement() -> None:
     members = [placement.StorageMember(f"id{number}", 100) for number in range(6)]
     back = [placement.StorageMember("id3~new", 100) if member.id == "id3" else member for member in members]
     for number in range(100):

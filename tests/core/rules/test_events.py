@@ -47,7 +47,7 @@ def test_each_deed_is_one_event(w):
     assert len(set(told(w, "key"))) == 7
 
 
-def test_an_upload_is_told_once_when_it_is_complete(w):
+def test_an_upload_is_reported_once_when_it_is_complete(w):
     rule(w)
     closed, more, cut, never = (w.begin(w.ann, name)["upload"] for name in ("closed", "more", "cut", "never"))
     w.checkpoint(w.ann, never, 5)
@@ -74,7 +74,7 @@ def test_conditions(w, condition, fits, other):
     assert [event.rule for event in w.machine.events.page()] == ["fits"]
 
 
-def test_a_full_queue_is_told_and_stops_no_upload(w):
+def test_a_full_queue_is_reported_and_stops_no_upload(w):
     rule(w)
     w.ok(c.ConfigSet("rules.max_queue", "2"))
     for name in "abcde":
@@ -142,7 +142,7 @@ def test_a_target_is_reached_by_no_link_and_within_its_quota(w):
     assert (w.stored("folder f"), w.stored("user ann")) == ((1, 10), (0, 0))
 
 
-def test_a_quota_is_told_each_time_that_it_gets_nearly_full(w):
+def test_a_quota_is_reported_each_time_that_it_gets_nearly_full(w):
     rule(w, on=["quota"])
     w.do("set folder f", quota_bytes=100)
     for size in (89, 90, 99, 10, 95):
@@ -150,7 +150,7 @@ def test_a_quota_is_told_each_time_that_it_gets_nearly_full(w):
     assert told(w, "detail") == ["the folder f is 90 % full", "the folder f is 95 % full"]
 
 
-def test_a_run_is_told_once_also_when_the_clock_is_set_back(w):
+def test_a_run_is_reported_once_even_when_the_clock_is_set_back(w):
     rule(w, on=["schedule"])
     for mark in (5, 5, 6, 4, 5, 6, 7):
         w.ok(Happened("r", "schedule", "s", mark, str(mark)))

@@ -134,7 +134,7 @@ def test_people_are_asked_for_a_code_that_is_good_once(shared_cluster: Cluster) 
         record["outcome"] for record in cluster.audit("--user", "totp-anna", "--kind", "login_refused")])
 
 
-def test_one_code_at_two_nodes_at_the_same_moment_lets_in_one(shared_cluster: Cluster) -> None:
+def test_one_code_at_two_nodes_at_the_same_moment_admits_one_client(shared_cluster: Cluster) -> None:
     cluster, names = shared_cluster, shared_cluster.names
     for turn in range(3):
         user = f"totp-two{turn}"

@@ -44,7 +44,7 @@ def by_paramiko(cluster: Cluster, node: str, user: str, password: str, method: s
         assert client is not None and client.stat("/").st_mode
 
 
-def test_odd_passwords_work_by_each_method_and_client(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_unicode_passwords_work_by_each_method_and_client(shared_cluster: Cluster, tmp_path: Path) -> None:
     for number, (as_set, as_sent) in enumerate(PASSWORDS.items()):
         user = f"odd{number}"
         shared_cluster.run("user", "add", user, "--password-stdin", input=f"{as_set}\n".encode())
@@ -64,7 +64,7 @@ def test_a_name_with_accents_logs_in_composed_or_not(shared_cluster: Cluster, tm
 
 
 @pytest.mark.parametrize(("name", "said"), [("labor²", "'²' (U+00B2)"), ("hi😀", "'😀' (U+1F600)")])
-def test_who_could_never_log_in_is_not_added(shared_cluster: Cluster, name: str, said: str) -> None:
+def test_a_user_who_could_never_log_in_is_not_added(shared_cluster: Cluster, name: str, said: str) -> None:
     done = shared_cluster.run("user", "add", name, check=False)
     assert done.returncode == 1 and said in done.stderr.decode() and done.stderr.count(b"\n") == 1
     assert name not in shared_cluster.run("user", "list").stdout.decode()

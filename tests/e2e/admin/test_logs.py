@@ -117,7 +117,7 @@ def talkative(clusters: Clusters) -> ForkedCluster:
 
 
 @pytest.mark.promise(9)
-def test_no_secret_stands_in_any_log_after_logins_of_every_kind(talkative: Cluster, tmp_path: Path) -> None:
+def test_no_log_contains_a_secret_after_logins_of_every_kind(talkative: Cluster, tmp_path: Path) -> None:
     cluster, (first, second, _) = talkative, talkative.names
     demo, token = cluster.about["users"][0], Path(cluster.about["admin_token_file"]).read_text().strip()
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "other")], check=True)

@@ -38,7 +38,7 @@ def events(cluster, *words, node=None):
     return json.loads(cluster.run("event", "list", "--rule", "r", "-o", "json", *words, node=node).stdout)
 
 
-def test_a_failed_event_stays_in_sight_and_goes_on_when_its_rule_is_mended(cluster, hook, tmp_path):
+def test_a_failed_event_stays_visible_and_continues_when_its_rule_is_fixed(cluster, hook, tmp_path):
     (file := tmp_path / "a.order").write_bytes(os.urandom(1_500_000))
     hook.may_answer.set()
     copy = ("--do", "copy to=ruled/{{user}}/")

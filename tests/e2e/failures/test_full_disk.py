@@ -153,7 +153,7 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(
 
 @pytest.mark.timed
 @pytest.mark.timings(FAST_SWEEP)
-def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp_path: Path) -> None:
+def test_clients_fill_all_disks_and_free_space_again(cluster: PoweredCluster, tmp_path: Path) -> None:
     one, two, three = cluster.names
     files: dict[str, str] = {}
     refused = ""
@@ -189,7 +189,7 @@ def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp
         assert cluster.nodes[name].poll() is None and "Traceback" not in cluster.log(name)
 
 
-def test_a_node_that_is_started_on_a_full_disk_waits_for_room(cluster: PoweredCluster, tmp_path: Path) -> None:
+def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredCluster, tmp_path: Path) -> None:
     one, _, three = cluster.names
     (tmp_path / "file").write_bytes(os.urandom(700_000))
     cluster.sftp(three, f"put {tmp_path / 'file'} before\n")

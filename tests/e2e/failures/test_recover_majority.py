@@ -15,7 +15,7 @@ def keys(host: Host) -> list[str]:
     return KeyRing.load(host.data_dir / "keys" / "cluster.key").names()
 
 
-def test_one_survivor_goes_on_and_nobody_of_before_is_believed(hosts: Hosts) -> None:
+def test_one_survivor_continues_and_no_former_member_is_trusted(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put_everywhere(hosts, a, "kept", b"x" * 3_000_000)
     assert "is in use by a running node" in refused(

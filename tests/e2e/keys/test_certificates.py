@@ -24,7 +24,7 @@ def on_disk(cluster: Cluster, node: str) -> str:
 
 
 @pytest.mark.timed
-def test_certificates_are_told_renewed_and_revoked(cluster: Cluster) -> None:
+def test_certificates_are_listed_renewed_and_revoked(cluster: Cluster) -> None:
     ids = {name: DataDir(cluster.node(name)["data_dir"]).read_seed().me for name in cluster.names}
     third = min(ids, key=ids.__getitem__)  # all others are to dial it, and then none does
     leader = cluster.leader()

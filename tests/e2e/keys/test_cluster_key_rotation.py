@@ -15,7 +15,7 @@ from tests.support.cluster.keys import keys
 from tests.support.cluster.timeouts import STEADY_LEADER
 
 
-def test_who_was_away_fetches_the_key_and_a_power_cut_changes_nothing(five: Cluster) -> None:
+def test_a_member_that_was_away_fetches_the_key_and_a_power_cut_changes_nothing(five: Cluster) -> None:
     leader = five.leader()
     away, gone, *stay = (name for name in five.names if name != leader)
     stay.append(leader)

@@ -50,7 +50,7 @@ def assert_well(cluster: Cluster, *names: str) -> None:
 
 
 @pytest.mark.parametrize("times", [pytest.param(1, marks=pytest.mark.soak), 2])
-def test_who_was_away_while_all_others_renewed_comes_back(cluster: Cluster, times: int) -> None:
+def test_a_member_that_was_away_while_all_others_renewed_comes_back(cluster: Cluster, times: int) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
     cluster.kill(away)
@@ -93,7 +93,7 @@ def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(cluster: C
     assert_well(cluster, *cluster.names)
 
 
-def test_who_was_removed_while_away_hears_so_from_members_it_does_not_list(cluster: Cluster) -> None:
+def test_a_member_that_was_removed_while_away_learns_it_from_members_it_does_not_list(cluster: Cluster) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
     cluster.kill(away)

@@ -206,7 +206,7 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
 
 
 # --- many --------------------------------------------------------------------------------------------------------
-def test_fifty_at_once_and_more_in_a_row_from_one_address_are_all_let_in(cluster: ForkedCluster) -> None:
+def test_fifty_at_once_and_more_in_a_row_from_one_address_are_all_admitted(cluster: ForkedCluster) -> None:
     in_a_row = tiers.scaled(70, 200)  # more than a burst at the default rate, which is 60
     cluster.unpin()
     before = cluster.status()["commit_index"]

@@ -45,7 +45,7 @@ def log_of(cluster: Cluster, name: str) -> str:
     return (cluster.folder / f"{name}.log").read_text()
 
 
-def test_the_odd_one_ends_and_the_others_serve_on(cluster: Cluster) -> None:
+def test_the_divergent_member_stops_and_the_others_keep_serving(cluster: Cluster) -> None:
     first, other, odd = cluster.names
     mkdirs(cluster, first, 0, 250)
     mark = Path(cluster.node(odd)["data_dir"]) / "state" / "odd"

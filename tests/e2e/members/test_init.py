@@ -56,7 +56,7 @@ def test_a_port_in_use_is_named(hosts: Hosts, setting: str) -> None:
         assert f":{port}" in line and f"--{setting}" in line and not (hosts.folder / "d1").exists()
 
 
-def test_too_few_open_files_are_told_by_init_and_node(hosts: Hosts) -> None:
+def test_too_few_open_files_are_reported_by_init_and_node(hosts: Hosts) -> None:
     host = hosts.init("d1")
     options = ["--data-dir", str(hosts.folder / "d2"), "--cluster-name", "c", "--advertise", "127.0.0.1"]
     assert "LimitNOFILE" in refused(hosts.run_limited(200, "init", *options, *port_options()))
@@ -68,7 +68,7 @@ def test_too_few_open_files_are_told_by_init_and_node(hosts: Hosts) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to mount a small disk")
 @pytest.mark.parametrize("options", ["size=64k", "size=16m,ro"], ids=["full", "read-only"])
-def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, options: str) -> None:
+def test_a_full_or_read_only_disk_is_reported_and_left_as_it_was(hosts: Hosts, options: str) -> None:
     with small_disk(hosts.folder / "disk", options) as disk:
         line = refused(hosts.run_init("disk/d", *port_options()))
         assert "No space left" in line or "Read-only" in line

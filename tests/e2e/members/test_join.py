@@ -121,7 +121,7 @@ def keys_of(host: Host) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in data_dir.keys.iterdir() if data_dir.spare.name not in file.name}
 
 
-def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> None:
+def test_a_member_is_not_created_again(hosts: Hosts, first: Host, token: str) -> None:
     member = hosts.join("f", hosts.token(first))
     before = snapshot(member.data_dir)
     assert "already contains a member" in refused(hosts.run_join("f", token))
@@ -133,15 +133,15 @@ def test_a_member_is_not_made_anew(hosts: Hosts, first: Host, token: str) -> Non
     assert keys_of(first) == keys and DataDir(first.data_dir).spare.exists() and is_good(hosts, token)
 
 
-def test_too_few_open_files_are_told(hosts: Hosts, token: str) -> None:
+def test_too_few_open_files_are_reported(hosts: Hosts, token: str) -> None:
     assert "LimitNOFILE" in refused(hosts.run_limited(200, *hosts.join_words("c", token)))
     assert not (hosts.folder / "c").exists() and is_good(hosts, token)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to mount a small disk")
 @pytest.mark.parametrize(("options", "text"), [("size=64k", "No space left"), ("size=16m,ro", "Read-only")])
-def test_a_full_or_read_only_disk_is_told_and_left_as_it_was(hosts: Hosts, token: str, options: str,
-                                                             text: str) -> None:
+def test_a_full_or_read_only_disk_is_reported_and_left_as_it_was(hosts: Hosts, token: str, options: str,
+                                                                 text: str) -> None:
     with small_disk(hosts.folder / f"disk-{text.split()[0]}", options) as disk:
         assert text in refused(hosts.run_join(f"{disk.name}/c", token))
         assert list(disk.iterdir()) == []
@@ -194,7 +194,7 @@ def test_nobody_answers(hosts: Hosts, token: str, how: str) -> None:
 
 
 @pytest.mark.timed
-def test_without_a_quorum_it_is_told_soon_and_the_token_stays_good(cluster: Cluster, hosts: Hosts) -> None:
+def test_a_missing_quorum_is_reported_soon_and_the_token_stays_valid(cluster: Cluster, hosts: Hosts) -> None:
     stopped, also, alive = cluster.names
     token = cluster.run("token", "create").stdout.decode().split()[-1]
     cluster.kill(stopped, also)

@@ -172,7 +172,7 @@ def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_remo
     assert names(hosts, lone) == sorted(host.name for host in others)
 
 
-def test_who_waits_for_others_that_never_come_can_be_recovered(hosts: Hosts) -> None:
+def test_a_member_that_waits_for_others_that_never_come_can_be_recovered(hosts: Hosts) -> None:
     made = risen(hosts)
     a = made[0]
     for host in made:

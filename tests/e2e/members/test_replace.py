@@ -136,7 +136,7 @@ def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) ->
         *[word for word in hosts.join_words("free", "")[-8:]]))
 
 
-def test_a_member_of_before_a_recovery_joins_anew_with_its_chunks(hosts: Hosts) -> None:
+def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put_everywhere(hosts, a, "content", b"z" * 3_000_000)
     for host in (a, b, c):

@@ -262,7 +262,7 @@ def test_commands_in_flight_when_the_leader_dies_are_committed_once(cluster: Clu
 
 @pytest.mark.promise(5)
 @pytest.mark.timed
-def test_audit_tells_who_did_what_once(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_the_audit_log_records_each_action_and_its_user_once(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     source = tmp_path / "audited"
     source.write_bytes(b"12345")

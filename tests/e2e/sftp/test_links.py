@@ -94,7 +94,8 @@ def test_cp_moves_no_bytes(cluster: Cluster, source: Path, tmp_path: Path) -> No
     assert content(cluster, one, "cp-to", tmp_path) == source.read_bytes()
 
 
-def test_df_tells_of_the_quota_and_else_of_the_cluster(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
+def test_df_shows_the_quota_or_else_the_space_of_the_cluster(
+        shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     disk_at_start = os.statvfs(tmp_path)
     key = Path(shared_cluster.about["users"][0]["key"])

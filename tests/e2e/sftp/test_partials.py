@@ -67,7 +67,7 @@ def test_what_was_checkpointed_is_there_when_its_node_is_killed(cluster: Cluster
 
 
 @pytest.mark.parametrize("until_expired", [False, True])
-def test_who_was_paused_cannot_publish_what_was_taken_over(cluster: Cluster, until_expired: bool) -> None:
+def test_a_paused_session_cannot_publish_what_was_taken_over(cluster: Cluster, until_expired: bool) -> None:
     """The node that serves the old session stands still while another goes on with the upload, for a moment, or for so
     long that it is held for dead. Its worker lives and goes on to take WRITEs.
     """

@@ -51,7 +51,7 @@ def test_an_interrupted_overwrite_leaves_the_old_file_and_reput_does_not_mix_it_
 
 @pytest.mark.soak  # the suite checks this limit in simulated time (tests/worker/test_checkpoint_lag.py)
 @pytest.mark.timed
-def test_what_a_slow_client_was_told_is_kept_but_for_two_seconds(rounds: Rounds) -> None:
+def test_what_was_acknowledged_to_a_slow_client_is_kept_except_for_two_seconds(rounds: Rounds) -> None:
     found = rounds.run(1, "slow")
     check(found)
     assert found.durable > 0, found

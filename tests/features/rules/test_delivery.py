@@ -186,7 +186,7 @@ async def test_without_a_quorum_nothing_is_begun_or_repeated(w, nursery, autojum
         w.trouble = None
 
 
-async def test_one_leader_after_another_tells_once(w):
+async def test_successive_leaders_report_once(w):
     await rule(w, on=["schedule", "expiry", "member-down"], schedule="30 6 * * * Europe/Berlin")
     w.ok(Arrange(encode([Change("set", "user", "ann", {"expires": "2023-12-01T00:00:00Z"})])))
     driver = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))

@@ -135,7 +135,7 @@ def test_bytes_that_cannot_be_stored_for_whatever_reason_are_no_hole(tmp_path: P
     asyncio.run(main())
 
 
-def test_a_checkpoint_that_is_asked_for_commits_a_prefix_though_it_stands(tmp_path: Path) -> None:
+def test_a_requested_checkpoint_commits_a_prefix_that_has_not_grown(tmp_path: Path) -> None:
     """Another session's file may have come and gone at its place, and the partial with it."""
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):

@@ -52,7 +52,7 @@ def test_files_of_many_small_chunks() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(STORMS))
-def test_nothing_torn_is_seen_in_a_storm(seed: int) -> None:
+def test_concurrent_sessions_see_no_torn_file(seed: int) -> None:
     report = run_storm(seed, STORM_STEPS)
     assert not report.failure, "\n".join([*report.trace[-40:], report.failure])
 
@@ -128,7 +128,7 @@ def rebase_forgets_where_bytes_were_appended(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("break_it", [
     publish_at_eof, pytest.param(rebase_forgets_where_bytes_were_appended, marks=pytest.mark.soak)])
-def test_a_broken_rule_is_seen_in_a_storm(
+def test_concurrent_sessions_detect_a_broken_rule(
         break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)
     for seed in range(MAX_SEEDS):

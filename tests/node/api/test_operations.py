@@ -81,7 +81,7 @@ async def test_wrong_methods_and_paths_get_the_same_shape() -> None:
     (BadRequest("x"), 400, "invalid"), (NoQuorum("no quorum"), 503, "no_quorum"),
     (OutcomeUnknown("x"), 504, "unknown"), (NotApplied("x"), 503, "unavailable"),
     (RaftmftError("x\ny"), 503, "failed")])
-async def test_every_trouble_has_its_status(trouble: Exception, status: int, code: str) -> None:
+async def test_every_error_has_its_status(trouble: Exception, status: int, code: str) -> None:
     async def fail(_: Call) -> Any:
         raise trouble
 
@@ -201,7 +201,7 @@ def test_any_time_of_the_state_can_be_written() -> None:
     assert iso(0) == "1970-01-01T00:00:00.000Z" and iso(1 << 53) == "9999-12-31T23:59:59.000Z"
 
 
-def test_an_operation_stands_once() -> None:
+def test_an_operation_is_declared_once() -> None:
     with pytest.raises(AssertionError, match="twice"):
         build([ECHO, ECHO])
     assert OPERATOR in ROLES

@@ -194,7 +194,7 @@ def test_no_damage_to_a_certificate_stops_the_node(host: Host) -> None:
         assert host.tls().end_s > time.time()
 
 
-async def test_a_download_that_meets_trouble_does_not_look_whole() -> None:
+async def test_a_download_that_fails_does_not_look_complete() -> None:
     async def pages(call: Call) -> Any:
         if "after" in call.query:
             raise NoQuorum("no quorum")
@@ -324,7 +324,7 @@ async def test_the_scheme_of_the_token_may_have_any_letter_case(token: str) -> N
             assert answer.startswith(b"HTTP/1.1 " + status), (given, answer)
 
 
-async def test_a_wrong_token_is_told_from_none(token: str) -> None:
+async def test_a_wrong_token_is_distinguished_from_a_missing_one(token: str) -> None:
     async with serving() as port:
         for header, text in ((b"", b"token is required"),
                              (b"authorization: Bearer old\r\n", b"invalid or was revoked")):

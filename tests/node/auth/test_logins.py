@@ -154,11 +154,11 @@ async def test_too_many_at_once_are_refused_and_not_queued(monkeypatch: pytest.M
     assert codes[2:] == [Code.PERMISSION] * logins.MAX_ADDRESSES_WAITING and not service._waiting
 
 
-def test_who_has_no_password_is_checked_at_the_same_cost() -> None:
+def test_a_user_without_a_password_is_checked_at_the_same_cost() -> None:
     assert not HASHER.check_needs_rehash(DUMMY_HASH)
 
 
-def test_long_and_odd_passwords_are_only_wrong() -> None:
+def test_long_and_unusual_passwords_are_only_wrong() -> None:
     for password in ("", "\0", "x" * 5000, "\ud800", "\U0001f600" * 100):
         assert not verify(HASH, password)
     assert verify(HASH, "right") and not verify("not a hash", "right")

@@ -193,7 +193,7 @@ async def test_seeds_outlive_the_cluster_key_and_are_sealed_with_the_newest(
     assert "the seed of its one-time codes cannot be opened" in await member.reasons()
 
 
-async def test_the_api_tells_a_seed_once(member: Member) -> None:
+async def test_the_api_returns_a_seed_once(member: Member) -> None:
     client = Client(TotpApi(member.logins.codes).operations())
     answer = await client.do("POST", "/api/v1/users/ann/totp", {})
     uri = urlsplit(answer["uri"])

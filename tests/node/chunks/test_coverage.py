@@ -90,7 +90,7 @@ async def test_what_too_few_owners_hold_is_put_to_a_quorum() -> None:
         assert need == 2 - ("a" in owners), "this member's own copy counts if it is an owner"
 
 
-async def test_a_chunk_that_stands_many_times_in_a_file_is_asked_for_once() -> None:
+async def test_a_chunk_that_occurs_many_times_in_a_file_is_asked_for_once() -> None:
     cluster = Cluster()
     index_ids, holes = [IDS[0]] * 31 + [IDS[1]], {IDS[0]: IDS[2] * IDS_PER_INDEX, IDS[1]: IDS[2] * 8 + IDS[3]}
     cluster.spread(IDS[:4], 3)
@@ -123,7 +123,7 @@ async def test_a_checkpoints_last_chunks_are_asked_for_beside_its_index_chunks()
     assert [put[0] for put in cluster.puts] == [IDS[2]]
 
 
-async def test_who_does_not_answer_counts_for_nothing() -> None:
+async def test_a_member_that_does_not_answer_is_not_counted() -> None:
     cluster = Cluster()
     cluster.spread(IDS, 3)
     cluster.held["a"] |= set(IDS)
@@ -176,7 +176,7 @@ async def test_an_upload_is_covered_again_when_members_changed_and_only_then() -
     assert await chunks.covered(1, manifest(IDS)) == 12 and len(asked) == 4
 
 
-async def test_a_put_whose_copies_were_under_way_when_members_changed_is_acknowledged_again(tmp_path: Path) -> None:
+async def test_a_put_whose_copies_were_in_progress_when_members_changed_is_acknowledged_again(tmp_path: Path) -> None:
     """However it went to its owners, along a chain or not: what counts is the epoch in which it began."""
     cluster, worker = Cluster(), SimpleNamespace(name="w")
     writer, store = SegmentWriter(tmp_path, "w"), SegmentStore(tmp_path)

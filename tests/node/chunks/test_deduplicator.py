@@ -188,7 +188,7 @@ async def test_a_hit_waits_for_a_sync_here_and_for_as_many_answers_as_bytes_woul
     assert answers == [True], "the slowest owner is not waited for"
 
 
-async def test_who_is_asked_touches_and_says_what_it_holds(cluster: Cluster) -> None:
+async def test_a_member_that_is_asked_touches_and_reports_what_it_holds(cluster: Cluster) -> None:
     ids = ids_of(3 * MIB, 1)
     cluster.held["a"] = {ids[0], ids[2]}
     assert await cluster.answer("b", {"ids": ids}) == [True, False, True]  # type: ignore[attr-defined]
@@ -236,7 +236,7 @@ def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: in
 
 
 @pytest.mark.slow
-async def test_large_files_are_known_by_their_index_chunks_and_a_lost_one_only_costs_room(
+async def test_large_files_are_known_by_their_index_chunks_and_a_lost_one_only_costs_space(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + 3 * SLICE)]
     contents = [b"".join(rows[:IDS_PER_INDEX]), b"".join(rows[IDS_PER_INDEX:])]

@@ -93,7 +93,7 @@ async def test_what_was_allocated_ahead_is_given_back_and_then_nobody_is_woken(w
         nursery.cancel_scope.cancel()
 
 
-async def test_what_an_upload_never_told_of_goes_once_it_has_ended(world):
+async def test_what_an_upload_never_reported_is_deleted_once_it_has_ended(world):
     """A session that is cut off leaves chunks that were appended, and of which the node hears nothing."""
     store, worker, uploads = world.store, world.worker, world.uploads
     uploads.add(7)
@@ -114,7 +114,7 @@ async def test_what_an_upload_never_told_of_goes_once_it_has_ended(world):
         nursery.cancel_scope.cancel()
 
 
-async def test_damaged_chunks_are_told_to_the_repairer(world):
+async def test_damaged_chunks_are_reported_to_the_repairer(world):
     store = world.store
     store.reclaimer._punches = False
     places = [(content(n)[0], store.append(*content(n))) for n in range(4)]

@@ -124,7 +124,7 @@ async def test_a_round_that_was_asked_for_reads_all_and_has_what_is_bad_repaired
         assert world.store.read(place, chunk_id) == world.content[chunk_id]
 
 
-async def test_damage_that_nobody_can_mend_is_told_as_such(world: World, nursery: trio.Nursery) -> None:
+async def test_damage_that_nobody_can_repair_is_reported_as_such(world: World, nursery: trio.Nursery) -> None:
     world.repairer.lost = {world.damage(0)}
     world.damage(1)
     await nursery.start(world.scrubber.run)
@@ -170,7 +170,7 @@ async def test_a_place_that_was_given_up_meanwhile_is_no_damage(
     assert world.store.find(chunk_id) is None and world.last()["bad"] == 0 == len(world.repairer.asked)
 
 
-async def test_a_full_disk_is_told_once_and_stops_nothing(
+async def test_a_full_disk_is_reported_once_and_stops_nothing(
         world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     def write(path: Path, data: bytes) -> None:
         raise OSError(28, "No space left on device")

@@ -77,7 +77,7 @@ def test_what_fits_with_all_copies(rooms: list[int], replicas: int) -> None:
     assert all(sum(some) >= units for some in combinations(rooms, len(rooms) - copies + 1)), "none has two copies"
 
 
-def test_the_cluster_has_as_much_room_as_its_members_together(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cluster_has_as_much_space_as_its_members_together(monkeypatch: pytest.MonkeyPatch) -> None:
     loads = {"a": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=4 << 10),
              "b": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=2 << 10),
              "old": Load(disk_free=3 * GIB)}
@@ -88,7 +88,7 @@ def test_the_cluster_has_as_much_room_as_its_members_together(monkeypatch: pytes
     assert disk.volume([], 3) == (0, 0)
 
 
-def test_without_room_for_a_write_quorum_there_is_none() -> None:
+def test_without_space_for_a_write_quorum_there_is_none() -> None:
     assert [files_bytes(rooms, 3) for rooms in ([9, 9, 9], [9, 9, 0], [9, 0, 0], [9, 9, 9, 9], [])] == [9, 9, 0, 12, 0]
 
 

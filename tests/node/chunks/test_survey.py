@@ -140,7 +140,7 @@ async def test_files_that_lack_copies_are_named_and_few_questions_are_asked(clus
     assert cluster.repairer.told == [ident(7), ident(1200)]
 
 
-async def test_what_arrives_once_its_member_is_told_is_not_named(cluster: Cluster) -> None:
+async def test_what_arrives_once_its_member_is_notified_is_not_named(cluster: Cluster) -> None:
     cluster.put("f", 1, 2)
     cluster.lose(1, "id-n2")
     cluster.repairs = {"id-n2"}

@@ -37,13 +37,13 @@ def test_only_where_witnesses_vote_may_fewer_than_a_quorum_keep_a_chunk(
     assert view(modes, away, quorum).write_quorum() == expected
 
 
-def test_who_stores_nothing_any_more_is_asked_last_for_a_chunk() -> None:
+def test_a_member_that_no_longer_stores_is_asked_last_for_a_chunk() -> None:
     made = view("sswsw")
     assert made.places(b"x" * 32) == (*made.ranking(b"x" * 32), "c", "e") and len(made.ranking(b"x" * 32)) == 3
 
 
 @pytest.mark.parametrize(("away", "full"), [("b", ""), ("", "b"), ("", "")])
-def test_for_an_owner_that_is_away_or_full_one_of_its_zone_stands_in(away: str, full: str) -> None:
+def test_an_owner_that_is_away_or_full_is_replaced_from_its_zone(away: str, full: str) -> None:
     made = view("ssssss", away, zones="xxyyzz")
     for number in range(50):
         chunk_id = number.to_bytes(32, "big")
@@ -56,7 +56,7 @@ def test_for_an_owner_that_is_away_or_full_one_of_its_zone_stands_in(away: str, 
             assert order == made.ranking(chunk_id)
 
 
-def test_a_link_that_talks_is_believed_when_gossip_is_not() -> None:
+def test_an_active_link_overrides_gossip() -> None:
     made = view("ssw", "b")
     made._hears = lambda member: member == "b"
     assert made.write_quorum() == 2

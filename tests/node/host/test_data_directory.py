@@ -34,7 +34,7 @@ def test_a_new_cluster_of_one(tmp_path: Path) -> None:
             assert file.endswith(".crt") or os.stat(f"{folder}/{file}").st_mode & 0o077 == 0, file
 
 
-def test_secrets_stand_only_in_the_key_files(tmp_path: Path) -> None:
+def test_secrets_are_only_in_the_key_files(tmp_path: Path) -> None:
     data_dir = make(tmp_path / "d")
     key = KeyRing.load(data_dir.cluster_key).present(FIRST)
     for file in (p for p in data_dir.path.rglob("*") if p.is_file()):
@@ -81,7 +81,7 @@ def test_two_at_once_do_not_fill_one_directory(tmp_path: Path) -> None:
         assert (tmp_path / "d" / "keys").is_dir(), "the loser removed what the winner made"
 
 
-def test_a_second_member_in_a_directory_is_told_how_to_run_the_first(tmp_path: Path) -> None:
+def test_a_second_member_in_a_directory_is_refused_with_advice_on_running_the_first(tmp_path: Path) -> None:
     make(tmp_path / "d")
     with pytest.raises(ConfigError, match="already contains a member; start that with raftmft node"):
         make(tmp_path / "d")
@@ -94,7 +94,7 @@ def test_another_users_directory_is_not_filled(tmp_path: Path, monkeypatch: pyte
     assert not list(tmp_path.iterdir())
 
 
-def test_who_joined_is_no_founder(tmp_path: Path) -> None:
+def test_a_member_that_joined_is_not_a_founder(tmp_path: Path) -> None:
     data_dir = make(tmp_path / "d")
     seed = data_dir.read_seed()
     assert seed.founder
@@ -105,7 +105,7 @@ def test_who_joined_is_no_founder(tmp_path: Path) -> None:
         data_dir.read_seed()
 
 
-def test_a_seed_of_another_format_is_told_with_both_versions(tmp_path: Path) -> None:
+def test_a_seed_of_another_format_is_reported_with_both_versions(tmp_path: Path) -> None:
     data_dir = make(tmp_path / "d")
     path = data_dir.path / "seed.json"
     path.write_text(path.read_text().replace('"format": 2', '"format": 1'))

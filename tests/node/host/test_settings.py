@@ -65,7 +65,7 @@ def test_the_file_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> N
     assert load(tmp_path).name == "Zürich"
 
 
-def test_another_code_page_is_told_by_its_line(tmp_path: Path) -> None:
+def test_another_code_page_is_reported_with_its_line(tmp_path: Path) -> None:
     (tmp_path / FILE_NAME).write_bytes(b'advertise = "10.0.0.1"\nname = "Z\xfcrich"\n')
     with pytest.raises(ConfigError, match=f"{FILE_NAME}: line 2 is no UTF-8 text; save it as UTF-8"):
         load(tmp_path)

@@ -67,7 +67,7 @@ def test_one_bit_that_leaves_the_seed_readable_is_found(member: DataDir) -> None
     assert member.seed.read_bytes() == before
 
 
-def test_what_was_written_anew_or_by_another_version_is_left(member: DataDir) -> None:
+def test_what_was_rewritten_or_written_by_another_version_is_left(member: DataDir) -> None:
     cluster_id = member.read_seed().cluster_id.encode()
     member.seed.write_bytes(member.seed.read_bytes().replace(cluster_id, b"0123456789abcdef"))
     before = contents(member)
@@ -117,7 +117,7 @@ def test_what_is_kept_aside_is_bounded(tmp_path: Path, monkeypatch: pytest.Monke
     assert (tmp_path / "large").exists() and sorted(os.listdir(folder)) == left
 
 
-def test_the_copy_tells_of_a_new_member_at_once(member: DataDir, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_copy_includes_a_new_member_at_once(member: DataDir, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftmft.node.host.spare.LOOK_EVERY_S", 3600)
     others = []
     keeper = SpareUpdater(member, lambda: tuple(others))

@@ -35,7 +35,7 @@ async def test_a_certificate_that_is_due_is_renewed_and_the_old_one_retired(tmp_
                      {old: True}.get, NOW) == "", "the old one vouches for it to who was away"
 
 
-async def test_one_that_is_not_due_stays_and_its_end_is_told(tmp_path: Path) -> None:
+async def test_a_certificate_that_is_not_due_stays_and_its_expiry_is_reported(tmp_path: Path) -> None:
     world = World(tmp_path, timedelta(days=10))
     await world.make()
     old = world.issued["b"]
@@ -61,7 +61,7 @@ async def test_a_commit_that_fails_leaves_the_old_pair_in_use(tmp_path: Path, mo
     assert certs.load_member(world.files["b"]) == world.issued["b"]
 
 
-async def test_an_expired_one_is_renewed_through_the_door(tmp_path: Path) -> None:
+async def test_an_expired_certificate_is_renewed_through_the_join_listener(tmp_path: Path) -> None:
     world = World(tmp_path, timedelta(days=100))
     await world.make()
     renewal = world.renewal()
@@ -77,7 +77,7 @@ async def test_an_expired_one_is_renewed_through_the_door(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("how", ["revoked", "removed", "another key", "unlisted", "another member"])
-async def test_who_may_not_renew(tmp_path: Path, how: str) -> None:
+async def test_which_members_may_not_renew(tmp_path: Path, how: str) -> None:
     world = World(tmp_path, timedelta(days=100))
     await world.make()
     old, name = world.issued["b"], "b"

@@ -92,7 +92,7 @@ async def test_a_connection_for_us_goes_to_a_worker_with_the_clients_address() -
     assert workers.got == b"SSH-2.0-client\r\n" and 29 < workers.limits[0] <= 30
 
 
-async def test_a_network_that_is_gone_for_a_moment_does_not_end_the_door() -> None:
+async def test_a_brief_network_failure_does_not_end_the_listener() -> None:
     listening = trio.socket.socket()
     await listening.bind(("127.0.0.1", 0))
     listening.listen(5)
@@ -163,7 +163,7 @@ async def test_a_relay_that_does_not_come_to_be_counts_in_the_limit() -> None:
 
 
 @pytest.mark.parametrize(("left_s", "counts_s"), [(12.0, 12.0), (99.0, 30.0), (0.0, 0.0)])
-async def test_who_was_relayed_here_has_what_is_left_but_never_more_than_the_limit(
+async def test_a_relayed_client_has_its_remaining_time_but_never_more_than_the_limit(
         left_s: float, counts_s: float) -> None:
     workers = FakeWorkers()
     with socket.create_server(("127.0.0.1", 0)) as listening:
@@ -183,7 +183,7 @@ async def test_an_election_is_waited_out(monkeypatch: Any) -> None:
     assert len(workers.taken) == 1 and door.refused == 0
 
 
-async def test_without_a_quorum_the_client_is_told_before_authentication(monkeypatch: Any) -> None:
+async def test_without_a_quorum_the_client_is_notified_before_authentication(monkeypatch: Any) -> None:
     monkeypatch.setattr(client_listener, "PATIENCE_S", 0.1)
     door = make(FakeWorkers(), lambda _: None)
     answer = await knock(door, everything)
@@ -204,7 +204,7 @@ async def test_a_client_that_never_reads_nor_closes_is_dropped(monkeypatch: Any)
     assert b"no quorum" in await knock(door, silent)
 
 
-async def test_a_closed_door_says_no_word_to_what_is_relayed_so_that_another_is_tried() -> None:
+async def test_a_closed_listener_does_not_answer_a_relay_so_that_another_is_tried() -> None:
     workers = FakeWorkers()
     door = make(workers)
     await door.close()
@@ -406,7 +406,7 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: A
     assert door._delayed == 0
 
 
-async def test_while_too_many_have_not_logged_in_and_all_are_fresh_further_ones_are_dropped_and_told(
+async def test_while_too_many_have_not_logged_in_and_all_are_fresh_further_ones_are_dropped_with_a_reason(
         monkeypatch: Any) -> None:
     monkeypatch.setattr(early_drop, "FRESH_S", 0.05)
     workers = FakeWorkers()
@@ -438,7 +438,7 @@ class CrowdedWorker:
         self.killed += numbers
 
 
-async def test_who_has_been_at_it_longest_of_the_address_with_the_most_makes_room(autojump_clock: Any) -> None:
+async def test_the_oldest_connection_of_the_address_with_the_most_is_evicted(autojump_clock: Any) -> None:
     now = trio.current_time()
     workers = FakeWorkers()
     one = CrowdedWorker({1: ("203.0.113.1:9", now + 2), 2: ("203.0.113.9:1", now + 7), 3: ("203.0.113.9:2", now + 5)})
@@ -455,7 +455,7 @@ async def test_who_has_been_at_it_longest_of_the_address_with_the_most_makes_roo
     assert await door._has_capacity(early_drop.FRESH_S) and door.counts["dropped"] == 3
 
 
-async def test_a_connection_that_only_holds_the_door_is_cut_in_time(monkeypatch: Any) -> None:
+async def test_a_connection_that_never_logs_in_is_cut_in_time(monkeypatch: Any) -> None:
     door = make(FakeWorkers(), lambda _: None, limit=0.2)
 
     async def talk(stream: trio.SocketStream) -> bytes:

@@ -133,7 +133,7 @@ async def test_a_non_voter_that_differs_from_the_voters_stops(group: Group) -> N
     assert [name for name, host in group.hosts.items() if host.error] == ["m2"]
 
 
-async def test_who_catches_up_looks_at_its_rows_only_at_the_end(group: Group) -> None:
+async def test_a_member_that_catches_up_checks_its_rows_only_at_the_end(group: Group) -> None:
     """Digests would take half of the interpreter from the replay after a crash."""
     late = group.hosts["m2"]
     late.committed = 2 * EVERY
@@ -190,7 +190,7 @@ async def test_of_two_against_two_all_go_on_and_all_say_so(group: Group, caplog:
     assert not any(host.ended.is_set() for host in group.hosts.values())
 
 
-async def test_who_was_cut_off_hears_of_it_when_its_link_is_up(group: Group) -> None:
+async def test_a_member_that_was_cut_off_is_notified_when_its_link_is_up(group: Group) -> None:
     group.cut = {"m1"}
     group.damage_apply("m1")
     group.apply(EVERY)

@@ -50,7 +50,7 @@ async def test_five_seconds_without_quorum(autojump_clock: MockClock) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_an_epoch_that_is_over_begins_anew(autojump_clock: MockClock) -> None:
+async def test_an_epoch_that_is_over_begins_again(autojump_clock: MockClock) -> None:
     epoch = FakeEpoch()
     reasons: list[str] = []
 

@@ -95,7 +95,7 @@ async def test_a_ticket_that_a_power_cut_brought_back_is_over(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("how", ["removed", "revoked"])
-async def test_who_was_removed_stays_out(tmp_path: Path, how: str) -> None:
+async def test_a_removed_member_stays_out(tmp_path: Path, how: str) -> None:
     async with returning(tmp_path) as (world, ticket):
         old = world.issued["b"].fingerprint
         await world.epoch.value(c.CertRevoke(old) if how == "revoked" else c.MemberRemove("b"))
@@ -117,7 +117,7 @@ async def test_only_a_member_is_asked(tmp_path: Path) -> None:
         assert "b" not in world.ids()
 
 
-def test_who_knows_nobody_has_no_ticket(tmp_path: Path) -> None:
+def test_a_member_that_knows_no_others_has_no_ticket(tmp_path: Path) -> None:
     world = Returning(tmp_path)
     spec = c.MemberSpec("b", "b", "127.0.0.1", 1, 1, 1, world.issued["b"].fingerprint)
     world.data_dir.write_seed(Seed("files", CLUSTER, "b", (spec,), 3, "ssh-ed25519 AAAA", "00", "00"))

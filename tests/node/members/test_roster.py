@@ -51,7 +51,7 @@ def world(tmp_path: Path) -> World:
     return made
 
 
-def test_a_change_of_the_list_is_told_with_who_went(world: World) -> None:
+def test_a_change_of_the_list_is_reported_with_the_members_that_left(world: World) -> None:
     world.gone.clear()
     world.join()
     assert world.roster.directory()["4" * 64] == "id-n4"
@@ -62,7 +62,7 @@ def test_a_change_of_the_list_is_told_with_who_went(world: World) -> None:
     assert not world.roster.is_removed
 
 
-def test_who_was_removed_is_told_so_by_whatever_certificate_and_nobody_else_is(world: World) -> None:
+def test_only_a_removed_member_gets_a_removal_notice_whatever_its_certificate(world: World) -> None:
     line = Line(world, 2)
     assert line.show() == ""
     stranger = certs.issue_member(AUTHORITY, "id-n9", now=NOW)
@@ -128,7 +128,7 @@ def test_what_a_member_runs_is_as_of_its_last_boot(world: World) -> None:
     assert (row.version, row.supports, row.epoch) == ("7.1", 3, 1)
 
 
-def test_a_joined_host_believes_its_seed_until_it_is_listed(tmp_path: Path) -> None:
+def test_a_joined_host_trusts_its_seed_until_it_is_listed(tmp_path: Path) -> None:
     world = World(tmp_path, (*MEMBERS, NEW), NEW.id)
     assert set(world.roster.directory().values()) == {*(m.id for m in MEMBERS), NEW.id}
     world.ok(replace(BOOTSTRAP, members=MEMBERS[:1]))
@@ -173,7 +173,7 @@ def test_an_endorsed_certificate_counts_for_contact_until_the_own_state_lists_it
 
 
 @pytest.mark.parametrize("how", ["revoked", "retired", "removed", "one between revoked", "itself revoked"])
-def test_who_is_known_to_be_gone_vouches_for_nobody_before_or_after(tmp_path: Path, how: str) -> None:
+def test_a_member_that_is_known_to_be_gone_vouches_for_nobody_before_or_after(tmp_path: Path, how: str) -> None:
     for before in (True, False):
         folder = tmp_path / str(before)
         folder.mkdir()
@@ -227,7 +227,7 @@ def test_a_certificate_that_has_expired_vouches_for_nobody(world: World) -> None
     assert "has expired" in line.show()
 
 
-def test_a_joined_host_that_started_late_believes_who_its_seed_vouches_for(tmp_path: Path) -> None:
+def test_a_joined_host_that_started_late_trusts_the_members_that_its_seed_vouches_for(tmp_path: Path) -> None:
     first = certs.issue_member(AUTHORITY, MEMBERS[1].id, now=NOW)
     world = World(tmp_path, (MEMBERS[0], replace(MEMBERS[1], fingerprint=first.fingerprint), NEW), NEW.id)
     new = certs.issue_member(AUTHORITY, MEMBERS[1].id, now=NOW)

@@ -102,7 +102,7 @@ async def test_a_line_has_only_the_fields_of_its_request_and_a_bounded_id(messag
                              "index": 1, "outcome": "ok", **expected}
 
 
-def test_nothing_is_told_below_the_level_nor_of_reads_and_bytes(caplog):
+def test_nothing_is_logged_below_the_level_or_about_reads_and_bytes(caplog):
     caplog.set_level(logging.INFO)
     assert oplog.is_logged("fs.publish") and not oplog.is_logged("fs.checkpoint")
     for operation in ("chunk.put", "fs.stat", "fs.list", "read.end", "load"):

@@ -57,7 +57,7 @@ def test_each_term_begins_with_empty_buckets() -> None:
     assert sum(leased(Raft(), terms=2)) == 2 * RATE
 
 
-def test_there_are_rounds_only_while_something_is_wanted() -> None:
+def test_there_are_rounds_only_while_there_is_demand() -> None:
     leased(raft := Raft())
     assert raft.barriers == 9
 
@@ -67,7 +67,7 @@ def test_nobody_else_leases(fate: str) -> None:
     assert leased(Raft(fate)) == []
 
 
-def test_a_worker_is_told_of_limits_at_a_login_and_when_they_change() -> None:
+def test_a_worker_is_notified_of_limits_at_a_login_and_when_they_change() -> None:
     told: list[Any] = []
     link: Any = SimpleNamespace(notify=lambda limited: told.append(limited.sessions), on_message=lambda *_: None)
     worker: Any = SimpleNamespace(sessions={1: "anna", 2: "bert"}, limited=[], link=link)

@@ -40,7 +40,7 @@ def test_what_is_no_digest_is_refused(algorithm: str, digest: str) -> None:
     assert kept.known(1, 1) == {}
 
 
-async def test_only_of_the_own_users_present_files_a_worker_is_believed(tmp_path: Path) -> None:
+async def test_a_workers_digest_is_accepted_only_for_its_users_present_files(tmp_path: Path) -> None:
     world = World(tmp_path / "state.db")
     world.boot()
     for user in ("ann", "bob"):

@@ -44,7 +44,7 @@ def apply(evictions: Evictions, command: Command, outcome: Outcome | None = None
 @pytest.mark.parametrize(("command", "ends"), [
     (UserRemove("ann"), [1, 3]), (UserSet("ann", enabled=False), [1, 3]), (UserSet("ann", enabled=True), []),
     (UserSet("ann", quota_bytes=1), []), (SessionKill(2), [2]), (SessionKill(7), [])])
-async def test_who_is_ended(command: Command, ends: list[int], autojump_clock: Any, caplog: Any) -> None:
+async def test_which_sessions_are_ended(command: Command, ends: list[int], autojump_clock: Any, caplog: Any) -> None:
     caplog.set_level("INFO")
     workers = FakeWorkers()
     users = dict(workers.worker.sessions)

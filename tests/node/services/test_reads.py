@@ -178,7 +178,7 @@ async def test_numbers_go_on_where_the_process_before_left_them(log: Log, reads:
     assert len(log.records()) == 2
 
 
-async def test_the_state_is_told_how_far_reads_have_got_and_when_there_are_none(
+async def test_the_state_learns_how_far_reads_have_got_and_when_there_are_none(
         log: Log, reads: Reads, autojump_clock: trio.testing.MockClock) -> None:
     log.world.boot(ME)
     relax(log)

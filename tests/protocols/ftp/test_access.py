@@ -82,7 +82,7 @@ def test_active_mode_is_an_option_and_never_bounces(node, ftp, set_ftp):
         assert active.codes("EPSV ALL", "PASV", "EPSV") == [200, 503, 229]
 
 
-def test_guessing_and_chatter_before_the_login_end_the_connection(node, stranger):
+def test_wrong_passwords_and_too_many_commands_before_the_login_end_the_connection(node, stranger):
     stranger.tell(*["NOOP"] * 100)
     assert [reply[:3] for reply in stranger.rest()] == ["200"] * limits.MAX_COMMANDS_BEFORE_LOGIN + ["421"]
     with dial(node.ftp_port, node.ftp_ca) as guesser:
@@ -144,7 +144,7 @@ def test_data_without_tls_after_a_login_with_tls_is_logged_once(tmp_path, capfd)
     assert capfd.readouterr().err.count("(PROT C)") == 1
 
 
-def test_a_killed_session_is_told_why_and_keeps_its_partial_upload(node, ftp):
+def test_a_killed_session_gets_the_reason_and_keeps_its_partial_upload(node, ftp):
     with ftp.transfercmd("STOR killed") as data:
         data.sendall(b"a" * 100_000)
         wait_for("the bytes", lambda: ftp.ask("STAT").startswith("213 100000 "))

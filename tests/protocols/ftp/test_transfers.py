@@ -51,7 +51,7 @@ def test_an_upload_without_close_notify_leaves_a_partial_that_is_continued(node,
     assert node.content(name) == BIG
 
 
-def test_appe_continues_from_the_size_that_the_client_was_told(node, ftp):
+def test_appe_continues_from_the_size_that_was_reported_to_the_client(node, ftp):
     ftp.cut("STOR grown", BIG[:1001])
     assert ftp.size("grown") == 1000
     with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as old_writer:

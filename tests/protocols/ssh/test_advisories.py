@@ -46,7 +46,7 @@ def test_terrapin_an_ignored_message_before_the_keys_ends_the_connection(node: F
                sending(MSG_NEWKEYS, inject, strict=True))
 
 
-def test_terrapin_packets_are_counted_anew_with_the_keys(node: FakeNode) -> None:
+def test_terrapin_packet_counts_restart_with_the_keys(node: FakeNode) -> None:
     async def main() -> None:
         connection = await node.connect(**CTR)
         assert connection._strict_kex

@@ -60,7 +60,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return folder
 
 
-def test_paramiko_gets_in_by_password_whatever_keys_lie_in_its_home(node: FakeNode, home: Path) -> None:
+def test_paramiko_logs_in_by_password_whatever_keys_are_in_its_home(node: FakeNode, home: Path) -> None:
     offered = len(node.ops("auth.key"))
     with connected(node, password="anna-secret") as client:
         assert client.open_sftp().listdir("/") is not None

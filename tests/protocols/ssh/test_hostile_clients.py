@@ -189,7 +189,7 @@ def test_names_are_not_tried_without_an_end(node: FakeNode) -> None:
     node.open_gate("auth.key")
 
 
-def test_keys_are_not_exchanged_anew_before_the_login(node: FakeNode) -> None:
+def test_keys_are_not_exchanged_again_before_the_login(node: FakeNode) -> None:
     node.gate("auth.password")
     before = len(node.ops("auth.password"))
 
@@ -314,7 +314,7 @@ def test_a_host_key_is_not_proven_thousands_of_times() -> None:
 
 
 @pytest.mark.timed
-def test_a_storm_of_key_exchanges(node: FakeNode) -> None:
+def test_a_flood_of_key_exchanges(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
         for _ in range(100):

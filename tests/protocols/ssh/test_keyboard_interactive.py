@@ -84,7 +84,7 @@ def test_guesses_on_one_connection_end(own_node: FakeNode, answers: tuple[str, .
     assert len(own_node.ops("auth.check")) <= MAX_PASSWORDS
 
 
-def test_who_leaves_the_question_open_has_guessed_too() -> None:
+def test_an_unanswered_prompt_counts_as_a_failed_attempt() -> None:
     """A client may ask to begin again instead of answering, and so never hear of a failure."""
     server = Server(SimpleNamespace(), SimpleNamespace())  # type: ignore[arg-type]
     begun = [bool(server.get_kbdint_challenge("anna", "", "")) for _ in range(MAX_PASSWORDS + 2)]

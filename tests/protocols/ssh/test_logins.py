@@ -67,7 +67,7 @@ def test_refusals_are_alike(node: FakeNode, user: str, options: dict[str, object
     asyncio.run(main())
 
 
-def test_a_refused_key_is_told_to_the_node_once(own_node: FakeNode) -> None:
+def test_a_refused_key_is_reported_to_the_node_once(own_node: FakeNode) -> None:
     async def main() -> None:
         keys = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(3)]
         with pytest.raises(asyncssh.PermissionDenied):
@@ -77,7 +77,7 @@ def test_a_refused_key_is_told_to_the_node_once(own_node: FakeNode) -> None:
     assert len(refusals) == 1 and refusals[0].user == "anna" and refusals[0].address.startswith("127.0.0.1:")
 
 
-def test_guessing_passwords_ends_the_connection(own_node: FakeNode) -> None:
+def test_repeated_wrong_passwords_end_the_connection(own_node: FakeNode) -> None:
     class Guesser(asyncssh.SSHClient):
         tried = 0
 

@@ -71,7 +71,7 @@ def test_a_signature_of_another_key_is_refused(own_node: FakeNode) -> None:
     assert reason(own_node) == "a wrong or weak signature" and not own_node.ops("auth.login")
 
 
-def test_the_reason_that_tells_most_is_told(own_node: FakeNode) -> None:
+def test_the_most_informative_reason_is_reported(own_node: FakeNode) -> None:
     own_node.trouble["auth.key"] = ("ok", Verdict(1, False, "an expired key"))
     assert not connects(own_node)
     assert reason(own_node) == "an expired key"

@@ -164,8 +164,8 @@ def test_an_old_file_stays_until_the_new_one_is_whole(node: FakeNode) -> None:
     ("fs.publish", ("rejected", {"code": "quota", "text": "the quota is used up"}), b"the quota is used up"),
     ("fs.publish", ("no_quorum", "no quorum"), b"no quorum"),
 ])
-def test_trouble_is_told_and_the_next_file_goes_on(node: FakeNode, operation: str, trouble: tuple[str, object],
-                                                  says: bytes, tmp_path: Path) -> None:
+def test_an_error_is_reported_and_the_next_file_continues(node: FakeNode, operation: str, trouble: tuple[str, object],
+                                                          says: bytes, tmp_path: Path) -> None:
     random_file(tmp_path / "x", 100_000)
     node.trouble[operation] = trouble
     try:

@@ -51,7 +51,7 @@ def known(node: FakeNode) -> set[str]:
 
 
 @pytest.mark.parametrize("key", [ED25519, ECDSA, RSA], ids=["ed25519", "ecdsa", "rsa"])
-def test_who_knows_one_key_of_several_is_not_warned(fresh: FakeNode, key: asyncssh.SSHKey) -> None:
+def test_a_client_that_knows_one_key_of_several_is_not_warned(fresh: FakeNode, key: asyncssh.SSHKey) -> None:
     fresh.ask(fresh.ssh_settings(ED25519, ECDSA, RSA))
     fresh.sftp("pwd\n", "-o", knows(fresh, key))
     assert fresh.sftp("pwd\n", "-o", knows(fresh, NEXT), check=False).returncode == 255

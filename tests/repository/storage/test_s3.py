@@ -99,7 +99,7 @@ def listing(content: str) -> Answer:
     return Answer(200, f"<ListBucketResult>{content}</ListBucketResult>".encode())
 
 
-def test_wrong_answers_are_not_believed(s3_proxy: FaultyProxy, storage: Storage) -> None:
+def test_wrong_answers_are_rejected(s3_proxy: FaultyProxy, storage: Storage) -> None:
     def listed() -> object:
         return list(storage.list(""))
 

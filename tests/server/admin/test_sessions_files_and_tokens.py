@@ -99,7 +99,7 @@ async def test_a_files_health(world: World, held: list[str], silent: list[str], 
     assert all(sorted(chunk["owners"]) == ["n1", "n2"] for chunk in value["chunks"])
 
 
-async def test_an_owner_whose_disk_is_full_is_excused_while_another_member_stands_in(world: World) -> None:
+async def test_an_owner_whose_disk_is_full_is_excused_while_another_member_replaces_it(world: World) -> None:
     put(world, Manifest(5, 0, OWNED[0]))
     for held, health in ((ALL[1:], "ok"), (ALL[2:], "degraded")):
         assert (await Files(world, {OWNED[0]: held}, full=ALL[:1]).show())["health"] == health
@@ -118,7 +118,7 @@ async def test_what_a_leaving_member_still_has_is_shown_and_not_lost_but_no_copy
 
 
 @pytest.mark.parametrize(("held", "health"), [(ALL[:1], "degraded"), ([], "lost")])
-async def test_health_tells_of_chunks_that_are_not_shown(world: World, held: list[str], health: str) -> None:
+async def test_health_reports_chunks_that_are_not_shown(world: World, held: list[str], health: str) -> None:
     put(world, Manifest(150 * CHUNK_SIZE, 1, IDS[190]))
     files = Files(world, {**dict.fromkeys(IDS, ALL), IDS[140]: held}, index={IDS[190]: b"".join(IDS[:150])})
     value = await files.show(limit=10)

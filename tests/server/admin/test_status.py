@@ -110,7 +110,7 @@ def disks(*loads: dict[str, Any], **changes: Any) -> dict[str, Any]:
     return status(loads={f"id{number}": load for number, load in enumerate(loads, 1)}, **changes)
 
 
-def test_disks_that_fill_up_are_told_and_full_ones_degrade_the_cluster() -> None:
+def test_disks_that_fill_up_are_reported_and_full_ones_degrade_the_cluster() -> None:
     well = {"disk": 0, "disk_mib": 1000, "disk_free": 500 << 20, "room_mib": 400}
     filling = {**well, "disk": 1, "disk_free": 50 << 20, "room_mib": 30}
     document = disks(well, well, filling)
@@ -122,7 +122,7 @@ def test_disks_that_fill_up_are_told_and_full_ones_degrade_the_cluster() -> None
     assert disks(well, {**well, "disk": 3}, well)["reasons"] == ["n2: disk does not respond"]
 
 
-def test_what_a_full_member_is_owed_is_no_copy_too_few_while_others_stand_in() -> None:
+def test_what_a_full_member_is_owed_is_not_a_missing_copy_while_others_replace_it() -> None:
     full = {"disk": 2, "missing_chunks": 9}
     assert disks({}, {}, full)["under_replicated"] == 9, "nobody can: all three are its owners"
     document = disks({}, {}, full, replicas=2)

@@ -86,7 +86,7 @@ def test_a_restriction_without_an_equal_disables(tmp_path: Path, what: str, sett
     assert "enabled" not in found_in(file, what).users["acme"].fields
 
 
-def test_who_was_kept_out_is_kept_out(tmp_path: Path) -> None:
+def test_a_user_who_could_not_log_in_still_cannot(tmp_path: Path) -> None:
     users = found_in(dump(tmp_path, user("off", status=0), user("web", filters={"denied_protocols": ["SSH"]}), *(
         user(method, password=HASH, public_keys=[KEY], filters={"denied_login_methods": [method]})
         for method in ("password-over-SSH", "publickey")))).document()["users"]

@@ -59,13 +59,13 @@ def test_a_wrong_line_is_refused_when_the_rule_is_set(run: str) -> None:
 @pytest.mark.parametrize(("text", "told"), [
     ("echo a; echo why >&2; exit 3", "status 3: why"), ("exit 65", "status 65"), ("kill -9 $$", "signal 9"),
     ("yes", "more than 1 MiB"), ("yes >&2", "more than 1 MiB")])
-async def test_a_failure_is_told(text: str, told: str) -> None:
+async def test_a_failure_is_reported(text: str, told: str) -> None:
     with pytest.raises(Failed, match=told) as failure:
         await script(allowed(), text)
     assert failure.value.final == (text == "exit 65")
 
 
-async def test_a_missing_program_is_told() -> None:
+async def test_a_missing_program_is_reported() -> None:
     with pytest.raises(Failed, match="No such file"):
         await do("command", allowed(), run="/bin/there-is-none")
 

@@ -56,7 +56,7 @@ def test_a_server_without_tls_is_used_only_if_asked_for(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_marks_in_a_name_stand_for_themselves(slapd: Slapd) -> None:
+def test_special_characters_in_a_name_are_literal(slapd: Slapd) -> None:
     names = ("anna", "a*", "a)(uid=b", "doe, jo+x", "#a<=b", "{dn}", "jörg m", "r&d")
     staff = slapd.group("staff", *map(slapd.person, names))
     for way in WAYS[::2]:

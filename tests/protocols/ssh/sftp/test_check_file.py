@@ -161,7 +161,7 @@ def test_a_check_by_name_is_an_open_to_read_that_ends(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_the_published_digest_and_what_was_computed_are_told_without_reading(own_node: FakeNode) -> None:
+def test_published_and_already_computed_digests_are_returned_without_reading(own_node: FakeNode) -> None:
     node = own_node
 
     async def test(sftp: RawSftp) -> None:
@@ -184,7 +184,7 @@ def test_the_published_digest_and_what_was_computed_are_told_without_reading(own
 
 
 # --- beside others -----------------------------------------------------------------------------------------------
-def test_others_are_served_meanwhile_and_a_bounded_number_is_under_way(own_node: FakeNode) -> None:
+def test_others_are_served_meanwhile_and_a_bounded_number_is_in_progress(own_node: FakeNode) -> None:
     node = own_node
 
     async def test(sftp: RawSftp) -> None:

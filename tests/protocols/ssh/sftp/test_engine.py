@@ -170,7 +170,7 @@ def test_a_reply_holds_a_hundred_names_and_34000_bytes(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_opendir_tells_at_once_what_is_wrong(node: FakeNode) -> None:
+def test_opendir_reports_errors_at_once(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.close_handle(await sftp.open_file("plain", PUT))
         await expect(2, "No such file", sftp.call(p.OPENDIR, s("nowhere")))

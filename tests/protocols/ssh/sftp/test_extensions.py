@@ -25,7 +25,7 @@ def ids(*numbers: int) -> bytes:
 
 
 # --- answers -----------------------------------------------------------------------------------------------------
-def test_statvfs_tells_what_the_node_says_in_blocks(node: FakeNode) -> None:
+def test_statvfs_returns_the_nodes_figures_in_blocks(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("vfs", PUT)
         for body in (await sftp.extended("statvfs@openssh.com", s("/")),
@@ -38,7 +38,7 @@ def test_statvfs_tells_what_the_node_says_in_blocks(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_names_are_told_of_the_own_user_only(node: FakeNode) -> None:
+def test_only_the_names_of_the_sessions_user_are_returned(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         reply = await sftp.extended("users-groups-by-id@openssh.com", ids(1000, 0, 1000), ids(7, 1000))
         assert reply == s(s("anna") + s("") + s("anna")) + s(s("") + s("anna"))
@@ -283,7 +283,7 @@ def test_a_copy_to_an_appending_handle_goes_to_its_end(node: FakeNode, source: b
     assert node.content("log") == b"x" * MIB + DATA
 
 
-def test_trouble_with_the_commit_copies_and_publishes_nothing(own_node: FakeNode) -> None:
+def test_a_failed_commit_copies_and_publishes_nothing(own_node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("source", DATA)
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("copy", RW_CREAT)

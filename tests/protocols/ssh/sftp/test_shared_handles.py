@@ -87,7 +87,7 @@ def test_a_file_that_goes_on_has_the_mode_that_others_gave_it(node: FakeNode) ->
     run(node, test)
 
 
-def test_what_moved_on_or_is_made_anew_is_not_joined(node: FakeNode) -> None:
+def test_a_file_that_has_changed_or_is_created_again_is_not_joined(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("moved", OLD)
         unchanged = await sftp.open_file("moved", RW)
@@ -105,7 +105,7 @@ def test_what_moved_on_or_is_made_anew_is_not_joined(node: FakeNode) -> None:
     assert node.content("moved") == b"short"
 
 
-def test_each_handle_hears_of_trouble(node: FakeNode) -> None:
+def test_each_handle_gets_the_error(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("trouble", OLD)
         first, second = [await sftp.open_file("trouble", RW) for _ in range(2)]
