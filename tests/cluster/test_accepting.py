@@ -1,4 +1,4 @@
-"""Accepting: an error of one connection, or of this moment, never ends who listens, and never makes it spin."""
+"""A failed or temporarily impossible accept never ends the listener, and never makes it spin."""
 
 from __future__ import annotations
 

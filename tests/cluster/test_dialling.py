@@ -1,4 +1,4 @@
-"""Whose turn it is to dial: the greater id's, and everybody's who is left without a majority for a while."""
+"""The member with the greater id dials, and so does any member that has lacked a majority for a while."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Joining, both sides over real TLS: the member is proved before the secret is told; what is lost is asked again."""
+"""Both sides of a join over real TLS: the member is verified before it gets the secret, and lost requests are retried.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The peer port: members come in, strangers cost nothing, who is no longer listed is out at once."""
+"""The peer port admits members, spends little on unknown clients, and disconnects unlisted members at once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whom a chain of endorsements makes believable, and whom it does not: forged, cut, looped and borrowed ones."""
+"""Which certificates a chain of endorsements makes trusted. Forged, cut, looped and borrowed chains are rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A restored cluster stays paused until it is resumed, and the preview of that tells what will happen."""
+"""A restored cluster stays paused until it is resumed, and the preview shows what resuming will do."""
 
 from contextlib import closing
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""./scripts/fuzz: each target is hunted for a while, then asked whether it grows; a table tells what was found."""
+"""./scripts/fuzz: fuzzes each target for a while, checks whether its memory grows, and prints the findings."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What stands in front of a stream or is one datagram: relay prefaces, PROXY headers, gossip."""
+"""Stream prefixes and datagrams: relay prefaces, PROXY headers and gossip."""
 
 from __future__ import annotations
 

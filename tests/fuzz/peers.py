@@ -1,4 +1,4 @@
-"""What members and joining hosts say to each other: hellos, control and bulk messages, Raft's, the join door's."""
+"""Messages between members and joining hosts: hellos, control and bulk messages, Raft, and the join protocol."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who and what a log line is about stands in its fields, too, under the same names everywhere. Read from the source."""
+"""A log line names its subjects in fields too, with the same field names everywhere. Checked in the source."""
 
 from __future__ import annotations
 

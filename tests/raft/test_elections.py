@@ -1,4 +1,4 @@
-"""Pre-vote and stickiness (Ongaro's thesis 9.6 and 4.2.3): who may disturb whom, message by message."""
+"""Pre-vote and stickiness (Ongaro's thesis 9.6 and 4.2.3): which messages may start an election or depose a leader."""
 
 from __future__ import annotations
 

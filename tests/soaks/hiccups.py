@@ -1,4 +1,4 @@
-"""Tests on a machine that stumbles: each Python process of the run stands still now and then, as on a crowded host.
+"""Simulates a crowded host: each Python process of the run pauses at random.
 
 A test that asks one node and believes it of another, or that needs a fast machine, fails here in one run and not in
 one of fifty. `./scripts/soak hiccups` runs all tests so; `./scripts/test -p tests.soaks.hiccups FILE` some of them.

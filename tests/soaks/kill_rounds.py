@@ -1,4 +1,4 @@
-"""Rounds of SIGKILL under uploads: what a client was told is there afterwards, whole, through every node.
+"""Rounds of SIGKILL during uploads: every acknowledged file is complete afterward, through every node.
 
     ./scripts/soak kills --minutes 30, or python -m tests.soaks.kill_rounds --kind all --rounds 10 --seed 0
 

@@ -1,4 +1,4 @@
-"""Going through all copies in their order: each once, as the disk has it, and what is bad is told."""
+"""A walk visits each copy once, in its order on disk, and reports bad copies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A datagram is believed only if a member wrote it, for us, in both our present lives, and once."""
+"""A datagram is accepted only once, and only if a member wrote it for this member since both last started."""
 
 from __future__ import annotations
 

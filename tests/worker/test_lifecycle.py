@@ -1,4 +1,4 @@
-"""The worker's own life: it dies with its node and by nothing else, ends sessions when told, and stays small."""
+"""A worker dies only with its node, ends sessions on request, and uses little memory."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading: only verified bytes, whatever the disk holds; misses are fetched; trouble is told."""
+"""Reads return only verified bytes, whatever the disk holds. Missing chunks are fetched, and errors are reported."""
 
 from __future__ import annotations
 

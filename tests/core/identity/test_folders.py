@@ -1,4 +1,4 @@
-"""Shared folders: the ways round a rule that must be shut, and the ways of clients that must be open."""
+"""The rules of shared folders cannot be bypassed, and the usual behavior of clients still works."""
 
 import pytest
 

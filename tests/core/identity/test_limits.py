@@ -1,4 +1,4 @@
-"""Limits, guessing, managers and steps of many changes, as `apply` decides them."""
+"""Limits, brute-force protection, managers and multi-step changes, as `apply` decides them."""
 
 from datetime import datetime
 

@@ -1,4 +1,4 @@
-"""User certificates: which of them let whom in, as sshd has it, and what operators do about it."""
+"""User certificates admit the same users as in sshd, and operators can manage them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is the odd one, and where it is looked for: the chain of outcomes, points, claims."""
+"""Finding the member whose state diverges: the chain of outcomes, comparison points and claims."""
 
 from __future__ import annotations
 

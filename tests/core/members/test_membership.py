@@ -1,4 +1,4 @@
-"""Members come by tokens, become voters, change, and go; what is listed decides who may link."""
+"""Members join with tokens, become voters, change and leave. Only listed members may link."""
 
 from __future__ import annotations
 

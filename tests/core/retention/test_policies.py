@@ -1,4 +1,4 @@
-"""Retention: the ways round it that must be shut, the ways of clients that must be open, and clocks that are wrong."""
+"""Retention cannot be bypassed, allows the usual behavior of clients, and tolerates wrong clocks."""
 
 import json
 from contextlib import closing

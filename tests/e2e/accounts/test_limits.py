@@ -1,4 +1,4 @@
-"""Each limit, attempted through three nodes at once; guessing; and how accounts live and end."""
+"""Each limit, attempted through three nodes at once; brute-force protection; and the life cycle of accounts."""
 
 import asyncio
 import json

@@ -1,4 +1,4 @@
-"""Neither the time nor the words of a refused login tell whether there is such a user."""
+"""Neither the duration nor the message of a refused login reveals whether the user exists."""
 
 from __future__ import annotations
 

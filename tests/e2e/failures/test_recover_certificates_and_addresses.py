@@ -1,4 +1,4 @@
-"""The other two troubles that `raftmft recover` ends: every certificate has expired, every address is another one.
+"""`raftmft recover` restores service after all certificates have expired or all addresses have changed.
 
 Both as docs/recovery/recover-cluster.md tells it, on real processes and through the command line alone.
 """

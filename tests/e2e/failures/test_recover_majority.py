@@ -1,4 +1,4 @@
-"""A majority is lost for good: one survivor goes on, and no former member is believed. On real processes."""
+"""After the permanent loss of a majority, one survivor continues and trusts no former member. With real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates of a running cluster: told, renewed while it serves, revoked at once everywhere."""
+"""Certificates of a running cluster are listed, renewed while it serves, and revoked everywhere at once."""
 
 from __future__ import annotations
 

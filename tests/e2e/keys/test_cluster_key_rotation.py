@@ -1,4 +1,4 @@
-"""The cluster key after somebody was shut out: changed for all that stay, also for who was away, and after kill -9."""
+"""After a member is excluded, the cluster key changes on all others, even if they were away or are killed."""
 
 from __future__ import annotations
 

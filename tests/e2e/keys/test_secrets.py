@@ -1,4 +1,4 @@
-"""What a stolen host knew is of no use once it is removed; no secret stands on disk outside the files made for it."""
+"""The secrets of a stolen host are useless once it is removed, and secrets are on disk only in their own files."""
 
 from __future__ import annotations
 

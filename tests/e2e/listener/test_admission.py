@@ -1,5 +1,5 @@
-"""The front door of real nodes, over raw sockets and by OpenSSH: bans, PROXY headers, forged prefaces, the limit to log
-in, many at once.
+"""The listener of real nodes, over raw sockets and with OpenSSH: bans, PROXY headers, forged prefaces, the login time
+limit, and many concurrent logins.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A node besieged: hundreds that begin to log in and stop, and out of file descriptors. An honest client gets in."""
+"""A legitimate client can log in despite hundreds of half-open connections and a shortage of file descriptors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members are steered and removed while clients write: nobody's upload fails, and who was removed is shut out."""
+"""Members are reconfigured and removed while clients write. No upload fails, and removed members are excluded."""
 
 from __future__ import annotations
 

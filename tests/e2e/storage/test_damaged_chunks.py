@@ -1,4 +1,4 @@
-"""What disks lose is found and copied anew, and what is lost everywhere is named by every command that could tell."""
+"""Damaged or deleted chunks are found and copied again, and every relevant command reports content that is lost."""
 
 from __future__ import annotations
 

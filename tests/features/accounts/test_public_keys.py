@@ -1,4 +1,4 @@
-"""Public keys in every form in which people send them have the fingerprint that ssh-keygen tells."""
+"""Public keys in every common format have the fingerprint that ssh-keygen prints."""
 
 from __future__ import annotations
 

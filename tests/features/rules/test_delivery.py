@@ -1,4 +1,4 @@
-"""A node's part of rules, in virtual time: what it takes as a rule, how it retries, and what its clock tells."""
+"""A node's part of rules, in virtual time: which rules it accepts, how it retries, and what its clock triggers."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""Passwords: who is let in, what a refusal costs and leaves, and that strangers cannot fill the log."""
+"""Password logins: which are accepted, what a refusal costs and records, and that refusals cannot fill the log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One-time codes at a member: the RFC's values, seeds that come and go, and that a refusal tells nothing."""
+"""One-time codes at a member: the RFC's test values, adding and removing seeds, and refusals that reveal nothing."""
 
 from __future__ import annotations
 

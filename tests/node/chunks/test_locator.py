@@ -1,4 +1,4 @@
-"""Who holds which chunks: members are asked at once, silent ones are told apart, and nobody is believed too much."""
+"""Locating chunks: members are asked concurrently, silent ones are identified, and answers are not trusted blindly."""
 
 from __future__ import annotations
 

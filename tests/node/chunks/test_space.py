@@ -1,4 +1,4 @@
-"""How a member's disk is judged and told, and what the members can keep together."""
+"""How a member's free space is assessed and reported, and how much the members can store together."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No chunk that anybody can reach is ever deleted, and all refuse is: the rule of node/chunks/sweep.py and surplus.py,
+"""The sweep deletes all garbage and no reachable chunk. This tests the rule of node/chunks/sweep.py and surplus.py
 under random operations, crashes and changes of members. Each part of the rule is broken once, and a test shows it.
 """
 

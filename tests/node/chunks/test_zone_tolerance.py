@@ -1,4 +1,4 @@
-"""Which zone can be lost, by its votes and by its content; checked against where chunks really lie."""
+"""Which zone can be lost, by its votes and by its content, checked against the actual placement of chunks."""
 
 from __future__ import annotations
 

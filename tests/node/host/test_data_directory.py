@@ -1,4 +1,4 @@
-"""A data directory belongs to one node at a time, and tells clean stops from others."""
+"""A data directory belongs to one node at a time, and records whether the last stop was clean."""
 
 from __future__ import annotations
 

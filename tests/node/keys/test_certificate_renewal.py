@@ -1,4 +1,4 @@
-"""A member renews its certificate: by itself while it serves, and by the join door when it has expired."""
+"""A member renews its certificate by itself while it serves, and through the join listener after it has expired."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""The front door: which client it is, whether it may try, which member serves it; it refuses in SSH's own words, and
-never hangs.
+"""The listener identifies a client, admits it, and chooses its member. It refuses with SSH's own messages, and never
+hangs.
 """
 
 from __future__ import annotations

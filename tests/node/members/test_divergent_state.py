@@ -1,4 +1,4 @@
-"""Members whose states differ find out while they serve: the odd one stops and says so, the others go on."""
+"""Members detect diverging states while they serve. The divergent member stops and reports it; the others continue."""
 
 from __future__ import annotations
 

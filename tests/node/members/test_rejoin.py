@@ -1,4 +1,4 @@
-"""The way back of a damaged member, both sides of it: who is taken back, by whom, and what it takes."""
+"""Both sides of a damaged member's rejoin: which members are accepted, by whom, and under which conditions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Who may link: the replicated list, and for contact alone what peers tell while the own state is old."""
+"""Which peers may link: those in the replicated list and, only for contact, those that peers report while the local
+state is outdated.
+"""
 
 from __future__ import annotations
 

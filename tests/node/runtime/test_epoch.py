@@ -1,4 +1,4 @@
-"""The boot epoch: however a command tells that it is over, the node hears of it."""
+"""The node learns that its boot epoch is over, however a command reports it."""
 
 from __future__ import annotations
 

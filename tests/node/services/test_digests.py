@@ -1,4 +1,4 @@
-"""Digests that workers computed: kept by file version, bounded, and believed only of the own user's present files."""
+"""Digests from workers are kept by file version, bounded, and accepted only for the user's own present files."""
 
 from __future__ import annotations
 

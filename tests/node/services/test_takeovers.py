@@ -1,4 +1,4 @@
-"""A worker is told that an upload of its was taken over, once that is applied, and only then."""
+"""A worker is notified that one of its uploads was taken over once that is applied, and only then."""
 
 from __future__ import annotations
 

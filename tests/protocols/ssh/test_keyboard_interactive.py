@@ -1,4 +1,5 @@
-"""Keyboard-interactive at a worker: what is asked of whom, that a key alone is half a login, and that tries end."""
+"""Keyboard-interactive at a worker: which prompts each user gets, a key as only the first factor, and limited attempts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may come in, and that nobody is told so before the login is committed."""
+"""Which logins a worker accepts. No client learns of its success before the login is committed."""
 
 from __future__ import annotations
 

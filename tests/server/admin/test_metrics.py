@@ -1,4 +1,4 @@
-"""Metrics: every number that is named is told, in Prometheus' own words."""
+"""Every declared metric is exported in the Prometheus format."""
 
 from __future__ import annotations
 

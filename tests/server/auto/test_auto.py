@@ -1,4 +1,4 @@
-"""What a container is told, whom it believes, and when it may make a cluster."""
+"""How a container is configured, which peers it trusts, and when it may create a cluster."""
 
 import socket
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""How the operations of play.py are asked for, compared, and told of in its trace."""
+"""How the operations of play.py are requested, compared, and described in its trace."""
 
 from __future__ import annotations
 
