@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Any, ClassVar, TypeVar, dataclass_transform
 
 Path = tuple[bytes, ...]
@@ -41,12 +42,25 @@ class CommandId:
     seq: int
 
 
+class Frees(Enum):
+    """Whether a command can leave content without a reference. It only decides when the node's sweep looks for some."""
+
+    OFTEN = auto()
+    """Each such command starts a pass of the sweep."""
+    RARELY = auto()
+    """The command is too frequent for that. `Namespace.releases` shows when it has removed a reference."""
+    ENDS_READS = auto()
+    """Like RARELY, and content that was kept for a reader may be deleted afterward."""
+    NEVER = auto()
+
+
 class Command:
     """The base class of all commands. The `command` decorator sets the class attributes."""
 
     __slots__ = ()
     wire_number: ClassVar[int]
     feature_level: ClassVar[int] = BASELINE
+    frees: ClassVar[Frees] = Frees.OFTEN
 
 
 _C = TypeVar("_C", bound=Command)
@@ -56,7 +70,7 @@ Handlers = dict[type[Command], Handler]
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def command(wire_number: int, feature_level: int) -> Callable[[type[_C]], type[_C]]:
+def command(wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN) -> Callable[[type[_C]], type[_C]]:
     """Declares a command, as a frozen dataclass with slots.
 
     `wire_number` identifies the command in the log and in peer messages. It is never changed or reused, and a command
@@ -64,7 +78,7 @@ def command(wire_number: int, feature_level: int) -> Callable[[type[_C]], type[_
     """
     def declare(cls: type[_C]) -> type[_C]:
         declared = dataclass(frozen=True, slots=True)(cls)
-        declared.wire_number, declared.feature_level = wire_number, feature_level
+        declared.wire_number, declared.feature_level, declared.frees = wire_number, feature_level, frees
         return declared
     return declare
 

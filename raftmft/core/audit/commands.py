@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EXPECTED_FILES, Command, command
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EXPECTED_FILES, Command, Frees, command
 from raftmft.core.manifest import Manifest
 
 
@@ -49,7 +49,7 @@ class SyslogSet(Command):
     actor: str = ""
 
 
-@command(163, AUTOMATION)
+@command(163, AUTOMATION, Frees.NEVER)
 class SyslogSent(Command):
     """Records the delivery progress of the receiver that was configured at Raft index `version`.
 
@@ -82,7 +82,7 @@ class FailedOperation:
     upload: int = 0
 
 
-@command(231, EXPECTED_FILES)
+@command(231, EXPECTED_FILES, Frees.NEVER)
 class RecordFailures(Command):
     """Audits client operations that have failed on `member`. Their sessions and users need not exist any more.
 
@@ -95,7 +95,7 @@ class RecordFailures(Command):
     failures: tuple[FailedOperation, ...]
 
 
-@command(380, CONFINED_LINKS)
+@command(380, CONFINED_LINKS, Frees.NEVER)
 class AuditTick(Command):
     """Advances the retention clock, and marks how far the log has come if a mark is due (DESIGN.md). Value: {}."""
 

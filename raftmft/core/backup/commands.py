@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Command, command
+from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Command, Frees, command
 
 
 @command(200, FULL_BACKUPS)
@@ -29,7 +29,7 @@ class BackupTargetRemove(Command):
     actor: str = ""
 
 
-@command(202, FULL_BACKUPS)
+@command(202, FULL_BACKUPS, Frees.NEVER)
 class BackupBegin(Command):
     """Queues a job and assigns it to `member`. `arguments` is a JSON object. Value: {"job": its id}.
 
@@ -45,7 +45,7 @@ class BackupBegin(Command):
     actor: str = ""
 
 
-@command(203, FULL_BACKUPS)
+@command(203, FULL_BACKUPS, Frees.NEVER)
 class BackupAssign(Command):
     """Ends the attempt `attempt` of a job, whose member is gone, and begins the next one on `member`. Value: {}."""
 
@@ -54,7 +54,7 @@ class BackupAssign(Command):
     member: str
 
 
-@command(204, FULL_BACKUPS)
+@command(204, FULL_BACKUPS, Frees.ENDS_READS)
 class BackupEnd(Command):
     """Ends a job, unless `attempt` has been superseded. It has failed if there is an `error`. Value: {}.
 

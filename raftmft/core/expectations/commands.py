@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import EXPECTED_FILES, Command, command
+from raftmft.core.command import EXPECTED_FILES, Command, Frees, command
 
 
-@command(235, EXPECTED_FILES)
+@command(235, EXPECTED_FILES, Frees.NEVER)
 class ExpectationSet(Command):
     """Sets an expectation to `spec`, which is JSON, or removes it and its misses if `spec` is "". `version` must be its
     current version, or 0 for a new one. The period is that of its next deadline. Value: {}.
@@ -21,7 +21,7 @@ class ExpectationSet(Command):
     actor: str = ""
 
 
-@command(236, EXPECTED_FILES)
+@command(236, EXPECTED_FILES, Frees.NEVER)
 class ExpectationDue(Command):
     """Decides the deadline `passed_ms`, and begins the given period. `skipped` describes the deadlines between the two
     that will not be checked, if there are any.
@@ -40,14 +40,14 @@ class ExpectationDue(Command):
     skipped: str = ""
 
 
-@command(237, EXPECTED_FILES)
+@command(237, EXPECTED_FILES, Frees.NEVER)
 class ExpectationsTick(Command):
     """Counts the provisional uploads that were not continued, and reports files that were not collected in time. It
     handles a bounded number of each, and repeating it is safe. Value: {"handled": int}.
     """
 
 
-@command(238, EXPECTED_FILES)
+@command(238, EXPECTED_FILES, Frees.NEVER)
 class MissDismiss(Command):
     """Closes the open misses with these ids, or else all open misses of the expectation `name`.
     Value: {"dismissed": int}.

@@ -12,6 +12,7 @@ from raftmft.core.command import (
     WEB_ACCESS,
     Attrs,
     Command,
+    Frees,
     Path,
     Verdict,
     command,
@@ -27,7 +28,7 @@ EndedRead = tuple[int, int, int, int, str, tuple[tuple[int, int], ...]]
 """See ReadReport."""
 
 
-@command(30, BASELINE)
+@command(30, BASELINE, Frees.NEVER)
 class OpenRead(Command):
     """Opens a file for reading and records that in the audit log.
 
@@ -39,7 +40,7 @@ class OpenRead(Command):
     path: Path
 
 
-@command(36, BASELINE)
+@command(36, BASELINE, Frees.NEVER)
 class RecordOpens(Command):
     """Records opens for reading that `member` has already answered, because `audit.opens` is relaxed. Value: {}.
 
@@ -53,14 +54,14 @@ class RecordOpens(Command):
     reads_from: int
 
 
-@command(31, BASELINE)
+@command(31, BASELINE, Frees.ENDS_READS)
 class ReadEnd(Command):
     """Records a batch of finished reads in the audit log. Each is (session, open, bytes_read, digest_ok). Value: {}."""
 
     ends: tuple[tuple[int, int, int, bool], ...]
 
 
-@command(172, EVENT_ORDER)
+@command(172, EVENT_ORDER, Frees.ENDS_READS)
 class ReadReport(Command):
     """Records a batch of finished reads in the audit log, with the details that identify complete downloads.
 
@@ -71,7 +72,7 @@ class ReadReport(Command):
     ends: tuple[tuple[int, int, int, int, str, tuple[tuple[int, int], ...]], ...]
 
 
-@command(450, CONFINED_LINKS)
+@command(450, CONFINED_LINKS, Frees.ENDS_READS)
 class RecordReads(Command):
     """RecordOpens and a following ReadReport in one entry. Value: {}.
 
@@ -86,7 +87,7 @@ class RecordReads(Command):
     ends: tuple[EndedRead, ...]
 
 
-@command(451, CONFINED_LINKS)
+@command(451, CONFINED_LINKS, Frees.NEVER)
 class OpenJournalBegin(Command):
     """Lists a new open journal of `member` (open_journals.py). Value: {}."""
 
@@ -94,7 +95,7 @@ class OpenJournalBegin(Command):
     member: str
 
 
-@command(452, CONFINED_LINKS)
+@command(452, CONFINED_LINKS, Frees.ENDS_READS)
 class OpenJournalReplay(Command):
     """Records opens from the journal of a process that has ended. Each item begins with its position. Value: {}."""
 
@@ -102,7 +103,7 @@ class OpenJournalReplay(Command):
     opens: tuple[tuple[int, DeferredOpen], ...]
 
 
-@command(453, CONFINED_LINKS)
+@command(453, CONFINED_LINKS, Frees.NEVER)
 class OpenJournalEnd(Command):
     """Removes a journal from the list. `problem` is "", or says why it was not replayed completely. Value: {}."""
 
@@ -138,7 +139,7 @@ class BeginUpload(Command):
     mode: int | None = None
 
 
-@command(492, CONFINED_LINKS)
+@command(492, CONFINED_LINKS, Frees.NEVER)
 class NoteSentName(Command):
     """Precedes an upload to a free `path` whose name was generated from `sent`. Value: {}."""
 
@@ -205,7 +206,7 @@ class UploadTarget:
     label: str | None
 
 
-@command(190, SMALL_FILES)
+@command(190, SMALL_FILES, Frees.RARELY)
 class PutFile(Command):
     """Records the open of an inline upload and publishes it, like BeginUpload followed by Publish.
 
@@ -253,7 +254,7 @@ class ResumableSpec:
     metadata: str
 
 
-@command(290, WEB_ACCESS)
+@command(290, WEB_ACCESS, Frees.RARELY)
 class ResumableCreate(Command):
     """Creates a resumable upload, and begins a writer if the request `has_content`. If the key belongs to an unfinished
     upload, it works like ResumableOpen at that upload's offset.
@@ -268,7 +269,7 @@ class ResumableCreate(Command):
     has_content: bool
 
 
-@command(291, WEB_ACCESS)
+@command(291, WEB_ACCESS, Frees.RARELY)
 class ResumablePut(Command):
     """Creates and publishes a small resumable upload, whose content is as in PutFile. Value: as for ResumableCreate."""
 
@@ -279,7 +280,7 @@ class ResumablePut(Command):
     digest: str
 
 
-@command(292, WEB_ACCESS)
+@command(292, WEB_ACCESS, Frees.RARELY)
 class ResumableOpen(Command):
     """Begins a writer for a resumable upload that is at `offset`, and revokes the previous one. `length` sets a length
     that was not known at the creation. Value: as for ResumableCreate.
@@ -291,7 +292,7 @@ class ResumableOpen(Command):
     length: int | None
 
 
-@command(293, WEB_ACCESS)
+@command(293, WEB_ACCESS, Frees.RARELY)
 class ResumableRevoke(Command):
     """Revokes the writers of a resumable upload, so that its offset is stable. Value: as for ResumableCreate."""
 
@@ -310,7 +311,7 @@ class ResumableDelete(Command):
     is_cancelled: bool
 
 
-@command(40, BASELINE)
+@command(40, BASELINE, Frees.NEVER)
 class Mkdir(Command):
     """Creates a directory. Value: {}."""
 
@@ -348,7 +349,7 @@ class Rename(Command):
     replace: bool = False
 
 
-@command(44, BASELINE)
+@command(44, BASELINE, Frees.NEVER)
 class SetStat(Command):
     """Sets the attributes of a path, or of the open file with the ID `file` if that is not 0. Value: {}.
 
@@ -442,7 +443,7 @@ class ConditionalRemove(Command):
     condition: Precondition
 
 
-@command(287, WEB_ACCESS)
+@command(287, WEB_ACCESS, Frees.NEVER)
 class CopyKept(Command):
     """Lets an upload share the chunks of a deleted file or a previous version (retention/user_trash.py). `content` is
     the manifest of that version; its chunks are kept until the upload ends. Value: {}.
@@ -465,7 +466,7 @@ class ArchivedFile:
     digest: str
 
 
-@command(288, WEB_ACCESS)
+@command(288, WEB_ACCESS, Frees.NEVER)
 class ArchiveEnded(Command):
     """Records the downloads of an archive's files as complete, or as interrupted (archives.py). Value: {}."""
 
@@ -474,7 +475,7 @@ class ArchiveEnded(Command):
     is_delivered: bool
 
 
-@command(460, CONFINED_LINKS)
+@command(460, CONFINED_LINKS, Frees.NEVER)
 class NoteOverwrite(Command):
     """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value: {}.
     """
@@ -488,7 +489,7 @@ class NoteOverwrite(Command):
     fingerprint: bytes
 
 
-@command(475, CONFINED_LINKS)
+@command(475, CONFINED_LINKS, Frees.NEVER)
 class FinishBlocks(Command):
     """Ends the wait for further blocks of the user's FTP upload to a path, if there is one (blocks.py). Value: {}."""
 

@@ -14,6 +14,7 @@ from raftmft.core.command import (
     SHARING,
     WEB_ACCESS,
     Command,
+    Frees,
     command,
 )
 
@@ -80,7 +81,7 @@ class PasswordChange(Command):
     address: str
 
 
-@command(20, BASELINE)
+@command(20, BASELINE, Frees.NEVER)
 class Login(Command):
     """Starts a session for a client that has authenticated on `member`.
 
@@ -104,14 +105,14 @@ class Login(Command):
     step: int = 0
 
 
-@command(230, EXPECTED_FILES)
+@command(230, EXPECTED_FILES, Frees.NEVER)
 class ClientLogin(Login):
     """A Login that also names the client's software, such as its SSH version string."""
 
     client: str = ""
 
 
-@command(260, WEB_ACCESS)
+@command(260, WEB_ACCESS, Frees.NEVER)
 class ProtocolLogin(ClientLogin):
     """A Login through another protocol than SSH.
 
@@ -122,7 +123,7 @@ class ProtocolLogin(ClientLogin):
     source: str = ""
 
 
-@command(490, CONFINED_LINKS)
+@command(490, CONFINED_LINKS, Frees.NEVER)
 class VisitorLogin(ProtocolLogin):
     """A Login through a share link. `visitor` identifies the visitor on all nodes (links/identities.py)."""
 
@@ -154,7 +155,7 @@ class SessionClient(Command):
     client: str
 
 
-@command(21, BASELINE)
+@command(21, BASELINE, Frees.NEVER)
 class LoginRefused(Command):
     """Audits refused logins, aggregated as (address, user, reason, count). Value: {}."""
 
@@ -162,14 +163,14 @@ class LoginRefused(Command):
     refusals: tuple[tuple[str, str, str, int], ...]
 
 
-@command(315, WEB_ACCESS)
+@command(315, WEB_ACCESS, Frees.NEVER)
 class ProtocolLoginRefused(LoginRefused):
     """A LoginRefused for another protocol than SSH, which becomes the `target` of the records."""
 
     protocol: str = ""
 
 
-@command(22, BASELINE)
+@command(22, BASELINE, Frees.ENDS_READS)
 class Logout(Command):
     """Ends a session, with a reason such as "closed", "killed" or "worker died".
 

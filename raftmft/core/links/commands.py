@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command, Path, command
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command, Frees, Path, command
 
 
-@command(300, WEB_ACCESS)
+@command(300, WEB_ACCESS, Frees.NEVER)
 class ShareLinkCreate(Command):
     """Creates a link that belongs to the session's user. `max_downloads` 0 means no limit. Value: {"id": int}."""
 
@@ -31,7 +31,7 @@ class ShareLinkRevoke(Command):
     actor: str = ""
 
 
-@command(302, WEB_ACCESS)
+@command(302, WEB_ACCESS, Frees.NEVER)
 class ShareLinkDownload(Command):
     """Admits one request for content, and counts it unless it continues a download.
 
@@ -46,7 +46,7 @@ class ShareLinkDownload(Command):
     span: tuple[int, int] | None = None
 
 
-@command(303, WEB_ACCESS)
+@command(303, WEB_ACCESS, Frees.NEVER)
 class ShareLinkDelivered(Command):
     """Reports that the whole reply to a request of ShareLinkDownload has reached the visitor. Value: {}."""
 
@@ -54,7 +54,7 @@ class ShareLinkDelivered(Command):
     span: tuple[int, int] | None = None
 
 
-@command(491, CONFINED_LINKS)
+@command(491, CONFINED_LINKS, Frees.NEVER)
 class ShareLinkCut(Command):
     """Reports that a request of ShareLinkDownload has ended without evidence of its delivery. Value: {}."""
 
@@ -62,14 +62,14 @@ class ShareLinkCut(Command):
     span: tuple[int, int] | None = None
 
 
-@command(304, WEB_ACCESS)
+@command(304, WEB_ACCESS, Frees.NEVER)
 class ShareLinkTry(Command):
     """Uses up one of the link's attempts, before a node checks a password. Value: {}."""
 
     link: int
 
 
-@command(305, WEB_ACCESS)
+@command(305, WEB_ACCESS, Frees.NEVER)
 class ShareLinkTried(Command):
     """Records the result of checking a password. A correct password returns the attempt. Value: {}."""
 
@@ -79,7 +79,7 @@ class ShareLinkTried(Command):
     is_correct: bool
 
 
-@command(306, WEB_ACCESS)
+@command(306, WEB_ACCESS, Frees.NEVER)
 class ShareLinkCodeIssue(Command):
     """Stores the hash of a code that `member` is about to send to one of the link's addresses. Value: {}."""
 
@@ -90,7 +90,7 @@ class ShareLinkCodeIssue(Command):
     code_hash: str
 
 
-@command(307, WEB_ACCESS)
+@command(307, WEB_ACCESS, Frees.NEVER)
 class ShareLinkCodeRedeem(Command):
     """Uses up the code if it is correct, and one of the link's attempts otherwise. Value: {"is_correct": bool}."""
 
@@ -101,7 +101,7 @@ class ShareLinkCodeRedeem(Command):
     code_hash: str
 
 
-@command(308, WEB_ACCESS)
+@command(308, WEB_ACCESS, Frees.NEVER)
 class ShareLinkRefused(Command):
     """Audits `times` refused uses of a link, of which the last had this address and reason. Value: {}."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import BASELINE, Command, command
+from raftmft.core.command import BASELINE, Command, Frees, command
 
 
-@command(1, BASELINE)
+@command(1, BASELINE, Frees.NEVER)
 class NoOp(Command):
     """Changes nothing, and may be proposed without an id. Used as a read barrier and in benchmarks. Value: {}."""
 

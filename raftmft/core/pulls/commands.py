@@ -5,7 +5,7 @@ A command with `run` and `attempt` is rejected unless that attempt is the curren
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Command, command
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Command, Frees, command
 
 
 @command(360, PULL_JOBS)
@@ -33,7 +33,7 @@ class PullJobRemove(Command):
     actor: str = ""
 
 
-@command(362, PULL_JOBS)
+@command(362, PULL_JOBS, Frees.RARELY)
 class PullBegin(Command):
     """Starts a run on `member`, unless the job has one. Value: {"run": its id}.
 
@@ -47,7 +47,7 @@ class PullBegin(Command):
     actor: str = ""
 
 
-@command(363, PULL_JOBS)
+@command(363, PULL_JOBS, Frees.RARELY)
 class PullAssign(Command):
     """Ends an attempt whose member is gone or draining, and begins the next one on `member`. Value: {}."""
 
@@ -56,7 +56,7 @@ class PullAssign(Command):
     member: str
 
 
-@command(364, PULL_JOBS)
+@command(364, PULL_JOBS, Frees.RARELY)
 class PullEnd(Command):
     """Ends a run, which has failed if there is an `error`. Value: {}.
 
@@ -90,7 +90,7 @@ class PullForget(Command):
     actor: str = ""
 
 
-@command(367, PULL_JOBS)
+@command(367, PULL_JOBS, Frees.RARELY)
 class PullLogin(Command):
     """Begins the session in which an attempt stores its files, and ends its previous one. `address` is the server's.
 
@@ -102,7 +102,7 @@ class PullLogin(Command):
     address: str
 
 
-@command(368, PULL_JOBS)
+@command(368, PULL_JOBS, Frees.RARELY)
 class PullNote(Command):
     """Records why a file was not taken or, if `state` is TAKEN, why it is still on the server. Value: {}.
 
@@ -118,7 +118,7 @@ class PullNote(Command):
     max_pause_ms: int = 0
 
 
-@command(369, PULL_JOBS)
+@command(369, PULL_JOBS, Frees.RARELY)
 class PullMark(Command):
     """Records the same fact, a Mark (files.py), about the files or markers that have these keys. Value: {}."""
 

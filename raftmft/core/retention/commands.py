@@ -6,7 +6,7 @@ has approved.
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH, Command, Verdict, command
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH, Command, Frees, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
@@ -24,7 +24,7 @@ class RetentionSet(Command):
     actor: str = ""
 
 
-@command(151, AUTOMATION)
+@command(151, AUTOMATION, Frees.NEVER)
 class RetentionTick(Command):
     """Advances the retention clock and finds the trees in which work is due.
 
@@ -35,7 +35,7 @@ class RetentionTick(Command):
     most: int = 100
 
 
-@command(415, CONFINED_LINKS)
+@command(415, CONFINED_LINKS, Frees.NEVER)
 class RetentionCheck(Command):
     """Replaces RetentionTick, which visits every tree. Advances the retention clock and examines up to 100 trees.
 

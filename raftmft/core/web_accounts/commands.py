@@ -6,7 +6,7 @@ Unless a docstring says otherwise, the value of an outcome is {"sessions": [ids 
 
 from __future__ import annotations
 
-from raftmft.core.command import WEB_ACCESS, Command, command
+from raftmft.core.command import WEB_ACCESS, Command, Frees, command
 
 
 @command(270, WEB_ACCESS)
@@ -42,7 +42,7 @@ class UserSignInsExpire(Command):
     """Removes some of the sign-ins that have expired."""
 
 
-@command(273, WEB_ACCESS)
+@command(273, WEB_ACCESS, Frees.NEVER)
 class UserConfirm(Command):
     """Records that a signed-in user has entered the password again. It was verified against `credential`."""
 
@@ -63,7 +63,7 @@ class OwnPasswordSet(Command):
     ticket: str
 
 
-@command(275, WEB_ACCESS)
+@command(275, WEB_ACCESS, Frees.NEVER)
 class OwnKeyAdd(Command):
     """Adds an OpenSSH public key line to the user. Value: {"fingerprint": "SHA256:..."}."""
 
@@ -71,7 +71,7 @@ class OwnKeyAdd(Command):
     key: str
 
 
-@command(276, WEB_ACCESS)
+@command(276, WEB_ACCESS, Frees.NEVER)
 class OwnKeyRemove(Command):
     """Removes the user's key with this fingerprint. Value: {}."""
 

@@ -47,7 +47,7 @@ import trio
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
-from raftmft.core.audit.commands import SyslogSent
+from raftmft.core.command import Frees
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.reference_log import all_changes
 from raftmft.core.levels import CONFINED_LINKS, ENCRYPTION
@@ -55,7 +55,6 @@ from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
-from raftmft.core.retention.commands import RetentionCheck, RetentionTick
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -98,24 +97,16 @@ STRIDE = 37
 ASK_LIMIT_S = 10.0
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
-_FREES_NOTHING = (RetentionCheck, c.AuditTick, c.ArchiveEnded, c.CopyKept,
-                  c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
-                  SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
-                  c.ShareLinkCreate, c.ShareLinkDownload, c.ShareLinkDelivered, c.ShareLinkTry, c.ShareLinkTried,
-                  c.ShareLinkCodeIssue, c.ShareLinkCodeRedeem, c.ShareLinkRefused, c.RecordFailures, c.ExpectationSet,
-                  c.ExpectationDue, c.ExpectationsTick, c.MissDismiss, c.UserConfirm, c.OwnKeyAdd, c.OwnKeyRemove,
-                  c.LogoSet, c.ApiKeyAdd, c.OwnApiKeyAdd, c.ProtocolLogin, c.VisitorLogin, c.ShareLinkCut,
-                  c.NoteOverwrite, c.FinishBlocks, c.NoteSentName, c.OpenJournalBegin, c.OpenJournalEnd)
-_ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.RecordReads, c.OpenJournalReplay, c.BackupEnd)
-_RARELY_FREES = (c.PutFile, c.ResumablePut, c.ResumableCreate, c.ResumableOpen, c.ResumableRevoke, *_ENDS_READS,
-                 c.PullBegin, c.PullAssign, c.PullEnd, c.PullLogin, c.PullNote, c.PullMark)
-"""These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
                    for kind in c.COMMANDS.values()}
 CONTENT_COMMANDS = frozenset(kind for kind, names in _CONTENT_FIELDS.items() if names)
 """The commands for which `contents_of` can return something."""
 
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
+
+
+def _commands(frees: Frees) -> list[type[c.Command]]:
+    return [kind for kind in c.COMMANDS.values() if kind.frees is frees]
 
 
 def contents_of(entries: Sequence[Entry]) -> list[Manifest]:
@@ -175,8 +166,8 @@ class Sweeper:
         self.last_error = ""
         """Why the last pass failed, or "" if it succeeded."""
         state.subscribe(self._record_references, CONTENT_COMMANDS)
-        state.subscribe(lambda *_: self._changed.set(), {*c.COMMANDS.values()} - {*_FREES_NOTHING, *_RARELY_FREES})
-        state.subscribe(self._reads_ended, _ENDS_READS)
+        state.subscribe(lambda *_: self._changed.set(), _commands(Frees.OFTEN))
+        state.subscribe(self._reads_ended, _commands(Frees.ENDS_READS))
         state.subscribe(self._notice_releases)
         state.on_installed(self._installed)
         counts.on_work = lambda: self._changed.set()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import BASELINE, WEB_ACCESS, Command, command
+from raftmft.core.command import BASELINE, WEB_ACCESS, Command, Frees, command
 
 
 @command(71, BASELINE)
@@ -82,7 +82,7 @@ class UserTotp(Command):
     actor: str = ""
 
 
-@command(25, BASELINE)
+@command(25, BASELINE, Frees.NEVER)
 class TotpTry(Command):
     """Uses up one attempt at a one-time code. The member checks the code only after this has been applied.
 
@@ -110,7 +110,7 @@ class VaultMake(Command):
     sealed: bytes
 
 
-@command(261, WEB_ACCESS)
+@command(261, WEB_ACCESS, Frees.NEVER)
 class ApiKeyAdd(Command):
     """Creates an API key for the user `name`. `secret_hash` is a hex SHA-256, and an `expires_ms` of 0 means never.
 
@@ -133,7 +133,7 @@ class ApiKeyRevoke(Command):
     actor: str = ""
 
 
-@command(263, WEB_ACCESS)
+@command(263, WEB_ACCESS, Frees.NEVER)
 class OwnApiKeyAdd(Command):
     """Like ApiKeyAdd, by the user of an HTTPS session that began with a password or a sign-in."""
 
