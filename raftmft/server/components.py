@@ -85,7 +85,6 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.host.full_disk import FullDiskWait
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
-from raftmft.node.host.spare import SpareUpdater
 from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
@@ -108,6 +107,7 @@ from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.roster import INTRODUCTION, Roster
+from raftmft.node.members.spare import SpareUpdater
 from raftmft.node.members.view import ClusterView
 from raftmft.node.members.worker_peers import WorkerPeers
 from raftmft.node.runtime.epoch import Epoch

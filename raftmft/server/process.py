@@ -21,8 +21,8 @@ from raftmft.node.host.preflight import keep_capabilities, raise_file_limit
 from raftmft.node.host.restart import start_again
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.host.sockets import Listeners, open_listeners
-from raftmft.node.host.spare import restore_identity_files
 from raftmft.node.host.systemd import report_start
+from raftmft.node.members.spare import restore_identity_files
 from raftmft.node.runtime.state import open_state
 from raftmft.server.app import Node
 from raftmft.server.auto import environment

@@ -6,7 +6,8 @@ import fnmatch
 from pathlib import Path
 
 from raftmft.cluster import keyring, repair_queue
-from raftmft.node.host import datadir, spare
+from raftmft.node.host import datadir
+from raftmft.node.members import spare
 from raftmft.node.runtime import clean_stop
 from raftmft.raft import checkpoint, segment, snapshots
 from raftmft.store import format, index_files, open_journal, runs

@@ -202,7 +202,7 @@ class DataDir:
 
     @property
     def spare(self) -> Path:
-        """A copy of this member's identity files (host/spare.py)."""
+        """A copy of this member's identity files (node/members/spare.py)."""
         return self.keys / "spare"
 
     @property

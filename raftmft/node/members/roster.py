@@ -31,7 +31,7 @@ from raftmft.core.members.registry import MAX_MEMBERS, MemberRow
 from raftmft.core.outcome import Outcome
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
-from raftmft.node.host.spare import Other
+from raftmft.node.members.spare import Other
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.peer import Chain

@@ -20,8 +20,8 @@ from raftmft.node.api.finding import OK, PROBLEM, WARNING, Finding, judged
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.spare import read_spare
 from raftmft.node.members.copies import count_copies
+from raftmft.node.members.spare import read_spare
 from raftmft.node.members.view import ClusterView
 from raftmft.server.doctor import host, network
 from raftmft.server.doctor.network import LIMIT_S

@@ -14,8 +14,8 @@ If the process is interrupted, the next start continues from the ticket, even if
 the member was removed or its certificate was revoked, a member with a quorum reports that, and the node exits.
 
 The host that is asked must prove that it is a member, either with the cluster key or with a certificate that is listed
-in the spare copy (node/host/spare.py). The request names that host's certificate, so that an attacker cannot forward it
-to another member and read the response, which contains the cluster key.
+in the spare copy (node/members/spare.py). The request names that host's certificate, so that an attacker cannot forward
+it to another member and read the response, which contains the cluster key.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir, sync_folder
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.spare import Other, read_spare
+from raftmft.node.members.spare import Other, read_spare
 from raftmft.server.offline.joining import seed_of
 from raftmft.text.addresses import address_text
 from raftmft.wire import joining

@@ -14,7 +14,7 @@ from raftmft.node.host import damaged_files
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.spare import Other, SpareUpdater, read_spare, restore_identity_files, write_spare
+from raftmft.node.members.spare import Other, SpareUpdater, read_spare, restore_identity_files, write_spare
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
@@ -118,7 +118,7 @@ def test_what_is_kept_aside_is_bounded(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 def test_the_copy_includes_a_new_member_at_once(member: DataDir, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftmft.node.host.spare.LOOK_EVERY_S", 3600)
+    monkeypatch.setattr("raftmft.node.members.spare.LOOK_EVERY_S", 3600)
     others = []
     keeper = SpareUpdater(member, lambda: tuple(others))
 

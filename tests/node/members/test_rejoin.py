@@ -18,7 +18,7 @@ from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.spare import Other
+from raftmft.node.members.spare import Other
 from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.wire import joining
 from tests.support.node.renewal_world import CLUSTER, KEY, World, now_ms
