@@ -17,6 +17,8 @@ STDLIB = set(sys.stdlib_module_names)
 BASE = {"child", "errors", "text", "interpreter", "memory_file", "__version__"}
 """Every package may import these."""
 STORAGE = {"core", "coordination", "wire", "store", "logs"}
+BELOW_NODE = STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository"}
+NODE_LIBRARIES = {"trio", "starlette", "msgpack", "blake3", "cryptography", "pydantic", "yaml"}
 # package -> (the packages that it may import, the libraries that it may import besides the standard library)
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "text": (set(), set()),
@@ -31,11 +33,11 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
                    {"blake3", "cryptography", "msgpack", "asyncssh"}),
     "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack", "blake3"}),
     "cluster": (STORAGE | {"wakeups", "polling"}, {"trio", "cryptography", "blake3", "msgpack"}),
-    "node": (STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository"},
-             {"trio", "starlette", "hypercorn", "h11", "argon2", "msgpack", "blake3", "cryptography",
-              "aiosmtplib", "aiormq", "aiokafka",
-              "prometheus_client", "ifaddr", "segno", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
-              "pydantic", "pydantic_core", "yaml"}),
+    "node": (BELOW_NODE, NODE_LIBRARIES | {"hypercorn", "argon2", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
+                                           "prometheus_client", "ifaddr", "segno", "pydantic_core", "h11"}),
+    "features": (BELOW_NODE | {"node"}, NODE_LIBRARIES | {"aiosmtplib", "aiormq", "aiokafka", "argon2", "segno",
+                                                          "cronsim"}),
+    "server": (BELOW_NODE | {"node", "features"}, NODE_LIBRARIES | {"prometheus_client", "segno", "argon2"}),
     "transport": (STORAGE, {"msgpack"}),
     "files": (STORAGE | {"transport"}, {"blake3"}),
     # A protocol reaches chunks only through files/.
@@ -43,9 +45,17 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "worker": (STORAGE | {"traces", "transport", "files", "protocols"}, {"uvloop"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
-    "cli": (STORAGE | {"raft", "cluster", "node", "files", "protocols", "bench", "drill", "outbound", "repository"},
+    "cli": (STORAGE | {"raft", "cluster", "node", "features", "server", "files", "protocols", "bench", "drill",
+                       "outbound", "repository"},
             {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }
+FEATURE_USES = {
+    "accounts": {"audit"}, "transfers": {"audit"}, "retention": {"audit"}, "backup": {"accounts", "audit", "retention"},
+    "rules": {"audit", "backup", "connections", "transfers"}, "pulls": {"accounts", "connections"},
+    "share_links": {"accounts", "rules"}}
+"""The other features that a feature may import."""
+KNOWN_TO_SERVER = {"accounts", "audit", "backup", "retention", "rules"}
+"""The server itself needs parts of these features. It reaches any other only through server/features.py."""
 IMPURE = {"time", "random", "threading", "socket", "asyncio", "secrets", "select"}
 FORBIDDEN = {"core": IMPURE, "text": IMPURE, "coordination": IMPURE}
 """Deterministic packages use no clock, randomness, thread or socket."""
@@ -93,6 +103,29 @@ def wrong_imports(path: Path) -> Iterator[tuple[Path, int, str]]:
 
 def test_imports_point_down() -> None:
     assert_no_violations(violation for path in modules() for violation in wrong_imports(path))
+
+
+def imported_features(package: str) -> Iterator[tuple[Path, int, str]]:
+    for path in sorted((ROOT / package).rglob("*.py")):
+        for line, name in imports(path):
+            if name.startswith("raftmft.features.") and (feature := name.split(".")[2]) != "base":
+                yield path, line, feature
+
+
+def test_features_use_only_the_listed_other_features() -> None:
+    TopologicalSorter(FEATURE_USES).prepare()
+    assert_no_violations((path, line, f"the feature {own} must not import {other}")
+                         for path, line, other in imported_features("features")
+                         for own in [path.relative_to(ROOT).parts[1]]
+                         if other != own and other not in FEATURE_USES.get(own, ()))
+
+
+def test_the_server_reaches_features_through_their_list() -> None:
+    listed = {feature for path, _, feature in imported_features("server") if path.name == "features.py"}
+    assert listed == {path.parent.name for path in ROOT.glob("features/*/__init__.py")}
+    assert_no_violations((path, line, f"imports the feature {feature}; use a method of Feature")
+                         for path, line, feature in imported_features("server")
+                         if path.name != "features.py" and feature not in KNOWN_TO_SERVER)
 
 
 def test_nothing_is_unpickled() -> None:
@@ -160,7 +193,9 @@ def test_modules_import_each_other_in_no_circle() -> None:
 
 
 def test_folders_import_each_other_in_no_circle() -> None:
-    """A core domain's commands.py and tables.py import only base modules, so that any folder may import them."""
+    """A core domain's commands.py and tables.py import only base modules, so that any folder may import them.
+    A feature's feature.py is above all its folders.
+    """
     base = {"raftmft.core.command", "raftmft.core.layout", "raftmft.core.manifest"}
     imported = graph()
     declarations = {module for module in imported if re.fullmatch(r"raftmft\.core\..+\.(commands|tables)", module)}
@@ -168,7 +203,7 @@ def test_folders_import_each_other_in_no_circle() -> None:
 
     def folder(module: str) -> str:
         path = ROOT.parent / module.replace(".", "/")
-        is_separate = path.is_dir() or module.count(".") < 3 or module in declarations
+        is_separate = path.is_dir() or module.count(".") < 3 or module in declarations or path.name == "feature"
         return module if is_separate else module.rpartition(".")[0]
 
     folders: dict[str, set[str]] = {}
