@@ -170,9 +170,9 @@ async def status(site, meter):
 
 async def schedulers(site, meter):
     leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
-    for look in (RuleScheduler(site.machine, site, leader, dict, dict).look,
-                 PullScheduler(site.machine, site, leader, None).begin_due,
-                 ExpectationScheduler(site.state, site, bool).look):
+    rules = RuleScheduler(site.machine, site, leader, dict, dict)
+    for look in (rules.look, rules.report_expiries, PullScheduler(site.machine, site, leader, None).begin_due,
+                 ExpectationScheduler(site.state, site).look):
         with meter(look.__qualname__):
             await look(NOW_MS)
 

@@ -251,7 +251,7 @@ class BackupTargetsApi:
         await self._epoch.barrier()
         with trio.move_on_after(call.query.get("wait_ms", 0) / 1000):
             while not self._require_job(call.path["id"]).is_over:
-                await self._service.changed.wait()
+                await self._service.jobs.changed.wait()
         return await self._shown_job(self._require_job(call.path["id"]))
 
     def _require_job(self, number: int) -> Job:

@@ -85,9 +85,9 @@ class BackupFeature(Feature):
         machine, epoch, view = self._machine, node.epoch, node.view
         access = TargetAccess(machine, node.vault, node.settings, node.data_dir)
         uploader = Uploader(machine, epoch, node.links, access, node.local_chunks, node.fetcher)
-        self._service = BackupService(
-            RunServices(node.me, machine, epoch, node.driver, view, node.keys, node.in_use, uploader, node.snapshotter,
-                        node.checkpointer), node.state, node.links, access)
+        self._service = BackupService(node, RunServices(node.me, machine, epoch, node.driver, view, node.keys,
+                                                        node.in_use, uploader, node.snapshotter, node.checkpointer),
+                                      access)
         self.restoring = Restoring(node.me, node.state, epoch, node.links, view, node.restore_source, node.storage,
                                    node.space, node.fetcher, node.repair_mark, access, node.vault, node.logged.is_here,
                                    node.copies_on_any, node.repairer.check_all)

@@ -1,21 +1,20 @@
-"""The leader's part: starts the jobs that are due, and moves jobs away from members that are gone."""
+"""The leader's part: starts the jobs that are due, and chooses their members."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 
-from raftmft.core.backup.commands import BackupAssign, BackupBegin, BackupRewind
+from raftmft.core.backup.commands import BackupBegin, BackupRewind
 from raftmft.core.backup.jobs import PRUNE, RUN
 from raftmft.core.backup.targets import Target
 from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
-from raftmft.errors import RaftmftError
-from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.jobs import available_members
+from raftmft.node.runtime.tasks import Task, every
 from raftmft.raft.driver import RaftDriver
-from raftmft.wakeups import beat
 
 LOOK_EVERY_S = 1.0
 PRUNE_EVERY_MS = 3600_000
@@ -50,39 +49,21 @@ def rewind(target: Target, now: int) -> BackupRewind | None:
 
 
 class BackupScheduler:
-    """Runs on every member, and acts only on the leader."""
+    """Starts jobs on schedule, and chooses the member for each job."""
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
         self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
 
-    async def run(self) -> None:
-        """Checks every second until cancelled."""
-        while True:
-            await beat(LOOK_EVERY_S)
-            if self._driver.status().role == "leader":
-                with suppress(RaftmftError):  # The next round checks everything again.
-                    await self._reassign()
-                    await self.begin_due(self._driver.cluster_time_ms())
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("backup-schedules", lambda: self.begin_due(self._driver.cluster_time_ms()), every(LOOK_EVERY_S),
+                     leader_only=True)]
 
-    def coordinator(self, target: str, gone: frozenset[str] = frozenset()) -> str:
+    def coordinator(self, target: str) -> str:
         """Chooses the member for a job: preferably the previous one, whose cache is current. Raises RaftmftError."""
-        able = [row.id for row in self._view.members()
-                if row.stores and row.joined and row.id not in gone and self._view.is_here(row.id)]
-        if not able:
-            raise RaftmftError("no member that stores content is available; see raftmft status")
+        able = available_members(self._view, self._driver, omits_draining=False)
         recent = [job.member for job in self._machine.backups.jobs(target) if job.member in able]
         return recent[-1] if recent else able[0]
-
-    def _gone(self) -> frozenset[str]:
-        return frozenset([*(member for member, silent_s in self._view.dead().items() if silent_s >= DEAD_AFTER_S),
-                          *(member for member, silent_s in self._driver.status().contacts.items()
-                            if silent_s >= CUT_OFF_AFTER_S)])
-
-    async def _reassign(self) -> None:
-        for job in self._machine.backups.running():
-            row, gone = self._machine.members.get(job.member), self._gone()
-            if row is None or row.epoch != job.epoch or row.id in gone:
-                await self._epoch.execute(BackupAssign(job.id, job.attempt, self.coordinator(job.target, gone)))
 
     async def begin_due(self, now: int) -> None:
         """Starts the jobs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
@@ -95,5 +76,5 @@ class BackupScheduler:
                 continue
             if all(running.target != target.name for running in backups.running()):
                 kind, due_ms = job
-                await self._epoch.execute(BackupBegin(target.name, kind, self.coordinator(target.name, self._gone()),
+                await self._epoch.execute(BackupBegin(target.name, kind, self.coordinator(target.name),
                                                       _ARGUMENTS[kind], due_ms))

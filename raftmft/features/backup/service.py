@@ -4,18 +4,12 @@ from __future__ import annotations
 
 import json
 import logging
-from contextlib import suppress
-from dataclasses import asdict
 from typing import Any
 
-import trio
-
-from raftmft.cluster.links import PeerLinks
 from raftmft.core.backup import commands
-from raftmft.core.backup.commands import BackupClaimed, BackupEnd
+from raftmft.core.backup.commands import BackupAssign, BackupClaimed, BackupEnd
 from raftmft.core.backup.jobs import PRUNE, VERIFY, Job
 from raftmft.core.backup.targets import Target
-from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.features.backup import maintenance
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.agent import Agent
@@ -23,17 +17,14 @@ from raftmft.features.backup.progress import JobResult, Progress
 from raftmft.features.backup.run import BackupRun, RunServices
 from raftmft.features.backup.schedule import BackupScheduler
 from raftmft.logs.lines import fields
-from raftmft.node.runtime.state import ReplicatedState
-from raftmft.node.runtime.tasks import Task
+from raftmft.node.runtime.jobs import Assignment, JobKind, JobNode, JobRunner
+from raftmft.node.runtime.tasks import Task, note_run
 
 log = logging.getLogger(__name__)
 
-OPERATION = "backup.progress"
 CLAIM = "raftmft.features.backup.tasks.ownership:claim"
-ASK_LIMIT_S = 2.0
-LOOK_EVERY_S = 5.0
-"""A new boot epoch and an installed snapshot change the assignments without a backup command."""
-AGAIN_S = 1.0
+MAX_INTERRUPTIONS = 100
+"""A first backup can take days, and continues where it was interrupted."""
 _COMMANDS = (commands.BackupBegin, commands.BackupAssign, commands.BackupEnd, commands.BackupCancel,
              commands.BackupTargetSet, commands.BackupTargetRemove)
 
@@ -41,82 +32,61 @@ _COMMANDS = (commands.BackupBegin, commands.BackupAssign, commands.BackupEnd, co
 class BackupService:
     """This member's part in backups."""
 
-    def __init__(self, services: RunServices, state: ReplicatedState, links: PeerLinks, access: TargetAccess) -> None:
-        self._node, self._links, self._machine, self.access = services, links, services.machine, access
+    def __init__(self, node: JobNode, services: RunServices, access: TargetAccess) -> None:
+        self._services, self._machine, self.access = services, services.machine, access
         self.scheduler = BackupScheduler(services.machine, services.epoch, services.driver, services.view)
-        self._attempts: dict[tuple[int, int], tuple[trio.CancelScope, Progress]] = {}
-        self.changed = trio.Event()
-        """Is set, and then replaced, whenever a target or a job changes."""
-        state.subscribe(self._applied, _COMMANDS)
-        links.handle(OPERATION, self._answer)
+        self.jobs = JobRunner(JobKind(
+            name="backup", noun="job", commands=_COMMANDS, new_progress=Progress, begin=self._begin,
+            assignments=lambda: [Assignment(job.id, job.attempt, job.member, job.epoch)
+                                 for job in self._machine.backups.running()],
+            reassign=self._reassign, fail=lambda one, error: BackupEnd(one.job, one.attempt, error),
+            max_interruptions=MAX_INTERRUPTIONS), node)
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
-        return [Task("backup-jobs", self._run), Task("backup-schedules", self.scheduler.run),
-                Task("backup-uploads", self._node.uploader.run)]
-
-    async def _run(self) -> None:
-        self._attempts.clear()
-        targets: set[str] | None = None
-        async with trio.open_nursery() as nursery:
-            while True:
-                changed = self.changed
-                self._follow_assignments(nursery)
-                if targets != (targets := {target.name for target in self._machine.backups.targets()}):
-                    await self.access.clean_up()
-                with trio.move_on_after(LOOK_EVERY_S):
-                    await changed.wait()
+        return [*self.jobs.tasks(), *self.scheduler.tasks(), Task("backup-uploads", self._services.uploader.run),
+                Task("backup-cleanup", self._clean_up)]
 
     async def progress_of(self, job: Job) -> dict[str, Any] | None:
         """Returns the fields of a running job's Progress, or None if its member does not report any."""
-        question = {"job": job.id, "attempt": job.attempt}
-        with suppress(RaftmftError, KeyError, TypeError, ValueError):
-            answer: Any = (await self._answer(job.member, question) if job.member == self._node.me else
-                           await self._links.request(job.member, OPERATION, question, timeout_s=ASK_LIMIT_S))
-            return asdict(Progress(str(answer["phase"]), int(answer["done"]), int(answer["total"]),
-                                   str(answer["unit"])))
-        return None
+        return await self.jobs.progress_of(job.member, job.id, job.attempt)
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, Any] | None:
-        wanted = args.get("job"), args.get("attempt")
-        return next((asdict(progress) for key, (_, progress) in self._attempts.items() if key == wanted), None)
+    async def _clean_up(self) -> None:
+        targets: set[str] | None = None
+        while True:
+            changed = self.jobs.changed
+            if targets != (targets := {target.name for target in self._machine.backups.targets()}):
+                await self.access.clean_up()
+                note_run()
+            await changed.wait()
 
-    def _applied(self, *_: object) -> None:
-        self.changed.set()
-        self.changed = trio.Event()
+    def _reassign(self, one: Assignment) -> BackupAssign:
+        job = self._machine.backups.job(one.job)
+        return BackupAssign(one.job, one.attempt, self.scheduler.coordinator(job.target if job else ""))
 
-    def _follow_assignments(self, nursery: trio.Nursery) -> None:
-        node = self._node
-        mine = {(job.id, job.attempt): job for job in self._machine.backups.running()
-                if job.member == node.me and job.epoch == node.epoch.number and node.epoch.is_valid}
-        for key in self._attempts.keys() - mine.keys():
-            self._attempts.pop(key)[0].cancel()
-        for key in mine.keys() - self._attempts.keys():
-            self._attempts[key] = trio.CancelScope(), Progress()
-            nursery.start_soon(self._attempt, mine[key], *self._attempts[key])
+    def _begin(self, one: Assignment, progress: Progress) -> _Attempt | None:
+        job = self._machine.backups.job(one.job)
+        if job is None or not self._machine.backups.is_current(one.job, one.attempt):
+            return None
+        return _Attempt(self._services, self.access, job, progress)
 
-    async def _attempt(self, job: Job, scope: trio.CancelScope, progress: Progress) -> None:
-        with scope:
-            log.info("%s begins: job %d, attempt %d", _title(job), job.id, job.attempt, extra=fields(index=job.id))
-            try:
-                result = await self._perform(job, progress)
-            except (RaftmftError, OSError) as error:
-                if isinstance(error, NotApplied | OutcomeUnknown) or not self._node.view.has_quorum():
-                    return await self._try_again(job)
-                result = JobResult(str(error))
-            await self._report(job, result)
 
-    async def _try_again(self, job: Job) -> None:
-        """Makes `run` start the attempt again, because an election or an outage of the cluster has interrupted it."""
-        await trio.sleep(AGAIN_S)
-        while not self._node.view.has_quorum():
-            await trio.sleep(AGAIN_S)
-        self._attempts.pop((job.id, job.attempt), None)
-        self._applied()
+class _Attempt:
+    """A backup, verification or prune on this member."""
+
+    def __init__(self, services: RunServices, access: TargetAccess, job: Job, progress: Progress) -> None:
+        self._node, self._machine, self._access = services, services.machine, access
+        self._job, self._progress, self._result = job, progress, JobResult()
+
+    async def perform(self) -> None:
+        job = self._job = self._machine.backups.job(self._job.id) or self._job
+        log.info("%s begins: job %d, attempt %d", _title(job), job.id, job.attempt, extra=fields(index=job.id))
+        self._progress.begin("starting")
+        self._result = await self._perform(job, self._progress)
 
     async def _perform(self, job: Job, progress: Progress) -> JobResult:
-        target = self.access.require(job.target)
-        async with self.access.open(target.name) as agent:
+        target = self._access.require(job.target)
+        async with self._access.open(target.name) as agent:
             if job.kind == VERIFY:
                 return await maintenance.verify(self._machine, job, target, agent, progress)
             await self._claim(target, agent)
@@ -131,19 +101,14 @@ class BackupService:
         if target.owner != settings.cluster_id:
             await self._node.epoch.value(BackupClaimed(target.name))
 
-    async def _report(self, job: Job, result: JobResult) -> None:
-        """Commits the end of the job. It retries until the attempt is cancelled, which its own end also does."""
+    async def conclude(self, error: Exception | None) -> BackupEnd:
+        job, result = self._job, self._result if error is None else JobResult(str(error) or type(error).__name__)
         if result.error:
             log.error("%s failed: %s", _title(job), result.error, extra=fields(index=job.id))
         else:
             log.info("%s succeeded: %s", _title(job), result.summary, extra=fields(index=job.id))
-        end = BackupEnd(job.id, job.attempt, result.error, result.summary, json.dumps(result.result),
-                        result.good_snapshot, result.good_ms, result.damaged)
-        while True:
-            with suppress(RaftmftError):
-                await self._node.epoch.execute(end)
-                return
-            await trio.sleep(AGAIN_S)
+        return BackupEnd(job.id, job.attempt, result.error, result.summary, json.dumps(result.result),
+                         result.good_snapshot, result.good_ms, result.damaged)
 
 
 def _title(job: Job) -> str:

@@ -15,6 +15,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.batches import MAX_BATCH_CHUNKS
+from raftmft.node.runtime.asking import contained
 from raftmft.node.runtime.epoch import Epoch
 
 OPERATION = "backup.upload"
@@ -35,7 +36,7 @@ class Uploader:
         self._nursery: trio.Nursery | None = None
         self._agents: dict[_Attempt, Agent] = {}
         self._starting = trio.Lock()
-        links.handle(OPERATION, self._asked)
+        links.handle(OPERATION, contained(self._asked))
 
     async def run(self) -> None:
         """Keeps the processes for other members' runs, until cancelled."""

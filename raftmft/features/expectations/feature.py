@@ -48,8 +48,7 @@ class ExpectationsFeature(Feature):
 
     def tasks(self) -> list[Task]:
         node = self._node
-        scheduler = ExpectationScheduler(node.state, node.epoch, node.is_leader, node.driver.cluster_time_ms)
-        return [Task("expected-files", scheduler.run)]
+        return ExpectationScheduler(node.state, node.epoch, node.driver.cluster_time_ms).tasks()
 
     def operations(self) -> list[Operation]:
         return ExpectationsApi(self._node.state, self._node.epoch).operations()

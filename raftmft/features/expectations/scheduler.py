@@ -18,12 +18,12 @@ from raftmft.core.expectations.commands import ExpectationDue, ExpectationSet, E
 from raftmft.core.expectations.records import Expectation
 from raftmft.core.expectations.registry import MAX_STEP_BACK_MS
 from raftmft.core.identity.commands import PlanStep
-from raftmft.errors import RaftmftError
 from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import Task
 from raftmft.text.display import counted
 from raftmft.wakeups import beat
 
@@ -39,11 +39,10 @@ MAX_TICKS = 10
 
 
 class ExpectationScheduler:
-    """Runs on every member, and acts only while `is_leader` returns True. `clock` returns Unix milliseconds."""
+    """Checks the deadlines in rounds. `clock` returns Unix milliseconds."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, is_leader: Callable[[], bool],
-                 clock: Callable[[], int] = now_ms) -> None:
-        self._machine, self._epoch, self._is_leader, self._clock = state.machine, epoch, is_leader, clock
+    def __init__(self, state: ReplicatedState, epoch: Epoch, clock: Callable[[], int] = now_ms) -> None:
+        self._machine, self._epoch, self._clock = state.machine, epoch, clock
         self._expectations = state.machine.expectations
         self._changed = trio.Event()
         self._clock_checked_ms = 0
@@ -51,16 +50,15 @@ class ExpectationScheduler:
         state.subscribe(lambda *_: self._changed.set(), (ExpectationSet, PlanStep))
         state.on_installed(lambda: self._changed.set())
 
-    async def run(self) -> None:
-        """Checks every second while an expectation is enabled, until cancelled."""
-        while True:
-            await beat(LOOK_EVERY_S)
-            if not self._expectations.store.is_any_enabled:
-                self._changed = trio.Event()
-                await self._changed.wait()
-            elif self._is_leader():
-                with suppress(RaftmftError):  # The next round checks everything again.
-                    await self.look(self._clock())
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("expected-files", lambda: self.look(self._clock()), self._until_next_round, leader_only=True)]
+
+    async def _until_next_round(self) -> None:
+        await beat(LOOK_EVERY_S)
+        while not self._expectations.store.is_any_enabled:
+            self._changed = trio.Event()
+            await self._changed.wait()
 
     async def look(self, now: int) -> None:
         """Proposes what is due at `now`, in Unix milliseconds. A paused cluster does so when it is resumed."""

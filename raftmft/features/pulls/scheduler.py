@@ -1,23 +1,22 @@
-"""The leader's part: starts the runs that are due, and moves runs away from members that are gone or draining."""
+"""The leader's part: starts the runs that are due, and chooses their members."""
 
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import suppress
 
 from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pulls.commands import PullAssign, PullBegin, PullRewind
+from raftmft.core.pulls.commands import PullBegin, PullRewind
 from raftmft.core.pulls.jobs import Job
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls.health import next_run
-from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.jobs import available_members
+from raftmft.node.runtime.tasks import Task, every
 from raftmft.node.runtime.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
-from raftmft.wakeups import beat
 
 LOOK_EVERY_S = 1.0
 MAX_UNFINISHED_RUNS = 1000
@@ -32,44 +31,27 @@ def rewind(job: Job, now: int) -> PullRewind | None:
 
 
 class PullScheduler:
-    """Runs on every member, and acts only on the leader."""
+    """Starts runs on schedule, and chooses the member for each run."""
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
         self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
         self._timetable = Timetable(machine.pulls.changed_since)
 
-    async def run(self) -> None:
-        """Checks every second until cancelled."""
-        while True:
-            await beat(LOOK_EVERY_S)
-            if self._driver.status().role == "leader" and not self._machine.settings.is_paused:
-                with suppress(RaftmftError):  # The next round checks everything again.
-                    await self._reassign()
-                    await self.begin_due(self._driver.cluster_time_ms())
-            else:
-                self._timetable.clear()
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("pull-schedules", self._round, every(LOOK_EVERY_S), leader_only=True,
+                     on_standby=self._timetable.clear)]
+
+    async def _round(self) -> None:
+        if not self._machine.settings.is_paused:
+            await self.begin_due(self._driver.cluster_time_ms())
 
     def choose_member(self) -> str:
         """Returns the available member with the fewest runs. Raises RaftmftError."""
-        if not (available := [member for member in self._available() if self._view.is_here(member)]):
-            raise RaftmftError("no member that stores content is available to run the job; see raftmft status")
+        available = available_members(self._view, self._driver, omits_draining=True)
         runs, loads = Counter(one.member for one in self._machine.pulls.assignments()), self._view.loads()
         # A member that is still starting, or has lost its quorum, comes last.
         return min(available, key=lambda member: (not loads.get(member, {}).get("has_quorum"), runs[member]))
-
-    def _available(self) -> list[str]:
-        """Returns the members that may have runs."""
-        gone = {member for member, silent_s in self._view.dead().items() if silent_s >= DEAD_AFTER_S}
-        gone |= {member for member, silent_s in self._driver.status().contacts.items() if silent_s >= CUT_OFF_AFTER_S}
-        gone |= {member for member, load in self._view.loads().items() if load["mode"] == "draining"}
-        return [row.id for row in self._view.members() if row.stores and row.mode != "draining" and row.id not in gone]
-
-    async def _reassign(self) -> None:
-        assignments = self._machine.pulls.assignments()
-        available = self._available() if assignments else []
-        for one in assignments:
-            if one.member not in available or self._machine.members.epoch(one.member) != one.epoch:
-                await self._epoch.execute(PullAssign(one.run, one.attempt, self.choose_member()))
 
     async def begin_due(self, now: int) -> None:
         """Starts the runs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""

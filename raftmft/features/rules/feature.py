@@ -71,7 +71,7 @@ class RulesFeature(Feature):
         self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.dead, node.certificate_expiries)
 
     def tasks(self) -> list[Task]:
-        return [Task("rule-events", self._delivery.run), Task("rule-schedules", self._scheduler.run),
+        return [Task("rule-events", self._delivery.run), *self._scheduler.tasks(),
                 Task("inspections", self.inspector.run)]
 
     def operations(self) -> list[Operation]:

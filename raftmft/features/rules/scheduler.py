@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from itertools import product
@@ -26,10 +25,11 @@ from raftmft.core.rules.commands import EventsTake, Happened, RuleRewind
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWOUND, SCHEDULE
-from raftmft.errors import RaftmftError
 from raftmft.features.backup.health import PROBLEMS, health_of
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.jobs import dead_members, lost_members
+from raftmft.node.runtime.tasks import Task, every
 from raftmft.node.runtime.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
@@ -39,15 +39,13 @@ TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
 ON_TIME_MS = 60_000
 SOON_MS = 14 * 86_400_000
-DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
-"""Seconds without a Raft acknowledgment until a member's events move: if gossip reports it dead, and otherwise."""
 _EXPIRIES = """SELECT name, (SELECT json_extract(fields, '$.expires') FROM terms WHERE kind = 'user' AND name = u.name),
     (SELECT json_group_object(fingerprint, expires_ms) FROM user_keys WHERE uid = u.uid AND expires_ms BETWEEN 1 AND ?2)
     FROM users u WHERE name > ?1 ORDER BY name"""
 
 
 class RuleScheduler:
-    """Runs on every member. Only the leader acts, except that each member checks its own certificates.
+    """The leader creates the events, except that each member checks its own certificates.
 
     `dead` returns the members that gossip reports dead, with the seconds since their last Raft acknowledgment. `ends_s`
     returns the expiry times of this host's other certificates, by description.
@@ -59,35 +57,34 @@ class RuleScheduler:
         self._ends_at = float("-inf")
         self._timetable = Timetable(machine.rules.all.changed_since)
 
-    async def run(self) -> None:
-        """Checks every second until cancelled."""
-        while True:
-            await beat(LOOK_EVERY_S)
-            if self._machine.rules.exist or not self._machine.tombstones.is_empty():
-                with suppress(RaftmftError):  # The next round checks everything again.
-                    await self.look(self._driver.cluster_time_ms())
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        now = self._driver.cluster_time_ms
+        return [Task("rule-schedules", lambda: self.look(now()), every(LOOK_EVERY_S), leader_only=True,
+                     on_standby=self._timetable.clear),
+                Task("rule-expiries", lambda: self.report_expiries(now()), self._until_expiries_are_due)]
 
     async def look(self, now: int) -> None:
-        """Proposes the events that are due at `now`, in Unix milliseconds."""
-        machine, status = self._machine, self._driver.status()
-        leads = status.role == "leader"
-        gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
-        if leads:
-            if machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
-                await self._epoch.execute(TombstonesExpire(now))
-            await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
-                                                if silent_s >= CUT_OFF_AFTER_S})
+        """Proposes the events that are due at `now`, in Unix milliseconds, except for expiries."""
+        machine = self._machine
+        if not machine.tombstones.is_empty() and machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
+            await self._epoch.execute(TombstonesExpire(now))
+        if not machine.rules.exist:
+            return
+        await self._reassign_events(lost_members(self._dead(), self._driver.status().contacts))
         if machine.settings.is_paused:  # What is still true when the cluster is resumed is reported then.
             return
-        if machine.rules.has(EXPIRY) and trio.current_time() >= self._ends_at:
-            self._ends_at = trio.current_time() + ENDS_EVERY_S
-            await self._report_expiries(now, leads)
-        if leads and machine.rules.has(SCHEDULE):
+        if machine.rules.has(SCHEDULE):
             await self._timetable.visit_due(now, partial(self._start_run, now), level=machine.settings.level)
         else:
             self._timetable.clear()
-        if leads:
-            await self._report([*self._deaths(gone), *self._backup_problems(now)], Walk())
+        await self._report([*self._deaths(dead_members(self._dead())), *self._backup_problems(now)], Walk())
+
+    async def _until_expiries_are_due(self) -> None:
+        await trio.sleep_until(self._ends_at)
+        while not self._machine.rules.has(EXPIRY) or self._machine.settings.is_paused:
+            await beat(LOOK_EVERY_S)
+        self._ends_at = trio.current_time() + ENDS_EVERY_S
 
     async def _report(self, news: Iterable[Happened], walk: Walk) -> None:
         async for one in walk.over(news, QUERY_COST):
@@ -128,8 +125,9 @@ class RuleScheduler:
                 yield Happened(rule.name, BACKUP_FAILED, f"{BACKUP_FAILED} {health.target.name} {kind}",
                                health.target.added_ms if kind in texts else 0, texts.get(kind, ""))
 
-    async def _report_expiries(self, now: int, leads: bool) -> None:
-        machine, walk = self._machine, Walk()
+    async def report_expiries(self, now: int) -> None:
+        """Proposes the events for this host's certificates, and on the leader for everything else that expires soon."""
+        machine, walk, leads = self._machine, Walk(), self._driver.status().role == "leader"
         ends = {what: int(1000 * end_s) for what, end_s in self._ends_s().items()}
         if leads:
             ends |= {f"the certificate of {row.name}": row.not_after_ms for row in machine.certificates.list()

@@ -1,4 +1,4 @@
-"""Sends one request to several members at the same time, which may include this one."""
+"""Requests between members: asking several at the same time, and answering without a risk to the links."""
 
 from __future__ import annotations
 
@@ -9,6 +9,23 @@ import trio
 
 from raftmft.cluster.links import UNKNOWN_REQUEST, PeerLinks
 from raftmft.errors import RaftmftError
+from raftmft.node.runtime.tasks import contain
+from raftmft.wire.frames import NONSENSE
+
+Answer = Callable[[str, dict[str, Any]], Awaitable[Any]]
+
+
+def contained(answer: Answer) -> Answer:
+    """Wraps a feature's handler of a request, so that a bug fails that request instead of stopping the node."""
+    async def guarded(member: str, args: dict[str, Any]) -> Any:
+        try:
+            return await answer(member, args)
+        except (RaftmftError, *NONSENSE):  # the links report these to the member that asked
+            raise
+        except Exception as error:
+            raise RaftmftError(contain(error, f"a request from {member}")) from None
+
+    return guarded
 
 
 class MemberRequest:
@@ -17,8 +34,7 @@ class MemberRequest:
     `needs_upgrade` is the error for a member whose version does not know the request.
     """
 
-    def __init__(self, me: str, links: PeerLinks, operation: str,
-                 answer: Callable[[str, dict[str, Any]], Awaitable[Any]], needs_upgrade: str = "") -> None:
+    def __init__(self, me: str, links: PeerLinks, operation: str, answer: Answer, needs_upgrade: str = "") -> None:
         self._me, self._links, self._operation = me, links, operation
         self._answer, self._needs_upgrade = answer, needs_upgrade
         links.handle(operation, answer)

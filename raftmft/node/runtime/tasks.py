@@ -48,13 +48,15 @@ class Task:
     after each round. With `wait`, `run` performs one round, and is called each time that `wait` returns. A round that
     raises RaftmftError, for example during an election, is not a failure: the next round checks everything again.
 
-    `leader_only` skips the rounds while this member is not the leader. A round is not interrupted by an election.
+    `leader_only` skips the rounds while this member is not the leader, and calls `on_standby` instead. A round is not
+    interrupted by an election.
     """
 
     name: str
     run: Callable[[], Awaitable[object]]
     wait: Callable[[], Awaitable[object]] | None = None
     leader_only: bool = False
+    on_standby: Callable[[], None] = lambda: None
     essential: bool = False
 
     def __post_init__(self) -> None:
@@ -199,6 +201,7 @@ class TaskRunner:
         while True:
             await wait()
             if task.leader_only and not self._is_leader():
+                task.on_standby()
                 reporter.set_state(STANDBY)
                 continue
             try:

@@ -19,7 +19,7 @@ from tests.support.repository.servers import Sshd
 from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.timings({"features.pulls.scheduler.LOOK_EVERY_S": 0.2,
-                                  "features.pulls.scheduler.DEAD_AFTER_S": 1.0})
+                                  "node.runtime.jobs.TAKEOVER_EVERY_S": 0.2, "node.runtime.jobs.DEAD_AFTER_S": 1.0})
 MIB = 1 << 20
 
 

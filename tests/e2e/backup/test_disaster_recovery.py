@@ -31,7 +31,7 @@ from tests.support.cluster.keys import keys
 from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy
 from tests.support.repository.servers import private_file
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"features.rules.scheduler.DEAD_AFTER_S": 0.5})
+pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5})
 PASSWORD = "a password for this test only"
 LARGE_BYTES = (65 << 20) + 1
 """Needs an index chunk, and fills several packs."""

@@ -192,7 +192,9 @@ async def test_successive_leaders_report_once(w):
     driver = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
     down = {"id-n2": 5.0}
     for days, dead in ((0, {}), (1, down), (1, down), (-9, {}), (4, {}), (4, down), (4, down)):
-        await RuleScheduler(w.machine, w, driver, dead.copy, dict).look(NOW_MS + days * DAY_MS)
+        leader = RuleScheduler(w.machine, w, driver, dead.copy, dict)
+        await leader.report_expiries(NOW_MS + days * DAY_MS)
+        await leader.look(NOW_MS + days * DAY_MS)
     assert [event.facts["detail"] for event in w.machine.events.page()][::-1] == [
         "2023-11-15T05:30:00Z", "the member n2 is down", "the account ann ends at 2023-12-01T00:00:00Z",
         "2023-11-18T05:30:00Z", "the member n2 is down"]

@@ -28,7 +28,7 @@ class Expecting(Ruled):
         self.leader = self.new_leader()
 
     def new_leader(self):
-        return ExpectationScheduler(ReplicatedState(self.machine), self, lambda: True)
+        return ExpectationScheduler(ReplicatedState(self.machine), self)
 
     async def execute(self, command):
         return self.apply(command)

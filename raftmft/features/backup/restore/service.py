@@ -24,6 +24,7 @@ from raftmft.features.backup.restore.copier import MAX_NAMED, Copier, Share
 from raftmft.features.backup.restore.source import BackupSource
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.asking import contained
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_error, note_run
@@ -57,7 +58,7 @@ class RestoreService:
         self._source, self._copier, self._has_space, self._files_of = source, copier, has_space, files_of
         self._others: dict[str, Share] = {}
         self._rate, self._bytes_per_s = GrowthRate(), 0.0
-        links.handle(OPERATION, self._answer)
+        links.handle(OPERATION, contained(self._answer))
 
     async def run(self) -> None:
         """Collects the progress and ends each restore, until cancelled."""
