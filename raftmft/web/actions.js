@@ -19,14 +19,14 @@
 //              `key={other}` sends another value, and `key=text` sends a constant
 
 import { BACKUPS } from "./actions/backups.js";
-import { CONNECTION_ACTIONS } from "./actions/connections.js";
+import { CONNECTION_ACTIONS } from "./features/connections/actions.js";
 import { DIRECTORIES } from "./actions/directories.js";
 import { DOCUMENTS } from "./actions/documents.js";
 import { EVENT_ACTIONS } from "./actions/events.js";
-import { EXPECTATION_ACTIONS } from "./actions/expectations.js";
+import { EXPECTATION_ACTIONS } from "./features/expectations/actions.js";
 import { admin } from "./actions/fields.js";
 import { MEMBERS } from "./actions/members.js";
-import { PULL_JOB_ACTIONS } from "./actions/pull-jobs.js";
+import { PULL_JOB_ACTIONS } from "./features/pull-jobs/actions.js";
 import { RETENTION } from "./actions/retention.js";
 import { RULE_ACTIONS } from "./actions/rules.js";
 import { SECURITY } from "./actions/security.js";

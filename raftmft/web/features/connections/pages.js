@@ -1,12 +1,12 @@
 // The pages for connections to partners' servers: all of them, and one.
 
-import { useAnswer } from "../api.js";
-import { quoted } from "../format.js";
-import { html } from "../preact.js";
-import { T } from "../texts.js";
+import { useAnswer } from "../../api.js";
+import { quoted } from "../../format.js";
+import { html } from "../../preact.js";
+import { T } from "../../texts.js";
 import {
   badge, buttons, code, emptyState, errorNotice, facts, link, Loaded, pageActions, Table, text, when,
-} from "../widgets.js";
+} from "../../widgets.js";
 
 const WORDS = T.connections;
 const MAX_PROBLEMS = 5;

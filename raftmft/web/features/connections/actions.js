@@ -1,9 +1,9 @@
 // Actions on connections. Each kind of connection has its own forms, which test the settings before they are saved.
 
-import { TestReport } from "../connection-test.js";
-import { html } from "../preact.js";
-import { T } from "../texts.js";
-import { admin, field, file, flag, folded, linesOf, needed, secret } from "./fields.js";
+import { TestReport } from "./test-report.js";
+import { html } from "../../preact.js";
+import { T } from "../../texts.js";
+import { admin, field, file, flag, folded, linesOf, needed, secret } from "../../actions/fields.js";
 
 const clearable = (name, option, more) => field(name, option, { emptied: "none", ...more });
 const password = field("password", "--password-file FILE", secret);

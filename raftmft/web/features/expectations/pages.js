@@ -1,14 +1,14 @@
 // The pages for expected files: all expectations with their misses, and one expectation.
 
-import { DAYS } from "../actions/expectations.js";
-import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
-import { html } from "../preact.js";
-import { T } from "../texts.js";
+import { DAYS } from "./actions.js";
+import { useAnswer } from "../../api.js";
+import { quoted, size } from "../../format.js";
+import { html } from "../../preact.js";
+import { T } from "../../texts.js";
 import {
   badge, buttons, emptyState, errorNotice, facts, Filter, Input, link, Loaded, pageActions, pager, section, Table, text,
   when,
-} from "../widgets.js";
+} from "../../widgets.js";
 
 const WORDS = T.expectations;
 const UNITS = [[86400, "d"], [3600, "h"], [60, "m"], [1, "s"]];

@@ -2,16 +2,16 @@
 //
 // Runs and progress come from the live status. Polling the API instead would keep an idle sign-in from expiring.
 
-import { mayDo } from "../actions.js";
-import { subjectOf } from "../actions/pull-jobs.js";
-import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
-import { html, Panel, useContext, useRef } from "../preact.js";
-import { T } from "../texts.js";
+import { mayDo } from "../../actions.js";
+import { subjectOf } from "./actions.js";
+import { useAnswer } from "../../api.js";
+import { quoted, size } from "../../format.js";
+import { html, Panel, useContext, useRef } from "../../preact.js";
+import { T } from "../../texts.js";
 import {
   badge, buttons, code, emptyState, errorNotice, facts, Filter, Input, link, Loaded, PAGE_ROWS, pageActions, pager,
   section, Table, text, tonedBadge, when,
-} from "../widgets.js";
+} from "../../widgets.js";
 
 const WORDS = T.pullJobs;
 const FILE_STATES = ["taken", "held", "removed", "refused", "skipped", "failed"];

@@ -1,7 +1,7 @@
 // Actions on pull jobs, their runs and the records of their files.
 
-import { T } from "../texts.js";
-import { admin, fieldsOf, needed, operator } from "./fields.js";
+import { T } from "../../texts.js";
+import { admin, fieldsOf, needed, operator } from "../../actions/fields.js";
 
 /** The fields whose names in the API already have other labels in the panel. */
 const RENAMED = {

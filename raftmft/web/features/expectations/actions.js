@@ -1,6 +1,6 @@
 // Actions on expected files and their misses.
 
-import { bytes, field, file, flag, folded, linesOf, list, needed, operator, period, picker, whole } from "./fields.js";
+import { bytes, field, file, flag, folded, linesOf, list, needed, operator, period, picker, whole } from "../../actions/fields.js";
 
 export const DAYS = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const MAX_HOLIDAY_FILE_BYTES = 2 << 20;

@@ -1,10 +1,10 @@
 // The steps of a connection's test, and what to do about the one that failed.
 
-import { announce } from "./forms/input.js";
-import { sentence } from "./phrases.js";
-import { html } from "./preact.js";
-import { T } from "./texts.js";
-import { badge, code, text } from "./widgets/values.js";
+import { announce } from "../../forms/input.js";
+import { sentence } from "../../phrases.js";
+import { html } from "../../preact.js";
+import { T } from "../../texts.js";
+import { badge, code, text } from "../../widgets/values.js";
 
 const WORDS = T.connections;
 
