@@ -112,6 +112,8 @@ class Feature:
     """The configuration that an export does not contain."""
     forms: ClassVar[Mapping[str, type[Resource]]] = {}
     """The models from which the panel builds forms."""
+    panel: ClassVar[str] = ""
+    """Its directory in web/features, which contains pages.js, actions.js, texts.js and style.css."""
     gauges: ClassVar[Mapping[str, str]] = {}
     counters: ClassVar[Mapping[str, str]] = {}
     """The help text of each metric, by its name without the prefix `raftmft_`."""

@@ -1,4 +1,5 @@
-// Every action of the panel, with its API route and the equivalent command. Each area has a file in actions/.
+// Every action of the panel, with its API route and the equivalent command. Each area has a file in actions/,
+// or in its directory below features/.
 //
 // An action's values come from its subject (the row or page that it was started from) and from its fields.
 // A {name} in `route` or `command` is replaced by the value of that name. An action can have these properties:
@@ -19,36 +20,32 @@
 //              `key={other}` sends another value, and `key=text` sends a constant
 
 import { BACKUPS } from "./actions/backups.js";
-import { CONNECTION_ACTIONS } from "./features/connections/actions.js";
 import { DIRECTORIES } from "./actions/directories.js";
 import { DOCUMENTS } from "./actions/documents.js";
 import { EVENT_ACTIONS } from "./actions/events.js";
-import { EXPECTATION_ACTIONS } from "./features/expectations/actions.js";
 import { admin } from "./actions/fields.js";
 import { MEMBERS } from "./actions/members.js";
-import { PULL_JOB_ACTIONS } from "./features/pull-jobs/actions.js";
 import { RETENTION } from "./actions/retention.js";
 import { RULE_ACTIONS } from "./actions/rules.js";
 import { SECURITY } from "./actions/security.js";
 import { SHARING } from "./actions/sharing.js";
 import { USERS } from "./actions/users.js";
+import { FEATURES } from "./features/actions.js";
 
 export { MANAGER, mayDo } from "./actions/fields.js";
 export { asTrial, commandOf, impactInput, impactOf, perform, typedOf } from "./actions/perform.js";
 
 export const ACTIONS = {
   ...BACKUPS,
-  ...CONNECTION_ACTIONS,
   ...DIRECTORIES,
   ...DOCUMENTS,
   ...EVENT_ACTIONS,
-  ...EXPECTATION_ACTIONS,
   ...MEMBERS,
-  ...PULL_JOB_ACTIONS,
   ...RETENTION,
   ...SECURITY,
   ...SHARING,
   ...USERS,
+  ...Object.assign({}, ...FEATURES.map((feature) => feature.ACTIONS)),
 
   ...RULE_ACTIONS,
   ruleRemove: admin("DELETE /rules/{name}", "rule remove {name}", { confirm: "name", leadsTo: "rules",

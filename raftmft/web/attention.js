@@ -1,13 +1,13 @@
 // What needs attention apart from the cluster's health: the list, the front page's summary, and the header's badge.
 
 import { mayDo } from "./actions.js";
+import { FEATURES } from "./features/pages.js";
 import { backupWarnings } from "./pages/backups.js";
 import { html, Panel, useContext } from "./preact.js";
 import { sentence, T } from "./texts.js";
-import { badge, href, icon, link, text, tonedBadge } from "./widgets.js";
+import { badge, href, icon, link, oneOrAll, text, tonedBadge } from "./widgets.js";
 
 const WORDS = T.attention;
-const oneOrAll = (one, all) => (name) => (name ? href(one, { name }) : href(all));
 const events = (state) => (rule) => href("events", { state, rule });
 const page = (name, query) => () => href(name, query);
 
@@ -15,18 +15,13 @@ const page = (name, query) => () => href(name, query);
 const KINDS = {
   "failing-inspectors": ["bad", oneOrAll("rule", "rules"), "operator"],
   directory: ["bad", oneOrAll("directory", "directories"), "admin"],
-  "missed-files": ["bad", (name) => href(name ? "expectation" : "expectations", { name, state: "open" })],
   "failing-tasks": ["bad"],
-  "broken-jobs": ["bad", oneOrAll("job", "jobs")],
-  "failing-jobs": ["bad", oneOrAll("job", "jobs")],
-  "failed-job-files": ["warn", oneOrAll("job", "jobs")],
   "stuck-inspections": ["bad", page("held")],
   "failed-events": ["bad", events("failed")],
   "lost-events": ["bad", oneOrAll("rule", "rules"), "operator"],
   "retrying-events": ["warn", events("waiting")],
   "overdue-events": ["warn", events("waiting")],
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
-  "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "banned-proxies": ["bad", page("options")],
   "gc-disagreements": ["bad", page("health")],
@@ -36,6 +31,7 @@ const KINDS = {
   syslog: ["warn", page("audit")],
   backups: ["warn", page("backups")],
   paused: ["warn", page("backups")],
+  ...Object.assign({}, ...FEATURES.map((feature) => feature.PROBLEMS)),
 };
 const toneOf = ({ kind }) => KINDS[kind]?.[0] ?? "warn";
 
@@ -71,7 +67,7 @@ export function Problems() {
   const problems = problemsOf(live);
   const line = (problem) => {
     const [, target, needs] = KINDS[problem.kind] ?? [];
-    const [label, action] = WORDS.kinds[problem.kind] ?? [problem.kind];
+    const [label, action] = T.problems[problem.kind] ?? [problem.kind];
     return html`
       <li data-kind=${problem.kind}>
         <span>${tonedBadge(toneOf(problem), label)}</span>

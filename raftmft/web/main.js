@@ -4,22 +4,20 @@ import { MANAGER, mayDo } from "./actions.js";
 import { ask } from "./api.js";
 import { HeaderStatus } from "./attention.js";
 import { Dialog } from "./dialog.js";
+import { FEATURES } from "./features/pages.js";
 import { time } from "./format.js";
 import { useLive } from "./live.js";
 import { Admins, Tokens } from "./pages/access.js";
 import { Audit } from "./pages/audit.js";
 import { Backups, BackupTarget, RestoreNotices } from "./pages/backups.js";
 import { Cluster, Member } from "./pages/cluster.js";
-import { Connection, Connections } from "./features/connections/pages.js";
 import { Directories, Directory } from "./pages/directories.js";
 import { Event, Events } from "./pages/events.js";
-import { Expectation, Expectations } from "./features/expectations/pages.js";
 import { File, Files } from "./pages/files.js";
 import { Held, PendingFile } from "./pages/held.js";
 import { Links } from "./pages/links.js";
 import { Rule, Rules } from "./pages/rules.js";
 import { Onboard } from "./pages/onboard.js";
-import { Job, Jobs } from "./features/pull-jobs/pages.js";
 import { Reports } from "./pages/reports.js";
 import { Retention } from "./pages/retention.js";
 import { Bans, Sessions } from "./pages/sessions.js";
@@ -41,7 +39,6 @@ import { renewTimeRange } from "./widgets/filter.js";
 const MENU = {
   activity: {
     transfers: [Transfers, "transfers"],
-    expectations: [Expectations, "calendar"],
     reports: [Reports, "chart"],
     sessions: [Sessions, "pulse"],
     uploads: [Uploads, "upload"],
@@ -65,8 +62,6 @@ const MENU = {
   },
   automation: {
     rules: [Rules, "bolt"],
-    jobs: [Jobs, "download"],
-    connections: [Connections, "plug"],
     events: [Events, "list"],
     held: [Held, "busy"],
   },
@@ -87,9 +82,6 @@ const DETAILS = {
   transfer: [Transfer, "transfers"],
   event: [Event, "events"],
   "pending-file": [PendingFile, "held"],
-  expectation: [Expectation, "expectations"],
-  connection: [Connection, "connections"],
-  job: [Job, "jobs"],
   member: [Member, "cluster"],
   "client-cas": [ClientCas, "options"],
   user: [User, "users"],
@@ -102,12 +94,23 @@ const DETAILS = {
   rule: [Rule, "rules"],
   "rule-editor": [RuleEditor, "rules"],
 };
-const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
 const FRONT_PAGE = "transfers";
 const NEEDS = {
   rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator",
-  onboard: "operator", connections: "operator",
+  onboard: "operator",
 };
+// A feature's page is either in a `section` of the menu, after the page `after`, or has a page `above` it.
+for (const [name, page] of FEATURES.flatMap((feature) => Object.entries(feature.PAGES))) {
+  NEEDS[name] = page.role;
+  if (page.above) {
+    DETAILS[name] = [page.component, page.above];
+  } else {
+    const items = Object.entries(MENU[page.section]);
+    items.splice(items.findIndex(([other]) => other === page.after) + 1, 0, [name, [page.component, page.icon]]);
+    MENU[page.section] = Object.fromEntries(items);
+  }
+}
+const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
 const OF_MANAGERS = ["onboard", "users", "user", "sheet", "groups", "group", "sessions", "links"];
 
 function App() {

@@ -2,14 +2,12 @@
 // descriptions come from the node.
 
 import * as ofBackups from "./backup-texts.js";
+import { FEATURES } from "./features/texts.js";
 import { number, size, time } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 import { AUTHORITY } from "./texts/authority.js";
-import { CONNECTIONS } from "./features/connections/texts.js";
-import { EXPECTATIONS } from "./features/expectations/texts.js";
 import { FORMS } from "./texts/forms.js";
 import { OVERVIEW } from "./texts/overview.js";
-import { PULL_JOBS } from "./features/pull-jobs/texts.js";
 import { REPORTS } from "./texts/reports.js";
 import { RULES } from "./texts/rules.js";
 import { LINK_TEXTS } from "./texts/links.js";
@@ -569,16 +567,15 @@ const COMMON = {
   },
 };
 
-/** The text of each area is in a file below texts/, in the same shape as COMMON. */
+/** The text of each area is in a file below texts/ or features/, in the same shape as COMMON. */
 export const T = merged(
   COMMON,
   LINK_TEXTS,
   SHELL,
   FORMS,
   USERS,
-  EXPECTATIONS,
-  PULL_JOBS,
-  AUTHORITY, CONNECTIONS,
+  ...FEATURES.map((feature) => feature.TEXTS),
+  AUTHORITY,
   RULES,
   REPORTS,
   OVERVIEW,

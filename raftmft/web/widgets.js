@@ -5,7 +5,7 @@ export { buttons, pageActions } from "./widgets/buttons.js";
 export { Filter, TimeRange, timeRange } from "./widgets/filter.js";
 export { icon } from "./widgets/icons.js";
 export { List, Loaded } from "./widgets/lists.js";
-export { href, place } from "./widgets/place.js";
+export { href, oneOrAll, place } from "./widgets/place.js";
 export { PAGE_ROWS, PagedTable, pager, Table } from "./widgets/table.js";
 export {
   badge, code, command, download, emptyState, errorNotice, facts, lines, link, section, text, tonedBadge, when, word,

@@ -21,6 +21,7 @@ class ConnectionsFeature(Feature):
     sections = {"connections": Section(ConnectionInFile, "connections to partners' servers, by name",
                                        document.export_connections, needs_admin=True, level=PULL_JOBS)}
     exported_tables = ("connections",)
+    panel = "connections"
     plan = staticmethod(document.plan_all)
 
     def operations(self) -> list[Operation]:

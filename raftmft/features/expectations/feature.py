@@ -37,6 +37,7 @@ class ExpectationsFeature(Feature):
     sections = {"expectations": Section(Expectation, "expected files, by name", document.export_expectations,
                                         level=EXPECTED_FILES)}
     exported_tables = ("expectations",)
+    panel = "expectations"
     gauges, counters = GAUGES, COUNTERS
     checks: ItemChecks[bool]
     plan = staticmethod(document.plan_all)

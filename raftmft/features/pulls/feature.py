@@ -39,6 +39,7 @@ class PullsFeature(Feature):
         Omission("pull_runs", "the runs of pull jobs",
                  "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs)", "see raftmft job runs",
                  PULL_JOBS))
+    panel = "pull-jobs"
     forms = {"job": PullJob}
     labeled = Labeled("pull_job", JOB_GAUGES, JOB_COUNTERS)  # Prometheus sets the label "job" itself
     checks: ItemChecks[JobSummary]

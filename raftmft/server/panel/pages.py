@@ -1,4 +1,4 @@
-"""Serves the static files in raftmft/web, and definitions.js, which is generated from the models of the resources.
+"""Serves the static files in raftmft/web, and those that are generated from the features and their models.
 
 They are read at startup, so that after a package upgrade the panel still matches the version that is running.
 """
@@ -16,6 +16,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from raftmft.node.api.guard import STATIC
+from raftmft.server.features import FEATURES
 from raftmft.server.panel.forms import definitions
 
 FOLDER = Path(__file__).parents[2] / "web"
@@ -29,7 +30,18 @@ def static_files() -> dict[str, tuple[bytes, str]]:
     files = {path.relative_to(FOLDER).as_posix(): (path.read_bytes(), KINDS[path.suffix])
              for path in FOLDER.rglob("*") if path.suffix in KINDS}
     files["definitions.js"] = f"export const DEFINITIONS = {json.dumps(definitions())};\n".encode(), KINDS[".js"]
+    folders = [feature.panel for feature in FEATURES if feature.panel]
+    for name in ("pages.js", "actions.js", "texts.js"):
+        files[f"features/{name}"] = _list_of_modules([f"./{folder}/{name}" for folder in folders]), KINDS[".js"]
+    files["features/style.css"] = b"".join(files[f"features/{one}/style.css"][0] for one in folders), KINDS[".css"]
     return files
+
+
+def _list_of_modules(paths: list[str]) -> bytes:
+    """Returns a module that exports the modules at `paths` as the array FEATURES."""
+    modules = {f"feature{number}": path for number, path in enumerate(paths)}
+    imports = "".join(f'import * as {name} from "{path}";\n' for name, path in modules.items())
+    return f"{imports}export const FEATURES = [{', '.join(modules)}];\n".encode()
 
 
 def open_routes() -> list[Route]:

@@ -4,6 +4,9 @@ import { queryText } from "../api.js";
 
 export const href = (page, query) => `#/${page}${queryText(query)}`;
 
+/** Returns a function that gives the URL of the page `one` for an item's name, or of `all` without a name. */
+export const oneOrAll = (one, all) => (name) => (name ? href(one, { name }) : href(all));
+
 /** The URL of the current page with another query. */
 export const here = (query) => href(place().page, query);
 

@@ -35,7 +35,7 @@ const removals = folded(
 const tested = { trial: { dry_run: true }, show: ({ test, warnings }) => html`
   <${TestReport} report=${test} isInForm />${warnings.map((line) => html`<p>${T.connections.warning(line)}</p>`)}` };
 
-export const CONNECTION_ACTIONS = {
+export const ACTIONS = {
   ...Object.fromEntries(Object.entries(FIELDS).flatMap(([kind, fields]) => [
     [`${kind}ConnectionAdd`, admin("POST /connections", "connection add {name} {server_url}", {
       fields: [needed("name"), needed("server_url", "", { sentAs: "url" }), ...fields, ...note], ...tested })],

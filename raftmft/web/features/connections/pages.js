@@ -27,7 +27,7 @@ const lastUse = (use) => (use ? html`${when(use.time)}, ${text(use.purpose)}` : 
 const usedBy = (users) => users.map(({ kind, name }, at) =>
   html`${at > 0 && ", "}${link(`${kind} ${name}`, kind === "job" ? "job" : "rule", { name })}`);
 
-export function Connections() {
+function Connections() {
   const show = ({ connections }) => html`
     ${connections.flatMap(problems).slice(0, MAX_PROBLEMS)}
     <${Table} label=${T.pages.connections} rows=${connections} pageBy="first"
@@ -45,7 +45,7 @@ export function Connections() {
     <${Loaded} state=${useAnswer("/connections")} show=${show} words="connection list" />`;
 }
 
-export function Connection({ query: { name = "?" } }) {
+function Connection({ query: { name = "?" } }) {
   const show = (one) => {
     const values = {
       state: stateOf(one), server_url: code(one.url), protocol: one.protocol, endpoint: one.s3_endpoint,
@@ -64,3 +64,8 @@ export function Connection({ query: { name = "?" } }) {
   const answer = useAnswer(`/connections/${encodeURIComponent(name)}`);
   return html`<${Loaded} state=${answer} show=${show} words="connection show ${quoted(name)}" />`;
 }
+
+export const PAGES = {
+  connections: { component: Connections, section: "automation", after: "rules", icon: "plug", role: "operator" },
+  connection: { component: Connection, above: "connections" },
+};

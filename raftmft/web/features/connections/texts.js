@@ -27,7 +27,7 @@ const STEPS = {
   login: "Log in", directory: "Find the directory", list: "List the directory",
 };
 
-export const CONNECTIONS = {
+export const TEXTS = {
   pages: { connections: "Connections", connection: "Connection" },
   about: { connections: "Partners' servers and buckets, for jobs and for rules that push files." },
   words: { untried: "not tried" },

@@ -1,6 +1,8 @@
 // Actions on expected files and their misses.
 
-import { bytes, field, file, flag, folded, linesOf, list, needed, operator, period, picker, whole } from "../../actions/fields.js";
+import {
+  bytes, field, file, flag, folded, linesOf, list, needed, operator, period, picker, whole,
+} from "../../actions/fields.js";
 
 export const DAYS = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const MAX_HOLIDAY_FILE_BYTES = 2 << 20;
@@ -37,7 +39,7 @@ const ofCollection = [...whichFiles, needed("collect_s", "--collect-within {}", 
 const add = (fields) => operator("POST /expectations", "expect add {name}", { fields: [needed("name"), ...fields] });
 const edit = (fields) => operator("PATCH /expectations/{name}", "expect set {name}", { fields, edits: true });
 
-export const EXPECTATION_ACTIONS = {
+export const ACTIONS = {
   expectAdd: add(ofDeadlines),
   expectAddCollection: add(ofCollection),
   expectSet: edit(ofDeadlines),

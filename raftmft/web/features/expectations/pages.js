@@ -6,8 +6,8 @@ import { quoted, size } from "../../format.js";
 import { html } from "../../preact.js";
 import { T } from "../../texts.js";
 import {
-  badge, buttons, emptyState, errorNotice, facts, Filter, Input, link, Loaded, pageActions, pager, section, Table, text,
-  when,
+  badge, buttons, emptyState, errorNotice, facts, Filter, href, Input, link, Loaded, oneOrAll, pageActions, pager,
+  section, Table, text, when,
 } from "../../widgets.js";
 
 const WORDS = T.expectations;
@@ -37,7 +37,7 @@ const addButtons = () =>
   buttons(["expectAdd", "expectAddCollection"], { time_zone: Intl.DateTimeFormat().resolvedOptions().timeZone });
 const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.problem(name, line)));
 
-export function Expectations({ query }) {
+function Expectations({ query }) {
   const show = ({ expectations }) => html`
     ${expectations.flatMap(problems).slice(0, MAX_PROBLEMS)}
     <${Table} label=${WORDS.all} rows=${expectations.toSorted((a, b) => !a.open_misses - !b.open_misses)} pageBy="first"
@@ -78,7 +78,7 @@ function Misses({ name, state, before }) {
     <${Loaded} state=${useAnswer("/misses", { name, state, before, limit: 50 })} show=${show} words=${words} />`;
 }
 
-export function Expectation({ query: { name = "?", state, before } }) {
+function Expectation({ query: { name = "?", state, before } }) {
   const show = (one) => {
     const values = {
       state: badge(one.state), expected: WORDS.files(one), due_when: one.when,
@@ -111,3 +111,12 @@ export function Expectation({ query: { name = "?", state, before } }) {
     <${Loaded} state=${answer} show=${show} words="expect show ${quoted(name)}" />
     ${answer.value && html`<${Misses} name=${name} state=${state} before=${before} />`}`;
 }
+
+export const PAGES = {
+  expectations: { component: Expectations, section: "activity", after: "transfers", icon: "calendar" },
+  expectation: { component: Expectation, above: "expectations" },
+};
+export const PROBLEMS = {
+  "missed-files": ["bad", (name) => href(name ? "expectation" : "expectations", { name, state: "open" })],
+  "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
+};

@@ -7,9 +7,13 @@ const EDIT = "Only the fields that you change are saved. The history of misses i
 const WHICH = "Give a folder, a sender, or both.";
 const OF_COLLECTION = { hints: { file_names: "Example: *.csv. Default: any name." } };
 
-export const EXPECTATIONS = {
+export const TEXTS = {
   pages: { expectations: "Expected files", expectation: "Expectation" },
   about: { expectations: "Files that must arrive by a deadline, or must be collected in time." },
+  problems: {
+    "missed-files": ["Missed files", "Show missed files"],
+    "broken-expectations": ["Expected files", "Show the expectation"],
+  },
   words: {
     mon: "Monday", tue: "Tuesday", wed: "Wednesday", thu: "Thursday", fri: "Friday", sat: "Saturday", sun: "Sunday",
   },

@@ -24,7 +24,7 @@ export const subjectOf = (job) => ({
 const saved = { reword: (job) => T.pullJobs.saved(job), result: ["outcome"] };
 const switched = (verb, enabled) => admin("PATCH /jobs/{name}", `job ${verb} {name}`, { body: { enabled } });
 
-export const PULL_JOB_ACTIONS = {
+export const ACTIONS = {
   jobAdd: admin("POST /jobs", "job add {name}", { fields: [needed("name"), ...settings, disabled], ...saved }),
   jobSet: admin("PATCH /jobs/{name}", "job set {name}", { fields: editable, edits: true, ...saved }),
   jobEnable: switched("enable", true),

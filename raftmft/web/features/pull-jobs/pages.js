@@ -9,8 +9,8 @@ import { quoted, size } from "../../format.js";
 import { html, Panel, useContext, useRef } from "../../preact.js";
 import { T } from "../../texts.js";
 import {
-  badge, buttons, code, emptyState, errorNotice, facts, Filter, Input, link, Loaded, PAGE_ROWS, pageActions, pager,
-  section, Table, text, tonedBadge, when,
+  badge, buttons, code, emptyState, errorNotice, facts, Filter, Input, link, Loaded, oneOrAll, PAGE_ROWS, pageActions,
+  pager, section, Table, text, tonedBadge, when,
 } from "../../widgets.js";
 
 const WORDS = T.pullJobs;
@@ -33,7 +33,7 @@ function useCurrent(answer) {
   return (job) => (Object.hasOwn(statuses, job.name) ? { ...job, ...statuses[job.name] } : job);
 }
 
-export function Jobs() {
+function Jobs() {
   const { role } = useContext(Panel);
   const answer = useAnswer("/jobs");
   const current = useCurrent(answer);
@@ -61,7 +61,7 @@ export function Jobs() {
     <${Loaded} state=${answer} show=${show} words="job list" />`;
 }
 
-export function Job({ query: { name = "?", state, before } }) {
+function Job({ query: { name = "?", state, before } }) {
   const { role } = useContext(Panel);
   const answer = useAnswer(pathOf(name));
   const current = useCurrent(answer);
@@ -157,3 +157,13 @@ function Files({ name, state, before, added }) {
     <${Loaded} state=${answer} show=${show}
       words="job files ${quoted(name)}${state ? ` --state ${quoted(state)}` : ""}" />`;
 }
+
+export const PAGES = {
+  jobs: { component: Jobs, section: "automation", after: "rules", icon: "download" },
+  job: { component: Job, above: "jobs" },
+};
+export const PROBLEMS = {
+  "broken-jobs": ["bad", oneOrAll("job", "jobs")],
+  "failing-jobs": ["bad", oneOrAll("job", "jobs")],
+  "failed-job-files": ["warn", oneOrAll("job", "jobs")],
+};

@@ -9,9 +9,13 @@ const PLANNED = {
 };
 const SAVED = "The job is saved.";
 
-export const PULL_JOBS = {
+export const TEXTS = {
   pages: { jobs: "Jobs", job: "Job" },
   about: { jobs: "Pull jobs fetch files from partners' servers, and take each file exactly once." },
+  problems: {
+    "broken-jobs": ["Broken jobs", "Show the job"], "failing-jobs": ["Failing jobs", "Show the job"],
+    "failed-job-files": ["Remote files", "Show the job"],
+  },
   labels: {
     connection: "Connection", remote_directory: "Remote directory", remote_names: "File names",
     job_user: "Store as user", target_directory: "Target directory", job_schedule: "Schedule",
