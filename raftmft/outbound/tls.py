@@ -13,6 +13,8 @@ The chain's signatures and validity periods, the CA flag of each issuer and the 
 from __future__ import annotations
 
 import base64
+import functools
+import os
 import re
 import ssl
 
@@ -36,6 +38,23 @@ def client_context(ca: str | None = None, *, minimum_version: ssl.TLSVersion = s
     else:
         trust(context, ca)
     return context
+
+
+def system_context() -> ssl.SSLContext:
+    """Returns a context that trusts the system's CAs. It is shared until they change, and must not be modified."""
+    paths = ssl.get_default_verify_paths()
+    versions = [(path, (found := os.stat(path)).st_ino, found.st_ctime_ns)
+                for path in (paths.cafile, paths.capath) if path]
+    return _system_context(*versions)
+
+
+prepare_fork = system_context
+"""Loading the CAs costs more than the rest of a poll, so the fork server does it (child/fork_server.py)."""
+
+
+@functools.lru_cache(1)
+def _system_context(*versions: object) -> ssl.SSLContext:
+    return client_context()
 
 
 def untrusting_context(*, minimum_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2,

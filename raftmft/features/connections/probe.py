@@ -30,7 +30,7 @@ class Findings:
 async def probe(endpoint: Endpoint) -> Findings:
     """Logs in and lists the endpoint's directory. The caller limits the time. Raises Failed if the process fails."""
     try:
-        async with await children.fork("test", _PROBE, [endpoint.client_module]) as child:
+        async with await children.fork("test", _PROBE, endpoint.client_modules) as child:
             (result,) = await child.ask(asdict(endpoint))
     except children.ChildFailed as error:
         raise Failed(str(error)) from None

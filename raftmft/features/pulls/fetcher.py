@@ -179,7 +179,7 @@ async def _start(endpoint: Endpoint) -> _Process:
             for_worker, for_child = socket.socketpair()
             on_failure.enter_context(for_worker)
             with for_child:
-                child = await children.fork("fetch", MODULE, [endpoint.client_module], [for_child])
+                child = await children.fork("fetch", MODULE, endpoint.client_modules, [for_child])
             on_failure.pop_all()
     except OSError as error:
         raise RemoteError(Step.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None

@@ -48,9 +48,15 @@ class Endpoint:
     """S3: False for an http:// endpoint."""
 
     @property
-    def client_module(self) -> str:
-        """The module of the client, which is slow to import."""
-        return f"raftmft.outbound.remote.{self.kind}"
+    def client_modules(self) -> list[str]:
+        """What a fork server should load for this kind of server (child/fork_server.py)."""
+        shared = ["sftp.login"] if self.kind == SFTP else ["tls"] * (self.uses_tls and self.trusts_system_cas)
+        return [f"raftmft.outbound.{module}" for module in (f"remote.{self.kind}", *shared)]
+
+    @property
+    def trusts_system_cas(self) -> bool:
+        """FTPS and S3: whether neither a CA nor a fingerprint is given."""
+        return not self.ca and not self.fingerprints
 
     @property
     def place(self) -> list[object]:

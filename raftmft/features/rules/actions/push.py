@@ -174,7 +174,7 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
     if endpoint is None:
         return await children.fork("push", _PUSHER)
     delivery = _PUSHER if endpoint.kind == SFTP else f"raftmft.outbound.push.{endpoint.kind}"
-    return await children.fork("push", _CONNECTION_PUSHER, [endpoint.client_module, delivery])
+    return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery])
 
 
 async def _perform(options: Options, job: Job) -> str:
