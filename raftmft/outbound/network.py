@@ -1,9 +1,8 @@
-"""What the blocking clients share: name resolution, pacing, time limits and retries."""
+"""What the blocking clients share: pacing, time limits and retries."""
 
 from __future__ import annotations
 
 import random
-import socket
 from collections.abc import Callable, Iterator
 from time import monotonic, sleep
 from typing import TypeVar
@@ -12,15 +11,11 @@ from raftmft.text.display import clipped, counted
 
 T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
-Resolve = Callable[[str, int], list[str]]
-"""Returns the IP addresses that may be dialed for a host and port. Raises RaftmftError to refuse the host."""
 Pace = Callable[[int], None]
 """Is called with the size of each piece that is sent or received, and may sleep."""
 
 PIECE_BYTES = 256 << 10
 """The most that is sent or received between two calls of `pace`."""
-MAX_ADDRESSES = 8
-CONNECT_LIMIT_S = 10.0
 STALL_LIMIT_S = 60.0
 """A request fails if the server makes no progress for this long. Time spent in `pace` does not count."""
 MAX_ATTEMPTS = 6
@@ -76,27 +71,6 @@ def _delay_s(failures: int, retry_after_s: float | None) -> float:
     if retry_after_s is None:  # The jitter keeps nodes from retrying at the same moment.
         retry_after_s = FIRST_DELAY_S * 2 ** (failures - 1) * random.uniform(0.75, 1.25)
     return min(max(retry_after_s, MIN_DELAY_S), MAX_DELAY_S)
-
-
-def addresses_of(host: str, port: int, resolve: Resolve | None) -> list[str]:
-    """Returns the addresses to dial, at least one. Raises TransientError, and whatever `resolve` raises."""
-    if resolve is not None:
-        found = resolve(host, port)
-    else:
-        try:
-            found = [str(entry[4][0]) for entry in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
-        except (OSError, ValueError):
-            found = []
-    if not found:
-        raise TransientError(f"the host name {host} cannot be resolved")
-    return list(dict.fromkeys(found))[:MAX_ADDRESSES]
-
-
-def connect(address: str, port: int) -> socket.socket:
-    """Opens a TCP connection to an IP address. Raises OSError."""
-    sock = socket.create_connection((address, port), CONNECT_LIMIT_S)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return sock
 
 
 def reason_of(error: BaseException) -> str:

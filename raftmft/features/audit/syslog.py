@@ -37,6 +37,8 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.audit.reading import AuditReader
 from raftmft.logs.lines import fields
 from raftmft.memory_file import memory_file
+from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -109,7 +111,8 @@ class Sender:
                 await self._epoch.value(SyslogSent(receiver.version, through))
                 retry_s = FIRST_RETRY_S
                 note_run()
-            except (RaftmftError, Rejected, SealBroken, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
+            except (RaftmftError, Failed, Rejected, SealBroken, OSError, trio.BrokenResourceError,
+                    trio.TooSlowError) as error:
                 note_error(error)
                 await self._report_error(receiver, _reason(error))
                 await trio.sleep(retry_s)
@@ -153,7 +156,8 @@ def _frames(receiver: Receiver, cluster: str, after: int, audit: AuditLog) -> tu
 async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[Stream]:
     host, port = address_of(address)
     with trio.fail_after(CONNECT_LIMIT_S):
-        tcp = await trio.open_tcp_stream(host, port)
+        addresses = await allowed_addresses.addresses_of(host)  # the receiver is not subject to rules.allowed_hosts
+    tcp = await allowed_addresses.dial(host, port, addresses)
     with tcp.socket:
         stream = trio.SSLStream(tcp, context, server_hostname=host)
         with trio.fail_after(CONNECT_LIMIT_S):

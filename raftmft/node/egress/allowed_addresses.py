@@ -10,8 +10,8 @@ import functools
 import ipaddress
 import socket
 import ssl
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import Collection, Sequence
+from contextlib import ExitStack, suppress
 
 import ifaddr
 import trio
@@ -21,15 +21,13 @@ from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
-from raftmft.outbound import tls
+from raftmft.outbound import dialer, tls
 from raftmft.text.addresses import address_of, address_text, host_of
 from raftmft.text.display import clipped
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-MAX_ADDRESSES = 8
 MAX_CONTEXTS = 32
 MAX_LOOKUPS = 16
-NEXT_ADDRESS_S = 3.0
 _LOOKUPS = trio.CapacityLimiter(MAX_LOOKUPS)
 """Lookups have their own threads, so that an unresponsive DNS server cannot use up those that uploads need."""
 _CARRY_IPV4 = tuple(map(ipaddress.ip_network, ("::ffff:0:0/96", "64:ff9b::/96")))
@@ -68,7 +66,7 @@ def objection(text: str, own: Collection[str] = ()) -> str:
 
 async def addresses_of(host: str) -> list[str]:
     """Returns at least one address of the host, without checking them. Raises Failed if it has none."""
-    addresses = (await _addresses(host))[:MAX_ADDRESSES]
+    addresses = (await _addresses(host))[:dialer.MAX_ADDRESSES]
     if not addresses:
         raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings")
     return addresses
@@ -95,15 +93,24 @@ async def resolve(machine: Machine, settings: Settings, host: str, port: int) ->
 
 async def connect(machine: Machine, settings: Settings, host: str, port: int) -> trio.SocketStream:
     """Connects to the first of the host's addresses that accepts the connection. Raises Failed."""
-    addresses = await resolve(machine, settings, host, port)
-    why = ""
-    for address in addresses:
-        with trio.CancelScope() if address == addresses[-1] else trio.move_on_after(NEXT_ADDRESS_S):
-            try:
-                return await trio.open_tcp_stream(address, port)
-            except OSError as error:
-                why = reason(error)
-    raise Failed(f"{address_text(host, port)} cannot be reached: {why}")
+    return await dial(host, port, await resolve(machine, settings, host, port))
+
+
+async def dial(host: str, port: int, addresses: Sequence[str]) -> trio.SocketStream:
+    """Like `connect`, for addresses that have been checked or need no check."""
+    failure: OSError = TimeoutError()
+    for address, limit_s in dialer.attempts(addresses):
+        try:
+            with ExitStack() as on_failure, trio.fail_after(limit_s):
+                sock = on_failure.enter_context(
+                    trio.socket.from_stdlib_socket(dialer.new_socket(address, socket.socket)))
+                await sock.connect((address, port))
+                stream = trio.SocketStream(sock)
+                on_failure.pop_all()
+                return stream
+        except (OSError, trio.TooSlowError) as error:
+            failure = error if isinstance(error, OSError) else TimeoutError()
+    raise Failed(dialer.why_unreachable(address_text(host, port), failure))
 
 
 @functools.lru_cache(MAX_CONTEXTS)
@@ -144,12 +151,7 @@ def _plain(text: str) -> Address:
 async def _addresses(host: str) -> list[str]:
     with suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
-    try:
-        found = await trio.to_thread.run_sync(socket.getaddrinfo, host, 0, 0, socket.SOCK_STREAM, limiter=_LOOKUPS,
-                                              abandon_on_cancel=True)
-    except (OSError, ValueError):
-        return []
-    return list(dict.fromkeys(str(entry[4][0]) for entry in found))
+    return await trio.to_thread.run_sync(dialer.look_up, host, limiter=_LOOKUPS, abandon_on_cancel=True)
 
 
 async def _own(machine: Machine, settings: Settings, port: int) -> list[str]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import socket
 import threading
 from collections.abc import Callable, Coroutine
@@ -21,6 +20,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
+from raftmft.outbound import dialer
 from raftmft.text.addresses import address_text
 
 MAX_THREADS = 64
@@ -69,16 +69,18 @@ class _Loop(asyncio.SelectorEventLoop):
             if isinstance(failure, allowed_addresses.Refused):
                 self.refusal = self.last_error
             raise ConnectionError from None
-        for address in addresses:
+        server = address_text(host, port)
+        for address, limit_s in dialer.attempts(addresses):
+            is_connected = False
             try:
                 plain = self._socket(address)
-                async with asyncio.timeout(None if address == addresses[-1] else allowed_addresses.NEXT_ADDRESS_S):
+                async with asyncio.timeout(limit_s):
                     await self.sock_connect(plain, (address, port))
+                is_connected = True
                 transport, protocol = await super().create_connection(factory, sock=plain, **how)
             except OSError as error:
-                number = isinstance(error, ConnectionError) and error.errno
-                reason = os.strerror(number) if number else allowed_addresses.reason(error)
-                self.last_error = f"{address_text(host, port)}: {reason}"
+                self.last_error = (f"{server}: {allowed_addresses.reason(error)}" if is_connected
+                                   else dialer.why_unreachable(server, error))
             else:
                 self.transports.append(transport)
                 self.last_error = ""
@@ -90,8 +92,7 @@ class _Loop(asyncio.SelectorEventLoop):
             self.refusal = (self.refusal or self.last_error
                             or "the server keeps closing the connection; see its log")
             raise ConnectionError
-        self.sockets.append(made := _Socket(socket.AF_INET6 if ":" in address else socket.AF_INET,
-                                            proto=socket.IPPROTO_TCP))  # Makes asyncio set TCP_NODELAY.
+        self.sockets.append(made := dialer.new_socket(address, _Socket))
         made.count = self._count
         made.setblocking(False)
         return made

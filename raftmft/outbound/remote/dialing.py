@@ -8,15 +8,13 @@ import ssl
 from contextlib import suppress
 
 from raftmft.memory_file import memory_file
-from raftmft.outbound import network, tls
+from raftmft.outbound import dialer, network, tls
 from raftmft.outbound.remote.base import OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import S3, Endpoint
 from raftmft.text.addresses import address_text
 
 MAX_HANDSHAKE_S = 20.0
 MAX_PEEK_S = 2.0
-KEEPALIVE_S = 30
-"""Firewalls forget idle connections, such as FTP's control connection during a long transfer."""
 SSH_GREETING, FTP_GREETING = b"SSH-", b"220"
 _NOT_YET_VALID, _EXPIRED, _WRONG_NAME, _WRONG_ADDRESS = 9, 10, 62, 64  # OpenSSL's X509_V_ERR codes
 
@@ -28,19 +26,16 @@ def server_of(endpoint: Endpoint) -> str:
 
 def dial(endpoint: Endpoint, on_passed: OnPassed) -> socket.socket:
     """Connects to the first of the endpoint's addresses that answers. Raises RemoteError."""
-    failure = RemoteError(Step.RESOLVE, f"{endpoint.host} has no address; check the host name")
-    for address in endpoint.addresses[:network.MAX_ADDRESSES]:
-        try:
-            sock = network.connect(address, endpoint.port)
-        except OSError as error:
-            failure = RemoteError(Step.CONNECT, _why_unreachable(server_of(endpoint), error))
-            continue
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_S)
+    def report(sock: socket.socket, address: str) -> socket.socket:
         on_passed(Step.CONNECT, address_text(address, endpoint.port))
         return sock
-    raise failure
+
+    if not endpoint.addresses:
+        raise RemoteError(Step.RESOLVE, f"{endpoint.host} has no address; check the host name")
+    try:
+        return dialer.connect(endpoint.addresses, endpoint.port, report)
+    except OSError as error:
+        raise RemoteError(Step.CONNECT, dialer.why_unreachable(server_of(endpoint), error)) from None
 
 
 def peek_greeting(sock: socket.socket) -> bytes:
@@ -82,6 +77,8 @@ class Trust:
             self.context = tls.untrusting_context()
             self.context.check_hostname = False
             self.context.verify_mode = ssl.CERT_NONE
+        elif endpoint.trusts_system_cas and not endpoint.client_certificate:
+            self.context = tls.system_context()
         else:
             try:
                 self.context = tls.client_context(endpoint.ca or None)
@@ -158,11 +155,3 @@ def reason_of(error: BaseException) -> str:
     if isinstance(error, ssl.SSLError) and getattr(error, "reason", None):
         return error.reason.lower().replace("_", " ")
     return network.reason_of(error)
-
-
-def _why_unreachable(server: str, error: OSError) -> str:
-    if isinstance(error, ConnectionRefusedError):
-        return f"{server} refuses the connection; check the port, and that the server is running"
-    if isinstance(error, TimeoutError):
-        return f"{server} does not answer; check the address, and that firewalls admit the addresses of all nodes"
-    return f"{server} cannot be reached ({network.reason_of(error)}); check the address and the network"

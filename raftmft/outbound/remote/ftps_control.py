@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from raftmft.outbound import network
+from raftmft.outbound import dialer
 from raftmft.outbound.ftps import parsing
 from raftmft.outbound.ftps.data import DataConnection
 from raftmft.outbound.remote import checks, dialing
@@ -294,7 +294,7 @@ class Control:
             raise self.failure(f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow "
                                "passive mode")
         try:
-            sock = network.connect(self._address, port)
+            sock = dialer.connect([self._address], port)
         except OSError as error:
             raise self.failure(f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
                                "server's range of passive ports in the firewalls") from None

@@ -17,14 +17,14 @@ from urllib.parse import quote
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import Entry, FileError, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
-from raftmft.outbound.remote.s3_objects import IF_ABSENT, MAX_PARTS, SLOW_LIMITS, Objects, if_match, is_condition_false
+from raftmft.outbound.remote.s3_objects import IF_ABSENT, MAX_PARTS, Objects, if_match, is_condition_false
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.http_client import Response
+from raftmft.outbound.s3.service import SLOW_LIMITS
 
 MAX_COPY_BYTES = 5_000_000_000
 """S3 copies a larger object only in parts."""
 COPY_PART_BYTES = 1 << 30
-MAX_PAGES = 10_000
 _COPIED_HEADERS = ("content-type", "content-encoding", "content-disposition", "x-amz-meta-")
 
 
@@ -37,7 +37,7 @@ class S3Remote:
         self._objects.step = Step.LOGIN
         try:
             with suppress(FileError):  # the key is valid, and may still be allowed to list another prefix
-                self._objects.page(self._prefix(b""), max_keys="1")
+                next(self._objects.pages(self._prefix(b""), max_keys="1"))
         except RemoteError as error:
             self.close()
             if error.step == Step.DIRECTORY:
@@ -54,7 +54,7 @@ class S3Remote:
         self._objects.step = Step.LIST
         prefix = self._prefix(directory)
         bounds = checks.ListingBounds(_bytes_of(prefix or self._bucket))
-        for page in self._pages(prefix):
+        for page in self._objects.pages(prefix):
             found = [Entry(_bytes_of(each[len(prefix):].removesuffix("/")), True, 0, None) for each in page.prefixes]
             found += [_entry_of(listed, prefix) for listed in page.objects if not listed.key.endswith("/")]
             bounds.count(len(found), sum(len(entry.name) for entry in found))
@@ -65,7 +65,7 @@ class S3Remote:
         self._objects.step = Step.TRANSFER
         key = self._objects.key_of(path)
         bounds = checks.ListingBounds(_bytes_of(key))
-        for page in self._pages(key, max_keys="2"):
+        for page in self._objects.pages(key, max_keys="2"):
             if page.objects or page.prefixes:
                 prefix = key.removesuffix(posixpath.basename(key))
                 return next((_entry_of(listed, prefix) for listed in page.objects if listed.key == key), None)
@@ -112,17 +112,6 @@ class S3Remote:
     def _prefix(self, directory: bytes) -> str:
         key = self._objects.key_of(directory)
         return key and key + "/"
-
-    def _pages(self, prefix: str, **options: str) -> Iterator[responses.Page]:
-        """Any page may be empty, such as one that covers only deleted versions."""
-        token = ""
-        seen_tokens: set[int] = set()
-        while hash(token) not in seen_tokens and len(seen_tokens) < MAX_PAGES:
-            seen_tokens.add(hash(token))
-            yield (page := self._objects.page(prefix, continuation_token=token, **options))
-            if not (token := page.token):
-                return
-        raise RemoteError(self._objects.step, "the listing does not end; check the service and any proxy before it")
 
     def _is_copy(self, key: str, entry: Entry | None, original_key: str, original: Entry) -> bool:
         if entry is None or entry.size != original.size:

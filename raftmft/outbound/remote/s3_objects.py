@@ -6,29 +6,25 @@ it, so callers also check the condition themselves beforehand.
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import socket
-from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from xml.sax.saxutils import escape
 
-from raftmft.outbound.network import PIECE_BYTES, Buffer, PermanentError, Retrier, TransientError
+from raftmft.outbound.network import PIECE_BYTES, Buffer, Retrier, TransientError
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import CannotResume, FileError, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import DEFAULT_REGION, Bucket
-from raftmft.outbound.s3.http_client import Limits, NotHttp, Response, ResponseTooLarge
+from raftmft.outbound.s3.http_client import Limits, Response, ResponseTooLarge
 from raftmft.outbound.s3.responses import Part
-from raftmft.outbound.s3.service import Credentials, Service
+from raftmft.outbound.s3.service import SLOW_LIMITS, USUAL_LIMITS, Credentials, Service, Unanswered
 
 RANGE_BYTES = 8 << 20
 MAX_PARTS = 10_000
-MAX_PAGES_OF_PARTS = 100
-USUAL_LIMITS = Limits(8 << 20)
-SLOW_LIMITS = Limits(1 << 20, stall_s=900.0)
-"""For copies and completions, during which the service sends at most a few spaces."""
+MAX_PAGES, MAX_PAGES_OF_PARTS = 10_000, 100
 IF_ABSENT = {"If-None-Match": "*"}
 _CONDITIONS = {"If-Match", "If-None-Match"}
 _REFUSALS_OF_OBJECTS = ("AccessDenied", "InvalidObjectState", "InvalidRequest", "InvalidArgument", "KeyTooLongError",
@@ -57,8 +53,10 @@ class Objects:
                         endpoint.region or DEFAULT_REGION, not endpoint.is_path_style)
         if not (endpoint.user.isascii() and endpoint.user.isprintable()):
             raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
-        self._service = Service(bucket, Credentials(endpoint.user, endpoint.password), self._dial, _ADVICE)
-        self._retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
+        retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
+        self._service = Service(bucket, Credentials(endpoint.user, endpoint.password), self._dial, retrier, _ADVICE,
+                                not_http=self._other_protocol)
+        self._service.needs_md5 = True  # a refusal could look like a request that got no answer
 
     def key_of(self, path: bytes) -> str:
         """Returns the key of a path, which begins at the top of the bucket if it begins with a slash."""
@@ -71,50 +69,12 @@ class Objects:
 
         With `before_last_piece` (see HttpClient), a request without an answer is not repeated, and raises NoAnswer.
         """
-        all_headers = dict(headers or {})
-        if method in ("PUT", "POST"):
-            all_headers["Content-Length"] = str(len(body))
-        if body:  # buckets with Object Lock require it
-            all_headers["Content-MD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
-        may_be_done = False
-
-        def last_chance() -> None:
-            nonlocal may_be_done
-            if before_last_piece:
-                before_last_piece()
-                may_be_done = True
-
-        def attempt() -> Response:
-            nonlocal may_be_done
-            may_be_done = False
-            try:
-                response = self._service.send(method, key, query or {}, all_headers, body, limits, last_chance)
-            except TransientError as error:
-                if may_be_done:
-                    raise NoAnswer(self.step, f"{error}; check the service and the network") from None
-                if isinstance(error, NotHttp) and not self._retrier.has_answered:
-                    raise dialing.other_protocol(self._endpoint, dialing.greeting_of(self._endpoint),
-                                                 "does not answer in HTTP; check the port, and whether it needs "
-                                                 "https://") from None
-                raise
-            self._retrier.has_answered = True
-            if response.status == 200 and limits is SLOW_LIMITS and not responses.is_result(response):
-                status = 400 if responses.code_of(response) else 500
-                response = Response(status, response.headers, response.body)
-            if response.status >= 300 and isinstance(failure := self._service.error_of(response, method),
-                                                     TransientError):
-                raise failure
-            return response
-
-        try:
-            action = f"{method} {_shown(key)}" if key else "list it"
-            response = self._retrier.run(action, attempt)
-            if response.status == 501 and self.may_omit_conditions and all_headers.keys() & _CONDITIONS:
-                all_headers = {name: value for name, value in all_headers.items() if name not in _CONDITIONS}
-                response = self._retrier.run(action, attempt)
-        except ResponseTooLarge:
-            raise RemoteError(self.step, "the answer is larger than was requested; check that this is an S3 service "
-                                         "that supports ranges") from None
+        send = partial(self._service.request, f"{method} {_shown(key)}", method, key, lambda response: response,
+                       query=query, body=body, limits=limits, before_last_piece=before_last_piece)
+        with self._errors():
+            response: Response = send(headers=headers)
+            if response.status == 501 and self.may_omit_conditions and headers and headers.keys() & _CONDITIONS:
+                response = send(headers={name: value for name, value in headers.items() if name not in _CONDITIONS})
         return response
 
     def error_of(self, response: Response, method: str, key: str) -> RemoteError:
@@ -127,20 +87,12 @@ class Objects:
             return FileError(f"{_shown(key)}: {text}" if key else text)
         return RemoteError(Step.DIRECTORY if code == "NoSuchBucket" else self.step, text)
 
-    def page(self, prefix: str, **options: str) -> responses.Page:
-        """Returns one page of the keys and further prefixes that begin with `prefix`."""
-        query = {"list-type": "2", "encoding-type": "url", "delimiter": "/", "prefix": prefix,
-                 **{name.replace("_", "-"): value for name, value in options.items() if value}}
-        response = self.request("GET", "", query=query)
-        if response.status != 200:
-            raise self.error_of(response, "GET", "")
-        try:
-            page = responses.page_of(response.body, needs_sizes=False)
-        except (TransientError, PermanentError) as error:
-            raise RemoteError(self.step, str(error)) from None
-        if not all(key.startswith(prefix) for key in [*page.prefixes, *(listed.key for listed in page.objects)]):
-            raise RemoteError(self.step, "the service lists objects outside the prefix; check the addressing style")
-        return page
+    def pages(self, prefix: str, **options: str) -> Iterator[responses.Page]:
+        """Yields the keys and further prefixes that begin with `prefix`. Any page may be empty."""
+        with self._errors():
+            yield from self._service.pages("list it", prefix, partial(self.error_of, method="GET", key=""),
+                                           needs_sizes=False, max_pages=MAX_PAGES, encoding_type="url", delimiter="/",
+                                           **options)
 
     def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes, None, None]:
         """Yields an object range by range, up to the length that the responses state. `size` is the listed one.
@@ -219,6 +171,20 @@ class Objects:
     def close(self) -> None:
         """Closes the connections."""
         self._service.close()
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except Unanswered as error:
+            raise NoAnswer(self.step, f"{error}; check the service and the network") from None
+        except ResponseTooLarge:
+            raise RemoteError(self.step, "the answer is larger than was requested; check that this is an S3 service "
+                                         "that supports ranges") from None
+
+    def _other_protocol(self) -> RemoteError:
+        return dialing.other_protocol(self._endpoint, dialing.greeting_of(self._endpoint),
+                                      "does not answer in HTTP; check the port, and whether it needs https://")
 
     def _dial(self) -> socket.socket:
         sock = dialing.dial(self._endpoint, self._on_passed)

@@ -48,6 +48,7 @@ class Advice:
     bucket_in_host: str
     wrong_region: str
     instead_of_deleting: str = ""
+    addressing: str = "the addressing style"
 
 
 @dataclass(frozen=True, slots=True)

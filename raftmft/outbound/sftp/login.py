@@ -5,20 +5,21 @@ This host's own SSH configuration, known hosts, keys and agent are not used.
 
 from __future__ import annotations
 
+import functools
+import importlib
 import socket
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 import asyncssh
 from asyncssh.packet import PacketDecodeError, SSHPacket
 
+from raftmft.outbound import dialer
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 
 OnVerified = Callable[[asyncssh.SSHClientConnection], None]
-MAX_CONNECT_S = 10
 MAX_SILENCE_S = 30
 _ALGORITHMS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", "rsa-sha2-512",
                "rsa-sha2-256")
@@ -85,11 +86,17 @@ class _Client(asyncssh.SSHClient):
         return _SHA1_RSA.encode() in offered and {b"rsa-sha2-256", b"rsa-sha2-512"}.isdisjoint(offered)
 
 
+@functools.cache
+def prepare_fork() -> None:
+    """Does once, for all forks, what the libraries put off until the first login (child/fork_server.py)."""
+    for module in ("concurrent.futures.thread", "encodings.idna", "pwd"):
+        importlib.import_module(module)
+    asyncssh.import_private_key(asyncssh.generate_private_key("ssh-ed25519").export_private_key()).sign(
+        b"", b"ssh-ed25519")
+
+
 def _dial(login: Login) -> socket.socket:
-    for address in login.addresses[:-1]:
-        with suppress(OSError):
-            return socket.create_connection((address, login.port), MAX_CONNECT_S)
-    return socket.create_connection((login.addresses[-1], login.port), MAX_CONNECT_S)
+    return dialer.connect(login.addresses, login.port)
 
 
 def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.SSHKeyPair] | None:
@@ -112,7 +119,9 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
     """
     try:
         known = [asyncssh.import_public_key(pin) for pin in login.pins if not pin.startswith("SHA256:")]
-        key = asyncssh.import_private_key(login.key + "\n", login.passphrase or None) if login.key else None
+        # Testing the primes of an RSA key would take 0.2 CPU seconds at each login. A wrong key is refused anyway.
+        key = asyncssh.import_private_key(login.key + "\n", login.passphrase or None,
+                                          unsafe_skip_rsa_key_validation=True) if login.key else None
     except ValueError as error:
         raise UnusableKey(f"{error}; check {names.key_options}") from None
     client = _Client(login.pins, on_verified)

@@ -23,6 +23,7 @@ T = TypeVar("T")
 LogIn = Callable[[], Awaitable[asyncssh.SSHClientConnection]]
 MAX_REQUEST_S = 1800.0
 """The limit for one request while the server answers others."""
+MAX_CLOSE_S = 10.0
 MAX_PENDING_PIECES = 12
 """For each transfer."""
 FAST_OPTIONS: dict[str, Any] = {"encryption_algs": "^aes256-gcm@openssh.com,aes128-gcm@openssh.com",
@@ -117,7 +118,7 @@ class Session:
                 self.is_closed = True
                 self._reason = reason
                 self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(network.CONNECT_LIMIT_S)
+        self._thread.join(MAX_CLOSE_S)
 
     def _lost(self) -> TransientError:
         return TransientError(f"{self._server}: {self._reason}")

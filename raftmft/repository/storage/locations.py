@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from raftmft.errors import ConfigError
-from raftmft.outbound.network import Pace, Resolve, unpaced
+from raftmft.outbound.dialer import Resolve
+from raftmft.outbound.network import Pace, unpaced
 from raftmft.outbound.s3.bucket import Bucket
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls

@@ -21,8 +21,9 @@ from typing import TypeVar
 
 import asyncssh
 
-from raftmft.outbound import network
-from raftmft.outbound.network import Buffer, Pace, PermanentError, Resolve, Retrier
+from raftmft.outbound import dialer, network
+from raftmft.outbound.dialer import Resolve
+from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
@@ -141,7 +142,7 @@ class SftpStorage:
     def _connected(self) -> Session:
         with self._lock:
             if self._session is None or self._session.is_closed:
-                addresses = network.addresses_of(self._server.host, self._server.port, self._resolve)
+                addresses = dialer.addresses_of(self._server.host, self._server.port, self._resolve)
                 self._session = Session(address_text(self._server.host, self._server.port),
                                         partial(_log_in, replace(self._login, addresses=addresses)))
                 self._retrier.has_answered = True
