@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: "The reference counts of {{ $labels.instance }} disagree with the state"
           runbook: docs/operations/runbook.md#raftmftreferencecountswrong
+      - alert: RaftmftTaskFailing
+        expr: raftmft_tasks_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A background task of {{ $labels.instance }} keeps failing with an internal error"
+          runbook: docs/operations/runbook.md#raftmfttaskfailing
       - alert: RaftmftSlowCommits
         expr: histogram_quantile(0.9, rate(raftmft_commit_duration_seconds_bucket[5m])) > 0.25
         for: 15m

@@ -162,6 +162,15 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftReferenceCountsWrong",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftTaskFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_tasks_failing{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_tasks_failing{job="raftmft-well"}', values: 1x5 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftTaskFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftSlowCommits
     interval: 1m
     input_series:
