@@ -101,4 +101,5 @@ nav:
   - Internals:
       - Overview: internals/index.md
       - develop.md
+      - internals/adding-a-feature.md
       - internals/benchmarks.md

@@ -1,4 +1,4 @@
-"""Coordinates one attempt at a backup run. node/DESIGN.md explains the design.
+"""Coordinates one attempt at a backup run. DESIGN.md explains the design.
 
 A *round* reads the state, has the members send the chunks that the target lacks, and then saves the snapshot. If that
 snapshot would be incomplete, another round begins with the current state, because the chunks may be available
