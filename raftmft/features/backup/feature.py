@@ -21,12 +21,12 @@ from raftmft.features.backup.api import BackupTargetsApi
 from raftmft.features.backup.checks import backup_findings, pause_findings
 from raftmft.features.backup.health import describe_targets, has_good_backup
 from raftmft.features.backup.key_export import key_export_status
-from raftmft.features.backup.recreation_api import RecreationApi
+from raftmft.features.backup.restore.api import RestoreApi
 from raftmft.features.backup.restore.source import BackupSource
 from raftmft.features.backup.restore.wiring import Restoring
-from raftmft.features.backup.restore_api import RestoreApi
 from raftmft.features.backup.run import RunServices
 from raftmft.features.backup.service import BackupService
+from raftmft.features.backup.sources.api import RecreationApi
 from raftmft.features.backup.sources.chunks import ChunkImport
 from raftmft.features.backup.sources.recreation import Recreation
 from raftmft.features.backup.sources.source import BackupSources

@@ -9,9 +9,9 @@ from raftmft.features.base import Feature, Node
 from raftmft.features.retention import document
 from raftmft.features.retention.api import RetentionApi
 from raftmft.features.retention.expiry import RetentionDuty
+from raftmft.features.retention.file_restore.api import FileRestoresApi
 from raftmft.features.retention.file_restore.job import Services
 from raftmft.features.retention.file_restore.service import FileRestores
-from raftmft.features.retention.file_restore_api import FileRestoresApi
 from raftmft.features.retention.impact import add_resumed_expiry
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.retention.previews import RetentionPreviews

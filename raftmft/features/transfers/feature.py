@@ -7,7 +7,7 @@ from raftmft.features.audit.reading import AuditReader
 from raftmft.features.base import Feature, Node
 from raftmft.features.transfers.api import TransfersApi
 from raftmft.features.transfers.events_api import EventTransfersApi
-from raftmft.features.transfers.reports_api import ReportsApi
+from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.operations import Operation
 from raftmft.node.members.copies import WITNESS

@@ -28,7 +28,7 @@ from raftmft.features.audit.evidence_api import EvidenceApi
 from raftmft.features.audit.expirer import Expirer
 from raftmft.features.audit.packer import Packer
 from raftmft.features.transfers import blocks, builder, database, process, pruning, service, terms
-from raftmft.features.transfers.reports_api import ReportsApi
+from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.admin.documents import DocumentsApi

@@ -21,7 +21,7 @@ from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.levels import SMALL_FILES
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.features.accounts.document import MISSING_SEED
-from raftmft.features.backup.recreation_api import RecreationApi
+from raftmft.features.backup.sources.api import RecreationApi
 from raftmft.features.backup.sources.recreation import Recreation
 from raftmft.features.backup.sources.source import BackupSources
 from raftmft.node.api.operations import V1, Caller

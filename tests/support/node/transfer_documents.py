@@ -12,7 +12,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.features.audit.evidence_api import EvidenceApi
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.transfers.model import TransferQuery
-from raftmft.features.transfers.reports_api import ReportsApi
+from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, Client, World
