@@ -70,8 +70,10 @@ class BulkPool:
     """
 
     def __init__(self, dial: Callable[[str], Awaitable[TlsStream]],
-                 is_link_broken: Callable[[str], bool] = lambda member: False) -> None:
+                 is_link_broken: Callable[[str], bool] = lambda member: False, *,
+                 progress_limit_s: float = PROGRESS_LIMIT_S, progress_look_s: float = PROGRESS_LOOK_S) -> None:
         self._dial, self._is_link_broken = dial, is_link_broken
+        self.progress_limit_s, self.progress_look_s = progress_limit_s, progress_look_s
         self._peers: dict[str, _Peer] = {}
         self._nursery: trio.Nursery | None = None
 
@@ -170,7 +172,7 @@ class BulkPool:
                     if self._nursery is None:
                         stream.close()
                         raise PeerUnreachable("this member is stopping")
-                    least = _Connection(member, stream)
+                    least = _Connection(member, stream, self.progress_limit_s, self.progress_look_s)
                     known.connections.append(least)
                     self._nursery.start_soon(self._run_connection, known, least)
             if least is None or not least.usable:
@@ -235,8 +237,9 @@ class _Request:
 class _Connection:
     """A bulk connection that this member dialed."""
 
-    def __init__(self, member: str, stream: TlsStream) -> None:
+    def __init__(self, member: str, stream: TlsStream, limit_s: float, look_s: float) -> None:
         self.member, self._stream = member, stream
+        self.limit_s, self.look_s = limit_s, look_s
         self._requests: dict[int, _Request] = {}
         self._queue: deque[tuple[bytes, Buffer]] = deque()
         self._wake = trio.Event()
@@ -318,9 +321,9 @@ class _Connection:
             now = trio.current_time()
             if moved != self._stream.moved_bytes or not self._unanswered:
                 moved, moved_at = self._stream.moved_bytes, now
-            elif now - moved_at > PROGRESS_LIMIT_S:
-                raise trio.BrokenResourceError(f"no progress for {PROGRESS_LIMIT_S:g} s")
-            await trio.sleep(PROGRESS_LOOK_S)
+            elif now - moved_at > self.limit_s:
+                raise trio.BrokenResourceError(f"no progress for {self.limit_s:g} s")
+            await trio.sleep(self.look_s)
 
     async def _read(self) -> None:
         stream, prefix = self._stream, memoryview(bytearray(peer.BULK_PREFIX.size))

@@ -22,8 +22,9 @@ log = logging.getLogger(__name__)
 class DialSchedule:
     """Decides which members `me` dials. Call `wanted` at short intervals, because it tracks the time in isolation."""
 
-    def __init__(self, me: str, voters: Callable[[], Iterable[str]] = tuple) -> None:
+    def __init__(self, me: str, voters: Callable[[], Iterable[str]] = tuple, *, alone_s: float = ALONE_S) -> None:
         self._me, self._voters = me, voters
+        self.alone_s = alone_s
         self._alone_since: float | None = None
         self._is_told = False
 
@@ -41,10 +42,10 @@ class DialSchedule:
             self._alone_since, self._is_told = None, False
         elif self._alone_since is None:
             self._alone_since = now
-        is_alone = self._alone_since is not None and now - self._alone_since >= ALONE_S
+        is_alone = self._alone_since is not None and now - self._alone_since >= self.alone_s
         if is_alone and not self._is_told:
             self._is_told = True
-            log.info("no links to a majority for %g s: dialing all known members", ALONE_S)
+            log.info("no links to a majority for %g s: dialing all known members", self.alone_s)
         return {m for m in others if self.is_mine(m) or ((is_alone or is_moved) and m not in up)}
 
     def backoff_max_s(self, member: str, *, is_moved: bool) -> float:

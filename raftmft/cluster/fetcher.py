@@ -70,8 +70,10 @@ class Fetcher:
                  ranking: Callable[[bytes], Sequence[str]], *,
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
                  has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None,
-                 get_many: GetMany | None = None, all_own_all: Callable[[], bool] = lambda: False) -> None:
+                 get_many: GetMany | None = None, all_own_all: Callable[[], bool] = lambda: False,
+                 batch_timeout_s: float = BATCH_TIMEOUT_S) -> None:
         self._get_many, self._all_own_all = get_many, all_own_all
+        self.batch_timeout_s = batch_timeout_s
         self._demoted_until: dict[str, float] = {}
         self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
         self._alive, self._ranking, self._on_damaged, self.has_space = alive, ranking, on_damaged, has_space
@@ -245,7 +247,7 @@ class Fetcher:
         """Adds each chunk to `answers`, empty if the member does not supply it, or to `singles` if it was left out."""
         assert self._get_many is not None
         chunks: Sequence[bytes | memoryview] = [b""] * len(ids)
-        with trio.move_on_after(BATCH_TIMEOUT_S) as timeout, suppress(PeerUnreachable, PeerRefused):
+        with trio.move_on_after(self.batch_timeout_s) as timeout, suppress(PeerUnreachable, PeerRefused):
             chunks = await self._get_many(member, ids)
         if timeout.cancelled_caught:
             self._demoted_until[member] = trio.current_time() + DEMOTED_S

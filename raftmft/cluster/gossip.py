@@ -51,9 +51,11 @@ class Gossip:
 
     def __init__(self, me: str, bind: tuple[str, int], key: bytes, directory: Directory, *,
                  incarnation: int | None = None, timing: Timing | None = None, chance: Chance | None = None,
-                 by_link: Callable[[str, bytes], object] = lambda member, datagram: None) -> None:
+                 by_link: Callable[[str, bytes], object] = lambda member, datagram: None, tick_s: float = TICK_S,
+                 resolve_failed_every_s: float = RESOLVE_FAILED_EVERY_S) -> None:
         """`bind` is the host and UDP port to listen on (0 for any free port, see `port`). `key` is the cluster key."""
         self._me, self._bind, self._directory, self._by_link = me, bind, directory, by_link
+        self.tick_s, self.resolve_failed_every_s = tick_s, resolve_failed_every_s
         self.is_cut_off = False  # in a drill
         self._unanswered: set[str] = set()
         self._answers_by_link: Counter[str] = Counter()
@@ -104,7 +106,7 @@ class Gossip:
             self._unanswered.add(member)
             while member in self._unanswered:
                 self._send([(member, self._membership.ping(member))])
-                await trio.sleep(TICK_S)
+                await trio.sleep(self.tick_s)
             return True
         return False
 
@@ -160,7 +162,7 @@ class Gossip:
             self._refresh_members()
             self._send(self._membership.tick(trio.current_time()))
             self._publish()
-            await beat(TICK_S)
+            await beat(self.tick_s)
 
     async def _receive(self) -> None:
         raw = self._socket
@@ -271,8 +273,8 @@ class Gossip:
             for address, at in due.items():
                 if trio.current_time() >= at or address in moved:
                     found = await self._resolve(address)
-                    due[address] = trio.current_time() + (RESOLVE_EVERY_S if found else RESOLVE_FAILED_EVERY_S)
-            await trio.sleep(RESOLVE_FAILED_EVERY_S)
+                    due[address] = trio.current_time() + (RESOLVE_EVERY_S if found else self.resolve_failed_every_s)
+            await trio.sleep(self.resolve_failed_every_s)
 
     async def _resolve(self, address: tuple[str, int]) -> bool:
         """Resolves a host name, keeping the last known address on failure. Returns whether an address is known."""

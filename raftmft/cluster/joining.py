@@ -116,7 +116,9 @@ class JoinServer:
 
 
 async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | RenewRequest], first: str | None = None, *,
-                      clock_ms: Callable[[], int] | None = None) -> tuple[Admitted, bytes]:
+                      clock_ms: Callable[[], int] | None = None, no_quorum_limit_s: float = NO_QUORUM_LIMIT_S,
+                      unknown_limit_s: float = UNKNOWN_LIMIT_S, pause_s: float = PAUSE_S,
+                      answer_wait_s: float = ANSWER_WAIT_S) -> tuple[Admitted, bytes]:
     """Returns the admission and the CA's certificate. Tries each address, and retries while an election may be running.
 
     Raises NodeUnreachable if no member answers, NoQuorum if those that answer have no quorum, OutcomeUnknown if the
@@ -138,7 +140,8 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
         reached = False
         for address in addresses:
             try:
-                status, value, authority = await ask(token, address, partial(made, address), clock_ms or _now_ms)
+                status, value, authority = await ask(token, address, partial(made, address), clock_ms or _now_ms,
+                                                     answer_wait_s=answer_wait_s)
             except (OSError, trio.BrokenResourceError, trio.TooSlowError, Lost) as error:
                 if isinstance(error, Lost):
                     unknown, reached = f"{address} did not answer the request", True
@@ -157,13 +160,13 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
         if not (reached or unknown or lacking):
             raise NodeUnreachable(f"no member answers ({unreachable}); check that the members are running and that "
                                   "this host can reach their peer port")
-        if trio.current_time() >= began + (UNKNOWN_LIMIT_S if unknown else NO_QUORUM_LIMIT_S):
+        if trio.current_time() >= began + (unknown_limit_s if unknown else no_quorum_limit_s):
             if unknown:
                 raise OutcomeUnknown(f"outcome unknown: this host may have been admitted ({unknown}); if raftmft "
                                      "member list shows it, remove it before you join again")
             raise NoQuorum(f"no quorum: none of the members that answered has a quorum ({lacking}); run raftmft status "
                            "on one of them")
-        await trio.sleep(PAUSE_S)
+        await trio.sleep(pause_s)
 
 
 class Lost(Exception):
@@ -171,7 +174,8 @@ class Lost(Exception):
 
 
 async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable[[bytes], bool]], joining.Request],
-              clock_ms: Callable[[], int]) -> tuple[str, Admitted | str, bytes]:
+              clock_ms: Callable[[], int], *,
+              answer_wait_s: float = ANSWER_WAIT_S) -> tuple[str, Admitted | str, bytes]:
     """Sends a request to one member, and returns the status, the value and the CA's certificate.
 
     `request` builds the request. It receives the member's DER certificate and a function that returns whether the
@@ -198,7 +202,7 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
         leaf = stream.peer_certificate()
         asked = request(leaf, lambda key: compare_digest(greeting.proof, joining.proof(key, nonce, leaf)))
         try:  # from here on, the request may have been executed
-            with trio.fail_after(ANSWER_WAIT_S):
+            with trio.fail_after(answer_wait_s):
                 await stream.send_all(joining.encode_request(joining.KINDS[type(asked)], asked))
                 status, value = joining.decode_answer(await _read_frame(stream))
         except (trio.BrokenResourceError, trio.TooSlowError, OSError):

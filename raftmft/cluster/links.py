@@ -34,7 +34,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.dialling import DialSchedule
+from raftmft.cluster.dialling import ALONE_S, DialSchedule
 from raftmft.cluster.hello import (
     DIAL_TIMEOUT_S,
     Directory,
@@ -105,8 +105,12 @@ class PeerLinks:
                  on_up: Callable[[str], None] = lambda member: None,
                  on_down: Callable[[str], None] = lambda member: None,
                  dial_all: Callable[[], bool] = lambda: False, voters: Callable[[], tuple[str, ...]] = tuple,
-                 on_removed: Callable[[], object] = lambda: None, poller: Poller | None = None) -> None:
+                 on_removed: Callable[[], object] = lambda: None, poller: Poller | None = None,
+                 dial_timeout_s: float = DIAL_TIMEOUT_S, look_at_keys_s: float = LOOK_AT_KEYS_S,
+                 linger_s: float = LINGER_S, alone_s: float = ALONE_S) -> None:
         self._poller = poller or Poller()
+        self.dial_timeout_s, self.look_at_keys_s = dial_timeout_s, look_at_keys_s
+        self.linger_s = linger_s
         self._me, self._addresses, self._directory = me, addresses, directory
         self._on_up, self._on_down, self._dial_all, self._on_removed = on_up, on_down, dial_all, on_removed
         self._links: dict[str, _Link] = {}
@@ -115,7 +119,7 @@ class PeerLinks:
         self._handlers: dict[str, Handler] = {SUCCEED: self._expect_successor}
         self._asked: dict[int, tuple[_Link, trio.Event, list[Any]]] = {}
         self._next_seq = 0
-        self._turns = DialSchedule(me.member, voters)
+        self._turns = DialSchedule(me.member, voters, alone_s=alone_s)
         self._changed = trio.Event()
         self.together = _Together()
         self.counts: Counter[str] = Counter()
@@ -225,7 +229,7 @@ class PeerLinks:
     # --- internals ----------------------------------------------------------------------------------------------------
     async def _serve(self, member: str, stream: TlsStream, *, is_in_turn: bool) -> None:
         if older := self._links.get(member):
-            if older.is_in_turn and not is_in_turn and trio.current_time() - older.opened_at < DIAL_TIMEOUT_S:
+            if older.is_in_turn and not is_in_turn and trio.current_time() - older.opened_at < self.dial_timeout_s:
                 return  # both sides dialed at the same time, and the peer keeps the same link
             if trio.current_time() > older.expects_until:
                 self._drop(older, "replaced by a newer connection")
@@ -237,7 +241,7 @@ class PeerLinks:
                 if older is None or older.down:
                     self._on_up(member)
                 else:
-                    older.hand_over(link)
+                    older.hand_over(link, self.linger_s)
                 nursery.start_soon(self._guarded, link, link.write)
                 nursery.start_soon(self._guarded, link, link.watch)
                 await self._guarded(link, lambda: self._read(link, nursery))
@@ -296,7 +300,7 @@ class PeerLinks:
     async def _successor(self, member: str, stream: TlsStream, is_over: trio.Event) -> TlsStream | None:
         """Dials a successor once the stream has carried RETIRE_BYTES. Returns None if the stream ends first."""
         while not is_over.is_set():
-            with trio.move_on_at(next_beat(LOOK_AT_KEYS_S)):
+            with trio.move_on_at(next_beat(self.look_at_keys_s)):
                 await is_over.wait()
             link, address = self._links.get(member), self._addresses().get(member)
             if is_over.is_set() or stream.moved_bytes < RETIRE_BYTES or (
@@ -319,7 +323,7 @@ class PeerLinks:
 
     async def _expect_successor(self, member: str, _: dict[str, Any]) -> None:
         if link := self._links.get(member):
-            link.expects_until = trio.current_time() + 2 * DIAL_TIMEOUT_S
+            link.expects_until = trio.current_time() + 2 * self.dial_timeout_s
 
     async def _guarded(self, link: _Link, part: Callable[[], Awaitable[None]]) -> None:
         """Runs one of a link's tasks. Connection and protocol errors end only the link."""
@@ -466,10 +470,10 @@ class _Link:
         self._queued_bytes = 0
         self._wake = trio.Event()
 
-    def hand_over(self, heir: _Link) -> None:
+    def hand_over(self, heir: _Link, linger_s: float) -> None:
         """Switches to the successor `heir`. Only responses and pings continue to use this link."""
         self.heir, heir.older = heir, self
-        self.retire_at = trio.current_time() + LINGER_S
+        self.retire_at = trio.current_time() + linger_s
         self.send(_LAST)
 
     def send(self, frame: bytes) -> bool:

@@ -76,8 +76,10 @@ class PeerListener:
     def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
                  on_relay: TakeRelay, join_server: JoinServer | None = None,
                  on_secret: TakeRelay | None = None,
-                 on_data: Callable[[socket.socket, str], Awaitable[None]] | None = None) -> None:
+                 on_data: Callable[[socket.socket, str], Awaitable[None]] | None = None,
+                 handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S) -> None:
         self._on_data = on_data
+        self.handshake_timeout_s = handshake_timeout_s
         self._join_server, self._on_secret = join_server, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
@@ -171,7 +173,7 @@ class PeerListener:
             oldest = next(iter(self._undecided))
             self._undecided.pop(oldest).cancel()
         key, self._next = self._next, self._next + 1
-        with trio.move_on_after(HANDSHAKE_TIMEOUT_S) as scope:
+        with trio.move_on_after(self.handshake_timeout_s) as scope:
             self._undecided[key] = scope
             try:
                 yield scope

@@ -113,7 +113,8 @@ class RelayServer:
         await self._on_client(sock, preface)
 
 
-async def reach(host: str, port: int, make_preface: Callable[[], bytes], protocol: str) -> tuple[socket.socket, int]:
+async def reach(host: str, port: int, make_preface: Callable[[], bytes], protocol: str, *,
+                first_word_s: float = FIRST_WORD_S) -> tuple[socket.socket, int]:
     """Returns a connection that the member at host:port has accepted, and for FTPS the number of its worker.
 
     `make_preface` is called once, after connecting, so that the times in the preface count from then. Raises OSError if
@@ -121,7 +122,7 @@ async def reach(host: str, port: int, make_preface: Callable[[], bytes], protoco
     """
     target = await _connect(host, port)
     try:
-        with trio.move_on_after(FIRST_WORD_S):
+        with trio.move_on_after(first_word_s):
             target.sendall(make_preface())  # A new connection has buffer space for it.
             await trio.lowlevel.wait_readable(target)
             first = target.recv(1, socket.MSG_PEEK if protocol == SFTP else 0)
@@ -130,7 +131,7 @@ async def reach(host: str, port: int, make_preface: Callable[[], bytes], protoco
             if protocol != SFTP and first != wire.ACCEPTED:
                 raise ConnectionError("it refused the connection")
             return target, int.from_bytes(await _read_exactly(target, wire.WORKER_SIZE)) if protocol == FTPS else 0
-        raise TimeoutError(f"it sent nothing for {FIRST_WORD_S:g} s")
+        raise TimeoutError(f"it sent nothing for {first_word_s:g} s")
     except BaseException:
         target.close()
         raise

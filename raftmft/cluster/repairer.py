@@ -112,8 +112,10 @@ class Repairer:
                  is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
                  retry_s: float = RETRY_S, logged: Logged | None = None, queue: RepairQueue | None = None,
                  budget: RateBudget | None = None,
-                 left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None) -> None:
+                 left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None,
+                 save_every_s: float = SAVE_EVERY_S) -> None:
         self._left_to_restore = left_to_restore
+        self.save_every_s = save_every_s
         self.on_pass: Callable[[], None] = lambda: None
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
@@ -552,7 +554,7 @@ class Repairer:
         return absent
 
     async def _save_if_due(self) -> None:
-        if trio.current_time() - self._saved_at >= SAVE_EVERY_S:
+        if trio.current_time() - self._saved_at >= self.save_every_s:
             await self._save()
 
     async def _save(self) -> None:

@@ -33,6 +33,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import Protocol
 
@@ -124,6 +125,19 @@ class _InMemory:
         self._data = b""
 
 
+@dataclass(frozen=True, slots=True)
+class PutTimings:
+    """The waits and limits of a put. Each is described at the constant that is its default."""
+
+    retry_s: float = RETRY_S
+    unreachable_deadline_s: float = UNREACHABLE_DEADLINE_S
+    put_deadline_s: float = PUT_DEADLINE_S
+    stall_s: float = STALL_S
+    room_wait_s: float = ROOM_WAIT_S
+    chain_patience_s: float = CHAIN_PATIENCE_S
+    told_s: float = TOLD_S
+
+
 class Replicator:
     """Creates copies of chunks on other members. `run` must be running.
 
@@ -137,8 +151,9 @@ class Replicator:
 
     def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
                  reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]],
-                 has_space: Callable[[str], bool] = lambda member: True) -> None:
+                 has_space: Callable[[str], bool] = lambda member: True, *, timings: PutTimings | None = None) -> None:
         self._me, self._chain, self._ranking = me, chain, ranking
+        self.timings = timings or PutTimings()
         self._alive, self._reachable, self._has_space = alive, reachable, has_space
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
@@ -163,7 +178,7 @@ class Replicator:
     @property
     def owed(self) -> int:
         """The number of copies recently left to their owners' repairers, which may not have noticed them yet."""
-        late = trio.current_time() - TOLD_S
+        late = trio.current_time() - self.timings.told_s
         while self._left_at and self._left_at[0] < late:
             self._left_at.popleft()
         return len(self._left_at)
@@ -191,7 +206,7 @@ class Replicator:
         if not remote and wanted() <= 0:
             source.release()
             return ()
-        job = _Job(source, wanted())
+        job = _Job(source, wanted(), self.timings.retry_s)
         try:
             await self._gather(job, remote, wanted)
             await self._find_space(job)
@@ -222,10 +237,11 @@ class Replicator:
             full_s = full.look(now,
                                len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys()))
             slowdown = self._slowdown(now)
-            self._look_at_chains(job, now, CHAIN_PATIENCE_S * slowdown)
+            self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
             # The next member in rank stands in for an owner that is dead, has failed or has stalled.
+            stall_s = self.timings.stall_s * slowdown
             hopeful = sum(1 for m, copy in job.copies.items()
-                          if m in job.stored_by or (copy.running and now - copy.started_at < STALL_S * slowdown))
+                          if m in job.stored_by or (copy.running and now - copy.started_at < stall_s))
             for member in candidates:
                 if hopeful >= max(job.need, len(owners)):
                     break
@@ -234,15 +250,15 @@ class Replicator:
                         self.counts["stood_in"] += 1
                     self._start(job, (member,))
                     hopeful += 1
-            if alone_s > UNREACHABLE_DEADLINE_S:
+            if alone_s > self.timings.unreachable_deadline_s:
                 raise NotEnoughHolders(f"no quorum: {len(job.stored_by)} of {job.need} other members stored the "
                                        f"chunk; check `raftmft status`{job.complaints()}")
             if full_s > NO_ROOM_S:
                 raise NoSpaceLeft(f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
                                   "chunk, and the disks of the rest are full")
-            if now - started > PUT_DEADLINE_S:
+            if now - started > self.timings.put_deadline_s:
                 raise NotEnoughHolders(f"{len(job.stored_by)} of {job.need} other members stored the chunk within "
-                                       f"{PUT_DEADLINE_S:g} s; check their disks{job.complaints()}")
+                                       f"{self.timings.put_deadline_s:g} s; check their disks{job.complaints()}")
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
@@ -358,13 +374,13 @@ class Replicator:
 
     async def _find_space(self, job: _Job) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
-        give_up = trio.current_time() + ROOM_WAIT_S
+        give_up = trio.current_time() + self.timings.room_wait_s
         while (now := trio.current_time()) < give_up and any(
                 copy.running and self._background[member] + job.size > MAX_BACKGROUND_BYTES
-                and now - self._moved_at.get(member, 0.0) < STALL_S
+                and now - self._moved_at.get(member, 0.0) < self.timings.stall_s
                 for member, copy in job.copies.items()):
             self.counts["held_up"] += 1
-            with trio.move_on_after(RETRY_S):
+            with trio.move_on_after(self.timings.retry_s):
                 await self._shrank.wait()
 
     def _settle(self, job: _Job) -> None:
@@ -422,8 +438,9 @@ class _Copy:
 class _Job:
     """The state of one put, which lasts as long as any of its copies is in progress."""
 
-    def __init__(self, source: Source, need: int) -> None:
+    def __init__(self, source: Source, need: int, retry_s: float) -> None:
         self.source, self.chunk_id, self.size, self.need = source, source.id, source.size, need
+        self._retry_s = retry_s
         self.copies: dict[str, _Copy] = {}
         self.stored_by: dict[str, None] = {}
         self.unreachable: dict[str, str] = {}
@@ -434,13 +451,13 @@ class _Job:
     async def change(self) -> None:
         """Waits until a member answers or fails, or for RETRY_S."""
         self.changed = trio.Event()
-        with trio.move_on_after(RETRY_S):
+        with trio.move_on_after(self._retry_s):
             await self.changed.wait()
 
     def may_start(self, member: str, now: float) -> bool:
         """Returns False if the member's copy is in progress, is stored, or failed less than RETRY_S ago."""
         copy = self.copies.get(member)
-        return copy is None or not (copy.running or member in self.stored_by or now - copy.failed_at < RETRY_S)
+        return copy is None or not (copy.running or member in self.stored_by or now - copy.failed_at < self._retry_s)
 
     def answered(self, member: str, refusal: str = "") -> None:
         """Records the member's result, which replaces any earlier error."""

@@ -30,8 +30,9 @@ _limiter = trio.lowlevel.RunVar[trio.CapacityLimiter | None]("socket threads", N
 class SocketThreads:
     """Runs work on one socket in threads. The socket must be closed with `close`."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket, *, turn_s: float = TURN_S) -> None:
         self._sock = sock
+        self.turn_s = turn_s
         self._turns = 0
         self._is_closed = False
 
@@ -58,7 +59,7 @@ class SocketThreads:
                 self._sock.shutdown(socket.SHUT_RDWR)
 
     def _run(self, work: Callable[[Wait], T]) -> T:
-        deadline, poll = time.monotonic() + TURN_S, select.poll()
+        deadline, poll = time.monotonic() + self.turn_s, select.poll()
 
         def wait(event: int) -> bool:
             poll.register(self._sock, event)

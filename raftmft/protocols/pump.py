@@ -143,8 +143,10 @@ class Pump:
     """
 
     def __init__(self, pumps: Pumps, client: socket.socket, target: socket.socket, policy: Policy, *,
-                 choices: Mapping[bytes, Policy] | None = None, after: Pump | None = None) -> None:
+                 choices: Mapping[bytes, Policy] | None = None, after: Pump | None = None,
+                 target_reset_s: float = TARGET_RESET_S) -> None:
         self._pumps, self._policy, self._choices, self._after = pumps, policy, choices, after
+        self.target_reset_s = target_reset_s
         self._client, self._target = _Side(self, client), _Side(self, target)
         self._client.other, self._target.other = self._target, self._client
         self.ended: asyncio.Future[None] = pumps.loop.create_future()
@@ -367,7 +369,7 @@ class Pump:
 
     def _stall_limit_s(self) -> float:
         if self._target.is_broken:
-            return TARGET_RESET_S
+            return self.target_reset_s
         if self._client.is_broken:
             return self._policy.client_reset_s
         return self._policy.target_closed_s if self._target.state == _ENDED else self._policy.client_closed_s

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
+from dataclasses import replace
 
 import pytest
 import trio
@@ -19,6 +20,7 @@ from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  #
 pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
+PATIENT = {"chain_patience_s": NEVER_S, "stall_s": NEVER_S}
 OWNERS = ("n1", "n2", "n3")
 
 
@@ -90,11 +92,9 @@ async def test_a_slow_member_holds_up_neither_the_one_before_nor_the_one_behind(
 
 
 @pytest.mark.timed
-async def test_a_member_that_is_behind_comes_last_in_a_chain(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
-    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
+async def test_a_member_that_is_behind_comes_last_in_a_chain(tmp_path):
     gate = threading.Event()
-    async with cluster_of(tmp_path, *OWNERS) as cluster:
+    async with cluster_of(tmp_path, *OWNERS, puts=PATIENT) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         with within(3, "eight puts"):
@@ -106,10 +106,8 @@ async def test_a_member_that_is_behind_comes_last_in_a_chain(tmp_path, monkeypat
 
 
 @pytest.mark.timed
-async def test_a_member_that_the_chain_cannot_reach_is_sent_its_copy_at_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
-    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
-    async with cluster_of(tmp_path, *OWNERS) as cluster:
+async def test_a_member_that_the_chain_cannot_reach_is_sent_its_copy_at_once(tmp_path):
+    async with cluster_of(tmp_path, *OWNERS, puts=PATIENT) as cluster:
         n1, n2, _ = cluster.nodes.values()
 
         async def refuse(member):
@@ -146,10 +144,8 @@ async def test_the_others_get_their_copies_when_the_first_dies(tmp_path):
 
 
 @pytest.mark.timed
-async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
-    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", 0.2)
-    async with cluster_of(tmp_path, *OWNERS) as cluster:
+async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path):
+    async with cluster_of(tmp_path, *OWNERS, puts={"stall_s": NEVER_S, "chain_patience_s": 0.2}) as cluster:
         n1, n2, n3 = cluster.nodes.values()
 
         async def deaf(member, stream):
@@ -159,7 +155,7 @@ async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path, monkey
         with within(2, "the first put"):
             assert await put(n1, chunk()[1], 1) == {"n3"}
         chained = n1.replicator.counts["chained"]
-        monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
+        n1.replicator.timings = replace(n1.replicator.timings, chain_patience_s=NEVER_S)
         with within(2, "the second put"):  # and nothing more is chained through it for a while
             assert await put(n1, chunk()[1], 1) == {"n3"}
         assert n1.replicator.counts["chained"] == chained == 1
@@ -252,11 +248,8 @@ async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies
 
 @pytest.mark.timed
 async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
-    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 2 * MIB)
-    monkeypatch.setattr(bulk, "PROGRESS_LOOK_S", 0.02)
-    async with cluster_of(tmp_path, *OWNERS) as cluster:
+    async with cluster_of(tmp_path, *OWNERS, puts=PATIENT, pool={"progress_look_s": 0.02}) as cluster:
         n1, n2, _ = cluster.nodes.values()
         answered = trio.Event()
 
@@ -270,7 +263,8 @@ async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp
             for _ in range(6):
                 assert await put(n1, chunk()[1], 1) == {"n2"}
         assert n1.pool.in_flight_bytes("n2") == 0
-        monkeypatch.setattr(bulk, "PROGRESS_LIMIT_S", 0.1)  # only now: n2's own answers may take longer
+        for connection in n1.pool._peers["n2"].connections:
+            connection.limit_s = 0.1  # only now: n2's own answers may take longer
         await trio.sleep(0.3)  # longer than nothing may move where something is asked
         answered.set()
         await until(lambda: not any(n1.replicator._background.values()))
@@ -301,12 +295,12 @@ async def test_nobodys_bytes_are_kept_once_all_have_answered_or_were_given_up(tm
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         settle = n1.replicator._settle
         monkeypatch.setattr(n1.replicator, "_settle", lambda job: (jobs.append(job), settle(job)))
-        monkeypatch.setattr(replicator, "ROOM_WAIT_S", 0.0)
+        n1.replicator.timings = replace(n1.replicator.timings, room_wait_s=0.0)
         for _ in range(5):
             await put(n1, chunk()[1], 1)
         assert [len(job.source._data) for job in jobs] == [MIB, MIB, 0, 0, 0]
         assert n1.replicator.counts["left_to_repair"] == n1.replicator.owed == 3
-        monkeypatch.setattr(replicator, "TOLD_S", 0.0)
+        n1.replicator.timings = replace(n1.replicator.timings, told_s=0.0)
         assert n1.replicator.owed == 0, "their owners' repairers have looked since"
         gate.set()
         await until(lambda: n1.replicator._background["n3"] == 0)
@@ -330,10 +324,9 @@ async def test_a_slow_member_that_gets_on_slows_who_puts_and_loses_nothing(tmp_p
 @pytest.mark.timed
 async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
-    monkeypatch.setattr(replicator, "STALL_S", 0.9)  # three puts must fit into it
-    monkeypatch.setattr(replicator, "RETRY_S", 0.5)
     gate = threading.Event()
-    async with cluster_of(tmp_path, *OWNERS) as cluster:
+    # Three puts must fit into it.
+    async with cluster_of(tmp_path, *OWNERS, puts={"stall_s": 0.9, "retry_s": 0.5}) as cluster:
         n1, _, n3 = cluster.nodes.values()
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         with within(3, "ten puts"):

@@ -12,18 +12,12 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.cluster import gossip as gossip_module
 from raftmft.cluster.gossip import Gossip
 from raftmft.coordination.swim import Load, Timing
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 KEY = b"a key that all members have"
 FAST = Timing(probe_interval_s=0.06, ack_timeout_s=0.03, suspicion_s=0.25)
-
-
-@pytest.fixture(autouse=True)
-def _quick(monkeypatch):
-    monkeypatch.setattr(gossip_module, "TICK_S", 0.01)
 
 
 class Cluster:
@@ -37,7 +31,8 @@ class Cluster:
 
     async def start(self, name: str, *, key: bytes = KEY, host: str = "127.0.0.1") -> Gossip:
         port = self.addresses.get(name, ("", 0))[1]
-        node = Gossip(name, ("127.0.0.1", port), key, lambda: self.addresses, timing=FAST)
+        node = Gossip(name, ("127.0.0.1", port), key, lambda: self.addresses, timing=FAST, tick_s=0.01,
+                      resolve_failed_every_s=0.02)
 
         async def run(task_status=trio.TASK_STATUS_IGNORED):
             with trio.CancelScope() as self._scopes[name]:
@@ -190,7 +185,6 @@ async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):
 
 
 async def test_host_names_are_resolved_and_unresolvable_ones_cause_no_error(monkeypatch, caplog):
-    monkeypatch.setattr(gossip_module, "RESOLVE_FAILED_EVERY_S", 0.02)
     real = trio.socket.getaddrinfo
 
     async def getaddrinfo(host, *args, **kwargs):
@@ -209,7 +203,7 @@ async def test_host_names_are_resolved_and_unresolvable_ones_cause_no_error(monk
         assert sum("nowhere.invalid" in r.message for r in caplog.records) <= 2, "once by each member"
 
 
-async def test_members_that_come_go_and_move(monkeypatch):
+async def test_members_that_come_go_and_move():
     async with cluster_of("a", "b", "c") as cluster:
         await until(lambda: all_alive(cluster))
         del cluster.addresses["c"]

@@ -13,7 +13,6 @@ import pytest
 import trio
 
 from raftmft.cluster import certificates
-from raftmft.cluster import joining as ways
 from raftmft.cluster.joining import JoinServer, ask_to_join
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.errors import (
@@ -144,26 +143,21 @@ async def test_no_quorum_and_unknown_are_asked_again_with_the_same_key(tmp_path)
 
 @pytest.mark.timed
 @pytest.mark.parametrize(("outcome", "error", "limit"), [
-    (NoQuorum("no quorum"), NoQuorum, "NO_QUORUM_LIMIT_S"), (OutcomeUnknown("x"), OutcomeUnknown, "UNKNOWN_LIMIT_S")])
-async def test_it_gives_up_in_time(tmp_path, monkeypatch, outcome, error, limit):
+    (NoQuorum("no quorum"), NoQuorum, "no_quorum_limit_s"), (OutcomeUnknown("x"), OutcomeUnknown, "unknown_limit_s")])
+async def test_it_gives_up_in_time(tmp_path, outcome, error, limit):
     asked = []
-    monkeypatch.setattr(ways, "NO_QUORUM_LIMIT_S", NEVER_S)
-    monkeypatch.setattr(ways, "UNKNOWN_LIMIT_S", NEVER_S)
-    monkeypatch.setattr(ways, "PAUSE_S", 0.05)
-    monkeypatch.setattr(ways, limit, 0.5)
+    limits = {"no_quorum_limit_s": NEVER_S, "unknown_limit_s": NEVER_S, limit: 0.5}
     async with door(tmp_path, [outcome], asked) as token:
         with within(4, "giving up"), pytest.raises(error):
-            await ask_to_join(token, request)
+            await ask_to_join(token, request, pause_s=0.05, **limits)
     assert len(asked) > 1
 
 
-async def test_a_member_that_falls_silent_when_asked_may_have_done_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(ways, "ANSWER_WAIT_S", 0.2)
-    monkeypatch.setattr(ways, "UNKNOWN_LIMIT_S", 0.5)
+async def test_a_member_that_falls_silent_when_asked_may_have_done_it(tmp_path):
     asked = []
     async with door(tmp_path, [None], asked) as token:
         with pytest.raises(OutcomeUnknown, match="did not answer the request"):
-            await ask_to_join(token, request)
+            await ask_to_join(token, request, answer_wait_s=0.2, unknown_limit_s=0.5)
     assert asked
 
 

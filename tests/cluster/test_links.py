@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.cluster import dialling, hello, links
+from raftmft.cluster import hello, links
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable
 from raftmft.cluster.links import RequestFailed, RequestLost
 from raftmft.cluster.succession import WAS_REMOVED
@@ -99,9 +99,8 @@ async def test_a_newer_connection_replaces_the_older(tmp_path):
         await until(lambda: n1.links.connected() == {"n2"} and n2.links.connected() == {"n1"})
 
 
-async def test_of_two_links_that_crossed_the_one_dialled_in_turn_stays(tmp_path, monkeypatch):
-    monkeypatch.setattr(links, "DIAL_TIMEOUT_S", 60.0)
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+async def test_of_two_links_that_crossed_the_one_dialled_in_turn_stays(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", links={"dial_timeout_s": 60.0}) as cluster:
         n1, n2 = cluster.nodes.values()
         before = n1.links._links["n2"], n2.links._links["n1"]
         crossing = await hello.dial(n1.me, "n2", n2.address, peer.CONTROL, lambda: cluster.directory)
@@ -110,15 +109,14 @@ async def test_of_two_links_that_crossed_the_one_dialled_in_turn_stays(tmp_path,
         assert (n1.links._links["n2"], n2.links._links["n1"]) == before and not any(link.down for link in before)
         crossing.close()
         # One that is older than a crossing can be is surely dead: n1 lost it, or would not have dialled.
-        monkeypatch.setattr(links, "DIAL_TIMEOUT_S", 0.0)
+        n1.links.dial_timeout_s = n2.links.dial_timeout_s = 0.0
         newer = await hello.dial(n1.me, "n2", n2.address, peer.CONTROL, lambda: cluster.directory)
         await until(lambda: before[1].down)
         newer.close()
 
 
-async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path, monkeypatch):
-    monkeypatch.setattr(dialling, "ALONE_S", 0.0)
-    async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", "n5") as cluster:
+async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", "n5", links={"alone_s": 0.0}) as cluster:
         nodes = list(cluster.nodes.values())
 
         def connections() -> int:
@@ -141,9 +139,8 @@ async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path, monk
         assert len(downs) <= 20, "a link out of turn was replaced by one in turn, at most once at either end"
 
 
-async def test_an_excluded_member_is_notified_although_others_were_to_dial_it(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(dialling, "ALONE_S", 0.3)
-    async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
+async def test_an_excluded_member_is_notified_although_others_were_to_dial_it(tmp_path, caplog):
+    async with cluster_of(tmp_path, "n1", "n2", "n3", links={"alone_s": 0.3}) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         known, listed = n1.others(), dict(cluster.directory)
         n1.links._addresses, n1.links._directory = lambda: known, lambda: listed  # what it knew last
@@ -312,8 +309,7 @@ async def test_requests_are_answered_refused_or_lost(tmp_path):
 
 
 async def test_keys_change_and_nothing_is_lost_reordered_or_reported(tmp_path, monkeypatch):
-    monkeypatch.setattr(links, "LOOK_AT_KEYS_S", 0.01)
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", links={"look_at_keys_s": 0.01}) as cluster:
         n1, n2 = cluster.nodes.values()
         release = trio.Event()
 
@@ -359,8 +355,7 @@ async def test_keys_change_and_nothing_is_lost_reordered_or_reported(tmp_path, m
 
 
 async def test_a_link_that_was_succeeded_ends_when_all_answers_have_come(tmp_path, monkeypatch):
-    monkeypatch.setattr(links, "LINGER_S", 0.1)
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1}) as cluster:
         n1, n2 = cluster.nodes.values()
         first = n2.links._links["n1"]
         monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
@@ -402,7 +397,7 @@ async def test_a_successor_is_read_when_the_old_link_has_said_its_last_word(tmp_
         stream.close()
 
 
-async def test_a_loss_on_the_old_link_is_reported_as_a_link_that_went_down(tmp_path, monkeypatch):
+async def test_a_loss_on_the_old_link_is_reported_as_a_link_that_went_down(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         n1.events.clear()
@@ -421,7 +416,7 @@ async def test_a_version_that_knows_no_successors_sees_a_link_replaced(tmp_path,
         n1, n2 = cluster.nodes.values()
         del n1.links._handlers[links.SUCCEED]
         first = n2.links._links["n1"]
-        monkeypatch.setattr(links, "LOOK_AT_KEYS_S", 0.01)
+        n1.links.look_at_keys_s = n2.links.look_at_keys_s = 0.01
         monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
         await until(lambda: first.down)
         monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)

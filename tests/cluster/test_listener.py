@@ -154,12 +154,11 @@ async def test_a_dialler_does_not_take_one_member_for_another(tmp_path):
 @pytest.mark.timed
 @pytest.mark.parametrize("files_are_few", [False, True])
 async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, monkeypatch, files_are_few):
-    monkeypatch.setattr(listener, "HANDSHAKE_TIMEOUT_S", NEVER_S)
     if files_are_few:
         monkeypatch.setattr(listener.descriptors, "are_few", lambda _: True)
     else:
         monkeypatch.setattr(listener, "MAX_HANDSHAKES", 8)
-    async with cluster_of(tmp_path, "n1") as cluster:
+    async with cluster_of(tmp_path, "n1", listener={"handshake_timeout_s": NEVER_S}) as cluster:
         node = cluster.nodes["n1"]
         lazy = [socket.create_connection(node.address) for _ in range(30)]
         for i, sock in enumerate(lazy):
@@ -176,9 +175,8 @@ async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, 
             sock.close()
 
 
-async def test_an_undecided_connection_is_closed_at_its_deadline(tmp_path, monkeypatch):
-    monkeypatch.setattr(listener, "HANDSHAKE_TIMEOUT_S", 0.1)
-    async with cluster_of(tmp_path, "n1") as cluster:
+async def test_an_undecided_connection_is_closed_at_its_deadline(tmp_path):
+    async with cluster_of(tmp_path, "n1", listener={"handshake_timeout_s": 0.1}) as cluster:
         node = cluster.nodes["n1"]
         assert await closed_by_server(node.address, b"") == b""
         assert await closed_by_server(node.address, b"\x16\x03\x01") == b""

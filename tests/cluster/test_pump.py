@@ -29,14 +29,13 @@ def join(request, monkeypatch):
 
     if request.param != "splice":
         monkeypatch.setattr(os, "pipe2" if request.param == "no pipes" else "splice", fail)
-    monkeypatch.setattr(pump_module, "TARGET_RESET_S", math.inf)
     pumps = functools.cache(lambda: Pumps(lambda _: False))
     with ExitStack() as stack:
         def make(policy=PATIENT, **options):
             (client, near), (server, far) = tcp_pair(), tcp_pair()
             for sock in (client, near, server, far):
                 stack.enter_context(sock)
-            return client, server, Pump(pumps(), near, far, policy, **options)
+            return client, server, Pump(pumps(), near, far, policy, target_reset_s=math.inf, **options)
 
         make.pumps = pumps
         yield make

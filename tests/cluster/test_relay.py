@@ -172,12 +172,11 @@ async def test_forged_stale_and_broken_prefaces_are_closed(nursery):
 
 
 @pytest.mark.parametrize("serve", [lambda stream: trio.sleep_forever(), lambda stream: stream.aclose()])
-async def test_a_target_that_says_nothing_is_given_up(nursery, monkeypatch, serve):
-    monkeypatch.setattr(relay_module, "FIRST_WORD_S", 0.1)
+async def test_a_target_that_says_nothing_is_given_up(nursery, serve):
     target = Target(serve, b"")
     address = await nursery.start(target.run)
     with trio.fail_after(GUARD_S), pytest.raises(OSError, match=r"sent nothing|without sending data"):
-        await reach(*address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30), SFTP)
+        await reach(*address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30), SFTP, first_word_s=0.1)
 
 
 async def test_refused_prefaces_cost_one_log_line_in_ten_seconds(nursery, caplog):

@@ -8,7 +8,7 @@ import pytest
 import trio
 from blake3 import blake3
 
-from raftmft.cluster import fetcher, repair_intake, repair_pipeline, repair_queue, repairer
+from raftmft.cluster import repair_intake, repair_pipeline, repair_queue, repairer
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.core.manifest import CHUNK_SIZE
@@ -96,10 +96,12 @@ def restart(world) -> StepMeter:
 
 
 @pytest.fixture
-def small_steps(monkeypatch):
+def small_steps(world, monkeypatch):
     monkeypatch.setattr(repair_queue, "MAX_PEEKED_BLOCKS", 1)
-    for name, value in {"SAVE_EVERY_S": 0, "PAGE": 50, "SAMPLES": 1, "SAMPLE_REFERENCES": 1}.items():
+    for name, value in {"PAGE": 50, "SAMPLES": 1, "SAMPLE_REFERENCES": 1}.items():
         monkeypatch.setattr(repairer, name, value)
+    world.times["save_every_s"] = 0
+    world.repairer = world.make()
 
 
 async def interrupt(world, condition) -> None:
@@ -226,7 +228,7 @@ async def test_a_batch_arrives_whatever_the_first_member_does(tmp_path, monkeypa
             n2.storage.read = lambda *_: b"lies"
             n2.storage.read_many = lambda places: [b"lies"] * len(places)
         elif fault == "hangs":
-            monkeypatch.setattr(fetcher, "BATCH_TIMEOUT_S", 0.05)
+            n1.fetcher.batch_timeout_s = 0.05
             n2.server.find_many = lambda _: trio.sleep_forever()
         pipeline = repair_pipeline.RepairPipeline(n1.local_chunks, n1.fetcher, RateBudget(), lambda: False)
         assert await pipeline.fetch(dict.fromkeys(chunks, 100), lambda: False) == {lost}

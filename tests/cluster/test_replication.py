@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pickle
 import threading
+from dataclasses import replace
 
 import msgpack
 import pytest
@@ -91,9 +92,8 @@ async def test_no_acknowledgement_before_the_sync(tmp_path):
 
 
 @pytest.mark.timed
-async def test_a_dead_owner_has_a_stand_in_and_does_not_delay(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "STALL_S", NEVER_S)
-    async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
+async def test_a_dead_owner_has_a_stand_in_and_does_not_delay(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", puts={"stall_s": NEVER_S}) as cluster:
         n1 = cluster.nodes["n1"]
         await cluster.nodes["n2"].kill()
         await until(lambda: "n2" not in n1.links.connected())
@@ -125,10 +125,9 @@ async def test_an_owner_killed_in_the_middle_of_a_put_has_a_stand_in(tmp_path):
             gate.set()
 
 
-async def test_a_stalled_owner_gets_a_stand_in_beside_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "STALL_S", 0.2)
+async def test_a_stalled_owner_gets_a_stand_in_beside_it(tmp_path):
     gate = threading.Event()
-    async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", puts={"stall_s": 0.2}) as cluster:
         cluster.nodes["n2"].storage.before_sync = lambda: gate.wait(NEVER_S)
         chunk_id, data = chunk()
         assert set(await put(cluster.nodes["n1"], data, need=2)) == {"n3", "n4"}
@@ -137,9 +136,9 @@ async def test_a_stalled_owner_gets_a_stand_in_beside_it(tmp_path, monkeypatch):
 
 
 @pytest.mark.timed
-async def test_without_enough_members_it_says_no_quorum_in_time(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "UNREACHABLE_DEADLINE_S", scaled(1.0, UNREACHABLE_DEADLINE_S))
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+async def test_without_enough_members_it_says_no_quorum_in_time(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2",
+                          puts={"unreachable_deadline_s": scaled(1.0, UNREACHABLE_DEADLINE_S)}) as cluster:
         n1, n2 = cluster.nodes.values()
         _, data = chunk()
         with within(5, "the refusal"), pytest.raises(NotEnoughHolders, match="no quorum: 1 of 2"):
@@ -160,9 +159,8 @@ async def test_a_member_that_comes_back_in_time_is_used(tmp_path):
         assert len(cluster.nodes["n2"].storage.chunks) == 1
 
 
-async def test_bulk_connections_that_come_up_late_are_waited_for_while_the_member_talks(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "UNREACHABLE_DEADLINE_S", 0.2)
-    async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
+async def test_bulk_connections_that_come_up_late_are_waited_for_while_the_member_talks(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", "n3", puts={"unreachable_deadline_s": 0.2}) as cluster:
         n1, tried = cluster.nodes["n1"], []
 
         async def too_busy(member):
@@ -176,17 +174,15 @@ async def test_bulk_connections_that_come_up_late_are_waited_for_while_the_membe
         assert len(tried) > 8
 
 
-async def test_members_that_gossip_holds_for_suspect_are_waited_for_while_they_talk(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "UNREACHABLE_DEADLINE_S", 0.2)
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+async def test_members_that_gossip_holds_for_suspect_are_waited_for_while_they_talk(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", puts={"unreachable_deadline_s": 0.2}) as cluster:
         n1, looks = cluster.nodes["n1"], []
         n1.replicator._alive = lambda member: looks.append(member) or len(looks) > 10
         assert await put(n1, chunk()[1], owners=("n1", "n2")) == ("n2",)
 
 
-async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicator, "UNREACHABLE_DEADLINE_S", 0.2)
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", puts={"unreachable_deadline_s": 0.2}) as cluster:
         n1, n2 = cluster.nodes.values()
         n2.storage.before_append = lambda: pytest.fail("it is never reached")
         link = n1.links._links["n2"]
@@ -207,7 +203,7 @@ def test_a_pause_of_ones_own_is_not_the_silence_of_others():
     assert alone.look(160.2, True) == pytest.approx(0.1)
 
 
-async def test_a_full_disk_refuses_with_its_reason_and_another_holds_the_chunk(tmp_path, monkeypatch):
+async def test_a_full_disk_refuses_with_its_reason_and_another_holds_the_chunk(tmp_path):
     def full():
         raise OSError(28, "No space left on device")
 
@@ -219,7 +215,7 @@ async def test_a_full_disk_refuses_with_its_reason_and_another_holds_the_chunk(t
             await n1.pool.put("n2", chunk_id, data)
         assert await put(n1, data) == ("n3",)
         n3.storage.before_append = full
-        monkeypatch.setattr(replicator, "PUT_DEADLINE_S", 0.5)
+        n1.replicator.timings = replace(n1.replicator.timings, put_deadline_s=0.5)
         with pytest.raises(NotEnoughHolders, match="check their disks.*No space left"):
             await put(n1, os.urandom(100))
 
@@ -257,12 +253,12 @@ async def test_a_large_chunk_is_hashed_once_by_its_receiver_and_never_on_the_eve
 
 @pytest.mark.parametrize("chains", [False, True], ids=["direct", "chain"])
 async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path, monkeypatch, chains):
-    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
-    monkeypatch.setattr(replicator, "ROOM_WAIT_S", 0.0)  # n3 makes no progress, so waiting would not change the result
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 4 * MIB)
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 3 * MIB)
     gate = threading.Event()
-    async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
+    # n3 makes no progress, so waiting would not change the result.
+    async with cluster_of(tmp_path, "n1", "n2", "n3",
+                          puts={"chain_patience_s": NEVER_S, "room_wait_s": 0.0}) as cluster:
         n1, n3 = cluster.nodes["n1"], cluster.nodes["n3"]
         n1.replicator.chains = chains
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
@@ -505,10 +501,8 @@ async def test_nobody_is_dialled_without_end(tmp_path):
         assert hello.DIAL_TIMEOUT_S < 5
 
 
-async def test_a_connection_on_which_nothing_moves_is_given_up(tmp_path, monkeypatch):
-    monkeypatch.setattr(bulk, "PROGRESS_LIMIT_S", 0.1)
-    monkeypatch.setattr(bulk, "PROGRESS_LOOK_S", 0.02)
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+async def test_a_connection_on_which_nothing_moves_is_given_up(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2", pool={"progress_limit_s": 0.1, "progress_look_s": 0.02}) as cluster:
         n1, n2 = cluster.nodes.values()
 
         async def deaf(member, stream):

@@ -31,7 +31,8 @@ def tcp_pair() -> tuple[socket.socket, socket.socket]:
     return one, other
 
 
-async def linked(selves, *, uses_threads: bool = False) -> tuple[TlsStream, TlsStream]:
+async def linked(selves, *, uses_threads: bool = False,
+                 turn_s: float = socket_threads.TURN_S) -> tuple[TlsStream, TlsStream]:
     (a, _), (b, _) = selves
     one, other = tcp_pair()
     client, server = TlsStream(one, a.client, server_side=False), TlsStream(other, b.server, server_side=True)
@@ -40,14 +41,13 @@ async def linked(selves, *, uses_threads: bool = False) -> tuple[TlsStream, TlsS
         nursery.start_soon(server.handshake, 5)
     for stream in (client, server):
         stream.tune(1 << 20, user_timeout_s=3)
-        stream.uses_threads = uses_threads
+        stream.uses_threads, stream._threads.turn_s = uses_threads, turn_s
     return client, server
 
 
 @pytest.mark.parametrize(("uses_threads", "turn_s"), [(False, 0), (True, 0), (True, socket_threads.TURN_S)])
-async def test_both_directions_at_once_carry_every_byte(selves, monkeypatch, uses_threads, turn_s):
-    monkeypatch.setattr(socket_threads, "TURN_S", turn_s)
-    client, server = await linked(selves, uses_threads=uses_threads)
+async def test_both_directions_at_once_carry_every_byte(selves, uses_threads, turn_s):
+    client, server = await linked(selves, uses_threads=uses_threads, turn_s=turn_s)
     assert client.peer_fingerprint() == selves[1][1] and server.peer_fingerprint() == selves[0][1]
     rng = random.Random(5)
     pieces = {side: [os.urandom(rng.choice((0, 1, 9, 5000, 1 << 20, 3 << 20))) for _ in range(12)] for side in "cs"}
@@ -137,9 +137,8 @@ async def test_one_sender_and_one_receiver_only_and_closing_wakes_them(selves):
     server.close()
 
 
-async def test_closing_ends_the_threads_and_only_then_frees_the_descriptor(selves, monkeypatch):
-    monkeypatch.setattr(socket_threads, "TURN_S", NEVER_S)
-    client, server = await linked(selves, uses_threads=True)
+async def test_closing_ends_the_threads_and_only_then_frees_the_descriptor(selves):
+    client, server = await linked(selves, uses_threads=True, turn_s=NEVER_S)
 
     async def fails(transfer, buffer):
         with pytest.raises(trio.ClosedResourceError):

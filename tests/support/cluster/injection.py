@@ -66,9 +66,10 @@ def set_timing(path: str, value: float) -> None:
     for module in list(sys.modules.values()):  # also where it was imported by name
         if getattr(module, "__name__", "").startswith("raftmft.") and vars(module).get(name) is before:
             setattr(module, name, value)
-    for one in vars(owner).values():  # and where it is a constructor's default, as in `pause_s: float = PAUSE_S`
-        if inspect.isclass(one) and one.__module__ == owner.__name__ and inspect.isfunction(one.__init__):
-            _set_default(one.__init__, name.lower(), value)
+            for one in vars(module).values():  # and where it is a default, as in `pause_s: float = PAUSE_S`
+                function = one.__init__ if inspect.isclass(one) else one
+                if inspect.isfunction(function) and function.__module__ == module.__name__:
+                    _set_default(function, name.lower(), value)
 
 
 def _set_default(function: Any, name: str, value: float) -> None:
@@ -97,7 +98,7 @@ def _check(path: str) -> None:
     tree = ast.parse(inspect.getsource(owner))
     at_run_time = {inner for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
                    for statement in node.body for inner in ast.walk(statement)}
-    at_run_time |= {default for node in ast.walk(tree) if isinstance(node, ast.FunctionDef) and node.name == "__init__"
+    at_run_time |= {default for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
                     and name.lower() in [one.arg for one in node.args.args + node.args.kwonlyargs]
                     for default in node.args.defaults + node.args.kw_defaults}
     at_import = [node.lineno for node in ast.walk(tree) if isinstance(node, ast.Name) and node.id == name

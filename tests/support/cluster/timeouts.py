@@ -16,8 +16,8 @@ STEADY_LEADER: Timings = {
 STEADY_GOSSIP: Timings = {"coordination.swim.Timing.suspicion_s": 30.0}
 """For tests in which no member fails: a pause of a busy machine declares nobody dead."""
 STEADY_COPIES: Timings = {
-    **STEADY_GOSSIP, "cluster.replicator.CHAIN_PATIENCE_S": 30.0, "cluster.replicator.STALL_S": 30.0,
-    "cluster.repairer.SETTLE_S": 10.0}
+    **STEADY_GOSSIP, "cluster.replicator.PutTimings.chain_patience_s": 30.0,
+    "cluster.replicator.PutTimings.stall_s": 30.0, "cluster.repairer.SETTLE_S": 10.0}
 """For tests that count copies. If a member pauses, a chunk that it should forward is also sent directly, and a chunk
 that is on its way to it is also fetched by its repairer. Both copies are then stored.
 """

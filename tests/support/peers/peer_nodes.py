@@ -21,7 +21,7 @@ from raftmft.cluster.hello import LocalIdentity
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
-from raftmft.cluster.replicator import Replicator
+from raftmft.cluster.replicator import PutTimings, Replicator
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segments import SegmentReader, SegmentWriter
 from raftmft.wire import peer
@@ -162,20 +162,22 @@ class Node:
         self.events: list[tuple[str, str]] = []
         self.relayed: list = []
         self.damaged: list = []
-        self.local_chunks = LocalChunks(storage)
+        self.local_chunks, timings = LocalChunks(storage), cluster.timings
         self.links = PeerLinks(self.me, self.others, lambda: cluster.directory,
-                               on_up=lambda m: self.events.append(("up", m)), on_down=self.on_down)
-        self.pool = BulkPool(self.dial_bulk)
+                               on_up=lambda m: self.events.append(("up", m)), on_down=self.on_down,
+                               **timings.get("links", {}))
+        self.pool = BulkPool(self.dial_bulk, **timings.get("pool", {}))
         self.forwarding = Forwarding(name, self.pool.chain, lambda m: m in cluster.directory.values())
         self.server = BulkServer(self.local_chunks, on_damaged=lambda i: self.damaged.append((name, i)),
                                  forwarding=self.forwarding)
         self.replicator = Replicator(name, self.pool.chain, lambda m: m in self.links.connected(), self.links.hears,
-                                     cluster.ranking)
+                                     cluster.ranking, timings=PutTimings(**timings.get("puts", {})))
         self.fetcher = Fetcher(name, self.pool.get, self.local_chunks, lambda m: m in self.links.connected(),
                                cluster.ranking, on_damaged=lambda m, i: self.damaged.append((m, i)),
                                get_many=self.pool.get_many)
         self.listener = PeerListener(self.me, lambda: cluster.directory, on_control=self.links.serve,
-                                     on_bulk=self.server.serve, on_relay=self.take_relay)
+                                     on_bulk=self.server.serve, on_relay=self.take_relay,
+                                     **timings.get("listener", {}))
         self.scope = trio.CancelScope()
         self.stopped = trio.Event()
 
@@ -211,8 +213,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, folder: Path, **timings: dict[str, float]) -> None:
+        self.folder, self.timings = folder, timings
         self.authority = certificates.make_authority("test")
         self.directory: dict[str, str] = {}
         self.nodes: dict[str, Node] = {}
@@ -230,9 +232,9 @@ async def until(condition: Callable[[], object], timeout_s: float = GUARD_S) -> 
 
 @asynccontextmanager
 async def cluster_of(folder: Path, *names: str, storage: Callable[[str], object] = lambda name: MemoryStorage(),
-                     ) -> AsyncIterator[Cluster]:
-    """A running cluster, every pair linked."""
-    cluster = Cluster(folder)
+                     **timings: dict[str, float]) -> AsyncIterator[Cluster]:
+    """A running cluster, every pair linked. `timings` has arguments for its `links`, `pool`, `listener` and `puts`."""
+    cluster = Cluster(folder, **timings)
     for name in names:
         cluster.nodes[name] = Node(cluster, name, storage(name))
     async with trio.open_nursery() as nursery:
