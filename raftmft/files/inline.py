@@ -51,8 +51,9 @@ MAX_WORKER_BYTES = 4 << 20
 class InlineRegistry:
     """The inline uploads of a worker. `stored_form` returns content as it is stored, which is usually encrypted."""
 
-    def __init__(self, stored_form: Callable[[bytearray], bytes]) -> None:
+    def __init__(self, stored_form: Callable[[bytearray], bytes], *, max_age_s: float = MAX_AGE_S) -> None:
         self.stored_form = stored_form
+        self.max_age_s = max_age_s
         self.is_on = False
         self.bytes = 0
         self.by_session: dict[int, dict[InlineHandle, InlineUploads]] = {}
@@ -60,7 +61,7 @@ class InlineRegistry:
 
     def tick(self) -> None:
         """Starts to register the uploads that have reached MAX_AGE_S. Called several times per second."""
-        limit_s = time.monotonic() - MAX_AGE_S
+        limit_s = time.monotonic() - self.max_age_s
         for handles in self.by_session.values():
             for handle, channel in handles.items():
                 if handle.began_s <= limit_s:

@@ -81,8 +81,10 @@ class Checkpointer:
     """
 
     def __init__(self, driver: RaftDriver, machine: StoredMachine, path: Path, checkpoint: Checkpoint,
-                 sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint) -> None:
+                 sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint, *,
+                 look_every_s: float = LOOK_EVERY_S) -> None:
         self.machine, self.path = machine, path
+        self.look_every_s = look_every_s
         self._driver, self._sync_effects = driver, sync_effects
         self._file = self._track(checkpoint)
         self._lock, self._threads = trio.Lock(), trio.CapacityLimiter(1)
@@ -129,7 +131,7 @@ class Checkpointer:
                     await self._verify()
             except Postponed as error:
                 self._warn(str(error))
-            await beat(LOOK_EVERY_S)
+            await beat(self.look_every_s)
         raise self._failure
 
     async def start_listing(self) -> None:

@@ -100,8 +100,10 @@ class Governor:
     elsewhere. The driver adds the time that it spends on sending entries and commits to `overhead_s`.
     """
 
-    def __init__(self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s) -> None:
+    def __init__(self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s, *,
+                 window_s: float = WINDOW_S) -> None:
         self._pacer, self._busy_s = pacer, busy_s
+        self.window_s = window_s
         self.overhead_s = self._round_cost_s = 0.0
         self._looked_at = -math.inf
         self._was_busy_s: float | None = None
@@ -109,7 +111,7 @@ class Governor:
     def tick(self) -> None:
         """Adjusts the interval once per window. Call it about every tick_s, also during a sync."""
         pacer, now = self._pacer, patches.monotonic()
-        if now - self._looked_at < WINDOW_S:
+        if now - self._looked_at < self.window_s:
             return
         busy_s = self._busy_s() if pacer.rounds else None
         if busy_s is None or self._was_busy_s is None or pacer.most_entries < MIN_ENTRIES:

@@ -45,8 +45,12 @@ class Snapshotter:
     replaced stop the node.
     """
 
-    def __init__(self, driver: RaftDriver, folder: SnapshotFolder, checkpointer: Checkpointer, fetch: Fetch) -> None:
+    def __init__(self, driver: RaftDriver, folder: SnapshotFolder, checkpointer: Checkpointer, fetch: Fetch, *,
+                 look_every_s: float = LOOK_EVERY_S, again_s: float = AGAIN_S,
+                 fetch_again_s: float = FETCH_AGAIN_S) -> None:
         self._driver, self._folder, self._checkpointer, self._fetch = driver, folder, checkpointer, fetch
+        self.look_every_s, self.again_s = look_every_s, again_s
+        self.fetch_again_s = fetch_again_s
         self._machine = checkpointer.machine
         self._incoming_copy = Path(f"{checkpointer.path}.incoming")
         self._pin = trio.Lock()
@@ -72,9 +76,9 @@ class Snapshotter:
                 except (OSError, RaftmftError) as error:
                     self.on_error(error)
                     logger.error("cannot save the state, so the log keeps growing: %s", error)
-                    await trio.sleep(AGAIN_S)
+                    await trio.sleep(self.again_s)
                 self.on_round()
-                await beat(LOOK_EVERY_S)
+                await beat(self.look_every_s)
 
     async def _delete_segments(self) -> None:
         """Deletes the journal's obsolete segments in a thread. Cancellation waits for those that are queued."""
@@ -113,7 +117,7 @@ class Snapshotter:
         """
         async with self._pin:
             while trio.current_time() < self._transfer_ends_at:
-                await trio.sleep(LOOK_EVERY_S)
+                await trio.sleep(self.look_every_s)
             await self._checkpointer.save()
             self._stream = None
             if not self._machine.needs_snapshot_files:
@@ -188,7 +192,7 @@ class Snapshotter:
             return await trio.to_thread.run_sync(self._folder.find, wanted) if self._folder.held else None
         if part > self._furthest_part:  # a member that fails again and again must not hold up checkpoints
             self._furthest_part = part
-            idle_s = LOOK_EVERY_S if part == stream.block_parts[-1] else TRANSFER_IDLE_S
+            idle_s = self.look_every_s if part == stream.block_parts[-1] else TRANSFER_IDLE_S
             self._transfer_ends_at = trio.current_time() + idle_s
         return await trio.to_thread.run_sync(stream.read, self._checkpointer.checkpoint, part, self._report_damage)
 
@@ -210,7 +214,7 @@ class Snapshotter:
             logger.warning("cannot fetch the snapshot of entry %d from %s: %s", offer.index, member, error,
                            extra=fields(member=member, index=offer.index))
             await trio.to_thread.run_sync(partial(self._incoming_copy.unlink, missing_ok=True))
-            await trio.sleep(FETCH_AGAIN_S)
+            await trio.sleep(self.fetch_again_s)
 
     async def _replace(self, snapshot: Snapshot | Stream, incoming: Checkpoint) -> None:
         try:

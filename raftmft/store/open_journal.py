@@ -111,13 +111,14 @@ class JournalWriter:
     One thread writes and syncs all the records that have accumulated in a single system call. The first error is final.
     """
 
-    def __init__(self, name: str, fd: int) -> None:
+    def __init__(self, name: str, fd: int, *, sync_limit_s: float = SYNC_LIMIT_S) -> None:
         """Takes over a descriptor from `open_for_writer`. Raises OSError, and has then closed it."""
         try:
             self.ready_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         except OSError:
             os.close(fd)
             raise
+        self.sync_limit_s = sync_limit_s
         self.name, self._fd, self._seed = name, fd, zlib.crc32(name.encode())
         self.recorded = 0
         """The position up to which the records are committed. The owner advances it."""
@@ -136,7 +137,7 @@ class JournalWriter:
         """Appends a record that `end_of` has accepted. `done` is later told, once, whether the record is durable."""
         body, size = _RECORD.pack(len(payload), self._appended, self._synced) + payload, _size_of(payload)
         self._appended += size
-        self._waiters.append((self._appended, time.monotonic() + SYNC_LIMIT_S, done))
+        self._waiters.append((self._appended, time.monotonic() + self.sync_limit_s, done))
         self._unwritten.put((_CRC.pack(zlib.crc32(body, self._seed)) + body).ljust(size, b"\0"))
 
     def deliver(self) -> None:

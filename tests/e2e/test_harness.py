@@ -41,14 +41,13 @@ def test_settle_waits_for_gossip_and_copies(cluster, tmp_path) -> None:
     assert sum(size for _, size in cluster.segments("n3", lambda path: path.stat().st_blocks * 512)) >= 3 << 20
 
 
-def test_settle_waits_for_a_worker_with_old_settings(lone, monkeypatch) -> None:
+def test_settle_waits_for_a_worker_with_old_settings(lone) -> None:
     (worker,) = workers_of(lone.pid("n1"))
     os.kill(worker, signal.SIGSTOP)
     lone.run("config", "set", "session.keepalive_s", "30")
     assert lone.status()["outdated_workers"] == 1
-    with monkeypatch.context() as impatient, pytest.raises(AssertionError, match="workers of n1 have old settings"):
-        impatient.setattr(settling, "LIMIT_S", 0)
-        lone.settle()
+    with pytest.raises(AssertionError, match="workers of n1 have old settings"):
+        settling.settle({"n1": lone.folder / "n1"}, limit_s=0)
     os.kill(worker, signal.SIGCONT)
     lone.settle()
     assert lone.status()["outdated_workers"] == 0

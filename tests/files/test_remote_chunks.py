@@ -40,7 +40,8 @@ class Host:
         self.store = SegmentStore(self.folder)
         self.messages: list[Any] = []
         self.notify = self.messages.append
-        self.reader = ChunkReader(self, str(self.folder), KEYS, RemoteChunks(peers))
+        self.remote = RemoteChunks(peers, patience_s=600)
+        self.reader = ChunkReader(self, str(self.folder), KEYS, self.remote)
         os.ftruncate(fd := create_memory_file("places"), SIZE_BYTES)
         self.places = SharedPlaces(fd)
         os.close(fd)
@@ -65,9 +66,8 @@ def ranked(owners: list[Host], chunk_id: bytes) -> list[Host]:
 
 
 @pytest.fixture
-def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+def check(tmp_path: Path) -> Callable[..., None]:
     """Runs a scenario with a member that owns nothing and three owners. Nobody is ever too slow."""
-    monkeypatch.setattr(remote, "PATIENCE_S", 600)
 
     def run_scenario(scenario: Callable[[Host, list[Host]], Awaitable[None]]) -> None:
         async def with_hosts(*members: Member) -> None:
@@ -121,7 +121,6 @@ def test_lacking_and_damaged_owners_are_passed_over_and_the_damage_is_reported(c
 
 
 def test_dead_and_hung_owners_are_passed_over_and_then_asked_last(check, monkeypatch) -> None:
-    monkeypatch.setattr(remote, "PATIENCE_S", 0.01)
     monkeypatch.setattr(remote, "MAX_WAITS", 100_000)
 
     async def scenario(here: Host, owners: list[Host]) -> None:
@@ -129,19 +128,20 @@ def test_dead_and_hung_owners_are_passed_over_and_then_asked_last(check, monkeyp
         dead, hung, _ = ranked(owners, chunk_id)
         dead.peers.handle(GET, lambda _: dead.peers.close())
         hung.peers.handle(GET, unanswered.append)
+        here.remote.patience_s = 0.01
         assert await here.reader.content(chunk_id, 4) == b"data"
-        monkeypatch.setattr(remote, "PATIENCE_S", 600)
+        here.remote.patience_s = 600
         assert await here.reader.content(chunk_id, 4) == b"data"
 
     check(scenario)
 
 
-def test_owners_that_all_hang_delay_only_one_chunk(check, monkeypatch) -> None:
+def test_owners_that_all_hang_delay_only_one_chunk(check) -> None:
     async def scenario(here: Host, owners: list[Host]) -> None:
         for owner in owners:
             owner.peers.handle(GET, lambda _: None)
         for patience_s in (0.001, 600):
-            monkeypatch.setattr(remote, "PATIENCE_S", patience_s)
+            here.remote.patience_s = patience_s
             assert await here.reader.content(bytes(32), 4) == b"node"
 
     check(scenario)

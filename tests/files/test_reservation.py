@@ -11,14 +11,13 @@ from raftmft.files.errors import Refused
 from raftmft.files.handles import WriteMode
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import announce_size
-from raftmft.files.write import reservation
 from tests.support.files.file_sessions import run, written
 from tests.support.session_model.world import Node
 
 BLOCK = bytes(100_000)
 
 
-def test_parallel_uploads_stay_within_the_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_parallel_uploads_stay_within_the_quota(tmp_path: Path) -> None:
     async def test(files: FileSession, node: Node) -> None:
         def held() -> list[int]:
             return [item.size for item in node.cluster.world.machine.unfinished.of_session(files.user.id, 0, 10)]
@@ -27,7 +26,9 @@ def test_parallel_uploads_stay_within_the_quota(tmp_path: Path, monkeypatch: pyt
         assert held() == []
         await files.commit(unlimited)
         node.cluster.apply(UserSet("anna", quota_bytes=400_000))
-        small = await written(files, b"small", b"abc")
+        small = await files.open_write(b"small")
+        small.upload.reservation.unreserved_s = 0
+        await files.write(small, 0, memoryview(b"abc"))
         assert held() == []
         small.upload.tick()
         await small.upload.reservation.settle()
@@ -50,5 +51,4 @@ def test_parallel_uploads_stay_within_the_quota(tmp_path: Path, monkeypatch: pyt
             await files.commit(handle)
         assert held() == []
 
-    monkeypatch.setattr(reservation, "UNRESERVED_S", 0)
     run(tmp_path, test)

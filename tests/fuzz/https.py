@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from raftmft.protocols.host import Client
 from raftmft.protocols.https.http.connection import Connection
+from raftmft.protocols.https.http.limits import HttpTimings
 from raftmft.protocols.https.http.messages import json_response
 from raftmft.protocols.https.http.routing import Route, Router
 from raftmft.protocols.tls import ConnectionLost
@@ -71,6 +72,7 @@ async def _requests_in(pieces):
                      Route("POST", "/s/{token}/form", form)])
     stream = Stream(pieces)
     await Connection(stream, Client("192.0.2.1:1", 1, 10), lambda request: router.handler_of(request)(request),
+                     HttpTimings(),
                      lambda: None).serve(stream.handshake)
     assert b"HTTP/1.1 500" not in stream.sent
     return seen

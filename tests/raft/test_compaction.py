@@ -23,7 +23,7 @@ from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.core.machine.database import open_reader
 from raftmft.errors import CorruptFile, ProgramTooOld
 from raftmft.node.chunks import cpu_throttle
-from raftmft.raft import checkpointer, compaction, journal, snapshots, snapshotter, state_file, streaming
+from raftmft.raft import checkpointer, compaction, journal, snapshots, state_file, streaming
 from raftmft.raft.checkpoint import Checkpoint, StateFailed
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
@@ -39,9 +39,6 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "KEEP_BYTES", 0)
     monkeypatch.setattr(journal, "SEGMENT_BYTES", 1000)
     monkeypatch.setattr(journal, "MEMORY_BYTES", 4000)
-    monkeypatch.setattr(snapshotter, "LOOK_EVERY_S", 0.02)
-    monkeypatch.setattr(snapshotter, "FETCH_AGAIN_S", 0.05)
-    monkeypatch.setattr(checkpointer, "LOOK_EVERY_S", 0.02)
     monkeypatch.setattr(state_file, "FLUSH_FRAMES", 50)
 
 
@@ -150,7 +147,7 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
     monkeypatch.setattr(compaction, "SNAPSHOT_ENTRIES", 1 << 60)
     monkeypatch.setattr(compaction, "SNAPSHOT_BYTES", 10_000)
     monkeypatch.setattr(compaction, "KEEP_BYTES", 20_000)
-    monkeypatch.setattr(snapshotter, "LOOK_EVERY_S", 0.005)
+    cluster.snapshot_timings["look_every_s"] = 0.005
     round_bytes, written = 20 * 400, 0
     with trio.fail_after(60):
         await cluster.start()
@@ -330,8 +327,8 @@ async def test_an_interrupted_installation_leaves_the_state_that_the_journal_con
 
 async def test_the_log_is_kept_while_the_disk_has_no_space_for_a_checkpoint(
         nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshotter, "AGAIN_S", 0.02)
     cluster = LiveCluster(nursery, tmp_path, 1, "streams")
+    cluster.snapshot_timings["again_s"] = 0.02
     await cluster.start()
     host = await cluster.leader()
     with monkeypatch.context() as full:

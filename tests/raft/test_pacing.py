@@ -98,7 +98,6 @@ def test_only_a_saturated_leader_with_concurrent_requests_paces(
 async def test_drivers_serve_commands_and_reads_in_paced_rounds(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, routine_no_ops: None) -> None:
     monkeypatch.setattr(pacing, "SATURATED", 0.0)
-    monkeypatch.setattr(pacing, "WINDOW_S", 0.05)
     acknowledged, while_paced = [0], []
 
     async def client(driver) -> None:
@@ -115,6 +114,8 @@ async def test_drivers_serve_commands_and_reads_in_paced_rounds(
     async with trio.open_nursery() as nursery:
         cluster = LiveCluster(nursery, tmp_path)
         await cluster.start()
+        for host in cluster.hosts.values():
+            host.driver._governor.window_s = 0.05
         async with trio.open_nursery() as clients:
             for host in [*cluster.hosts.values()] * 8:
                 clients.start_soon(client, host.driver)

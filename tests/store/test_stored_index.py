@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import itertools
 import os
 import random
 import shutil
@@ -12,6 +13,7 @@ import tracemalloc
 from contextlib import closing, suppress
 from functools import partial
 from itertools import product
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -21,7 +23,7 @@ from raftmft.store import checkpoints, files, format, index_files, runs, space, 
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import IndexDamaged, StoreFull
 from raftmft.store.format import Location
-from raftmft.store.index import ChunkIndex
+from raftmft.store.index import PROGRESS_EVERY_S, ChunkIndex
 from raftmft.store.segment_table import SegmentTable
 from tests.support.store.chunks import check_held, chunk, filled, opened, reclaimed, written
 from tests.support.store.power_cuts import PowerCuts
@@ -210,7 +212,8 @@ def test_a_segment_that_has_disappeared_is_reported_as_a_loss_unless_it_was_recl
 
 def test_a_build_resumes_after_a_kill_and_a_later_start_reads_only_new_segments(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(writer, "MAX_CHUNKS", BUFFERED)
-    monkeypatch.setattr("raftmft.store.index.PROGRESS_EVERY_S", 0)
+    monkeypatch.setattr("raftmft.store.index.time", SimpleNamespace(
+        monotonic=itertools.count(0, PROGRESS_EVERY_S).__next__))
     caplog.set_level("INFO")
     chunks = [chunk(number, 20) for number in range(10 * BUFFERED)]
     written(tmp_path, chunks=chunks)

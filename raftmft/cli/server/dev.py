@@ -106,8 +106,9 @@ class _Stop:
 class DevCluster:
     """The cluster in one directory: its plan (dev.json), nodes (n1, n2, ...) and connection details (cluster.json)."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, poll_s: float = POLL_S) -> None:
         self.folder = folder
+        self.poll_s = poll_s
         self._plan: dict[str, Any] = {}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -210,7 +211,7 @@ class DevCluster:
             _signal(pid, signal.SIGTERM)
         deadline = time.monotonic() + STOP_LIMIT_S + drain
         while time.monotonic() < deadline and self._alive(names):
-            time.sleep(POLL_S)
+            time.sleep(self.poll_s)
         for pid in self._alive(names):
             _signal(pid, signal.SIGKILL)
         for process in self._processes.values():
@@ -235,7 +236,7 @@ class DevCluster:
                 problem = str(error)
             if time.monotonic() > deadline:
                 raise RaftmftError(f"the cluster is not ready after {limit_s:.0f} s: {problem}")
-            time.sleep(POLL_S)
+            time.sleep(self.poll_s)
 
     def _make(self, nodes: int, workers: int, replicas: int) -> None:
         names = [f"n{number}" for number in range(1, nodes + 1)]

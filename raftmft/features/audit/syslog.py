@@ -85,8 +85,11 @@ class Sender:
     """Sends records while this node is the leader. Every node must call `run`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault,
-                 leads: Callable[[], bool]) -> None:
+                 leads: Callable[[], bool], *, round_s: float = ROUND_S, look_s: float = LOOK_S,
+                 leads_s: float = LEADS_S, first_retry_s: float = FIRST_RETRY_S) -> None:
         self._machine, self._epoch, self._reader, self._vault, self._leads = state.machine, epoch, reader, vault, leads
+        self.round_s, self.look_s = round_s, look_s
+        self.leads_s, self.first_retry_s = leads_s, first_retry_s
         self._setting = trio.CancelScope()
         state.subscribe(lambda *_: self._setting.cancel(), (SyslogSet, PlanStep))
         state.on_installed(lambda: self._setting.cancel())
@@ -99,17 +102,17 @@ class Sender:
                 await trio.sleep_forever()
 
     async def _serve(self) -> None:
-        retry_s = FIRST_RETRY_S
+        retry_s = self.first_retry_s
         while (receiver := self._machine.audit_archive.receiver()) is not None:
             is_due = self._machine.audit.last_index > receiver.sent and not self._machine.settings.is_paused
             if not is_due or not self._leads():
-                await trio.sleep(LEADS_S)
+                await trio.sleep(self.leads_s)
                 continue
             try:
                 with trio.fail_after(ROUND_LIMIT_S):
                     through = await self._round(receiver)
                 await self._epoch.value(SyslogSent(receiver.version, through))
-                retry_s = FIRST_RETRY_S
+                retry_s = self.first_retry_s
                 note_run()
             except (RaftmftError, Failed, Rejected, SealBroken, OSError, trio.BrokenResourceError,
                     trio.TooSlowError) as error:
@@ -130,18 +133,18 @@ class Sender:
         identity = receiver.sealed_identity and self._vault.open(IDENTITY, receiver.sealed_identity)
         context, at = await trio.to_thread.run_sync(tls_context, receiver.ca, identity), receiver.sent
         async with _connected(receiver.address, context) as stream:
-            until = trio.current_time() + ROUND_S
+            until = trio.current_time() + self.round_s
             for _ in range(MAX_PAGES):
                 if self._machine.audit.last_index > at:
                     data, at = await self._reader.read(partial(_frames, receiver, self._machine.settings.cluster, at))
                     await stream.send_all(data)
                 if trio.current_time() >= until:
                     break
-                await trio.sleep(LOOK_S)
-            has_answered = await _close(stream)
+                await trio.sleep(self.look_s)
+            has_answered = await _close(stream, self.look_s)
         if not has_answered:
             async with _connected(receiver.address, context) as stream:
-                await _close(stream)
+                await _close(stream, self.look_s)
         return at
 
 
@@ -165,7 +168,7 @@ async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[Str
         yield stream
 
 
-async def _close(stream: Stream) -> bool:
+async def _close(stream: Stream, look_s: float) -> bool:
     """Closes the connection, and returns whether the receiver replied with close_notify.
 
     Raises an error unless the receiver has read all data.
@@ -187,7 +190,7 @@ async def _close(stream: Stream) -> bool:
     while not (code := tcp.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
         if not any(fcntl.ioctl(tcp.socket.fileno(), termios.TIOCOUTQ, bytes(4))):
             return has_answered
-        await trio.sleep(LOOK_S)
+        await trio.sleep(look_s)
     raise OSError(code, os.strerror(code))
 
 

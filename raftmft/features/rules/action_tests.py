@@ -63,8 +63,9 @@ class ActionTester:
     """Runs the tests of one member."""
 
     def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings,
-                 transfers: Transfers | None = None) -> None:
+                 transfers: Transfers | None = None, *, max_test_s: float = MAX_TEST_S) -> None:
         self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
+        self.max_test_s = max_test_s
         self._transfers, self._running = transfers, 0
 
     async def test(self, step: Mapping[str, Any], rule: str, stored: Sequence[Spec], actor: str, *,
@@ -123,7 +124,7 @@ class ActionTester:
         return name, INSPECTORS[name] if inspects else kind, endpoints.for_action(options, self._machine)
 
     async def _run(self, kind: Kind, options: Options, job: Job, inspects: bool) -> Result:
-        limit_s, attempt = min(duration_of(options["timeout"]), MAX_TEST_S), kind.test or kind.perform
+        limit_s, attempt = min(duration_of(options["timeout"]), self.max_test_s), kind.test or kind.perform
         assert attempt is not None
         try:
             with trio.move_on_after(limit_s):

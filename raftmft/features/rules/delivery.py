@@ -42,8 +42,10 @@ RULES_PER_S = 2000
 class Delivery:
     """Delivers this member's events while `run` is running."""
 
-    def __init__(self, me: str, state: ReplicatedState, services: Services) -> None:
+    def __init__(self, me: str, state: ReplicatedState, services: Services, *,
+                 look_every_s: float = LOOK_EVERY_S) -> None:
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
+        self.look_every_s = look_every_s
         self._running: dict[str, set[int]] = {}
         self._slots = trio.CapacityLimiter(MAX_RUNNING)
         self._started, self._ended = 0, trio.Event()
@@ -55,7 +57,7 @@ class Delivery:
     async def run(self) -> None:
         """Starts due events until cancelled. Checks after each relevant commit, and every second while events wait."""
         while self._machine.settings.is_paused:  # Only a restore pauses a cluster, so it cannot happen again later.
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(self.look_every_s)
         events, all_at, walk = self._machine.events, 0.0, Walk()
         async with trio.open_nursery() as nursery:
             while True:
@@ -63,7 +65,7 @@ class Delivery:
                 names, self._changed_rules = self._changed_rules, set()
                 if trio.current_time() >= all_at:
                     names |= {name async for name in walk.over(events.waiting_rules(self._me), 4)}
-                    all_at = trio.current_time() + max(LOOK_EVERY_S, len(names) / RULES_PER_S)
+                    all_at = trio.current_time() + max(self.look_every_s, len(names) / RULES_PER_S)
                 async for name in walk.over(names, QUERY_COST):
                     await self._start_due(name, nursery)
                 is_owner = self._machine.rules.exist and self._me in events.owners()
@@ -103,7 +105,7 @@ class Delivery:
                 if event is not None and (event.member, event.state, event.blocked) == (self._me, WAITING, 0):
                     await self._report(event, await self._attempt(event))
         except RaftmftError:
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(self.look_every_s)
         except Exception as error:
             await self._fail(number, contain(error, f"event {number} of rule {rule}"))
         finally:
@@ -158,4 +160,4 @@ class Delivery:
             with suppress(RaftmftError):
                 if (await self._epoch.execute(command)).ok:
                     return
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(self.look_every_s)

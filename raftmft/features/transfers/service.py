@@ -83,8 +83,9 @@ class Transfers:
 
     def __init__(self, path: Path, state: ReplicatedState, barrier: Callable[[], Awaitable[None]], audit: AuditReader,
                  disk: Callable[[], Disk] = lambda: Disk.FINE, is_witness: Callable[[], bool] = lambda: False,
-                 had_crashed: bool = False) -> None:
+                 had_crashed: bool = False, *, wait_s: float = WAIT_S, read_wait_s: float = READ_WAIT_S) -> None:
         self._path, self._machine, self._barrier, self._audit = path, state.machine, barrier, audit
+        self.wait_s, self.read_wait_s = wait_s, read_wait_s
         self._disk, self._is_witness, self._had_crashed = disk, is_witness, had_crashed
         self._done: int | None = None
         """The number of the last indexed record, or None until the file has been checked against the log."""
@@ -107,7 +108,7 @@ class Transfers:
     # --- queries -------------------------------------------------------------------------------------------------
     async def page(self, query: TransferQuery) -> Page:
         """Returns the newest transfers that match a query."""
-        page, completeness = await self._query(lambda db: search.page(db, query), WAIT_S)
+        page, completeness = await self._query(lambda db: search.page(db, query), self.wait_s)
         return replace(page, completeness=completeness)
 
     async def get(self, transfer_id: str) -> Transfer | None:
@@ -132,7 +133,7 @@ class Transfers:
             no = search.key_of(db, transfer_id)
             return None if no is None else timeline_of(db, no)
 
-        timeline, completeness = await self._query(find, WAIT_S)
+        timeline, completeness = await self._query(find, self.wait_s)
         if timeline is None and completeness.indexing:
             raise Indexing(completeness)
         return timeline and replace(timeline, completeness=completeness)
@@ -142,13 +143,13 @@ class Transfers:
 
         search.py has functions for such a connection, and `builder.warnings_of` says whether records are missing.
         """
-        deadline_s = trio.current_time() + READ_WAIT_S
-        result, completeness = await self._query(work, READ_WAIT_S)
+        deadline_s = trio.current_time() + self.read_wait_s
+        result, completeness = await self._query(work, self.read_wait_s)
         if completeness.indexed_since_ms is not None:
             with trio.move_on_at(deadline_s):
                 while self._is_partial() and not self._next_problem:
                     await self._advanced.wait()
-            result, completeness = await self._query(work, WAIT_S)
+            result, completeness = await self._query(work, self.wait_s)
         if completeness.indexing:
             raise Indexing(completeness)
         return result

@@ -43,8 +43,9 @@ class _Source:
 class RemoteChunks:
     """Fetches chunks for all sessions of one worker."""
 
-    def __init__(self, peers: Peers) -> None:
+    def __init__(self, peers: Peers, *, patience_s: float = PATIENCE_S) -> None:
         self._peers = peers
+        self.patience_s = patience_s
         self._sources: defaultdict[str, _Source] = defaultdict(_Source)
 
     @property
@@ -69,7 +70,7 @@ class RemoteChunks:
                     self._sources[member].waiting += 1
                     latest, waits = self._peers.request(member, GET, (chunk_id, length, False)), 0
                     asked[latest] = member
-                done, _ = await asyncio.wait(asked, timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+                done, _ = await asyncio.wait(asked, timeout=self.patience_s, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
                     waits += 1
                 for answer in done:
@@ -101,7 +102,7 @@ class RemoteChunks:
     def _gives_up(self, member: str, waits: int) -> bool:
         """Returns whether the next owner should be asked, and demotes this one if so."""
         source, now = self._sources[member], time.monotonic()
-        if waits < MAX_WAITS and (not waits or now - source.answered_at < PATIENCE_S):
+        if waits < MAX_WAITS and (not waits or now - source.answered_at < self.patience_s):
             return False
         source.demoted_until = now + DEMOTED_S
         return True

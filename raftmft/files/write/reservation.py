@@ -22,8 +22,9 @@ UNRESERVED_S = 1.0
 class Reservation:
     """The space of one upload. `is_of_file` says whether its initial content is that of a published file."""
 
-    def __init__(self, upload: Checkpointed, *, is_of_file: bool) -> None:
+    def __init__(self, upload: Checkpointed, *, is_of_file: bool, unreserved_s: float = UNRESERVED_S) -> None:
         self._upload = upload
+        self.unreserved_s = unreserved_s
         self._unchanged = upload.size if is_of_file else 0
         """Writes before this offset store bytes of the published file again, which the reservation does not cover."""
         self._reached = upload.size
@@ -44,7 +45,7 @@ class Reservation:
         if not is_covered or end > self._renew_after:
             self._renew(self._unchanged if offset >= self._unchanged else 0)
         elif self._due_s is None:
-            self._due_s = time.monotonic() + UNRESERVED_S
+            self._due_s = time.monotonic() + self.unreserved_s
         return is_covered
 
     def tick(self) -> None:

@@ -45,8 +45,10 @@ class AdminTls:
     `context` applies to the next connection, and is None if the port serves plain HTTP.
     """
 
-    def __init__(self, settings: Settings, data_dir: DataDir, bound: str, authority: Callable[[], Issued]) -> None:
+    def __init__(self, settings: Settings, data_dir: DataDir, bound: str, authority: Callable[[], Issued], *,
+                 look_every_s: float = LOOK_EVERY_S) -> None:
         self._settings, self._data_dir, self._authority = settings, data_dir, authority
+        self.look_every_s = look_every_s
         self.is_on = needs_tls(bound) or bool(settings.admin_certificate)
         host = settings.advertise if ipaddress.ip_address(bound).is_unspecified else bound
         self.url = settings.admin_url.rstrip("/") or (
@@ -63,7 +65,7 @@ class AdminTls:
     async def run(self) -> None:
         """Loads a new certificate within LOOK_EVERY_S of a change. Runs until cancelled."""
         while self.is_on:
-            await trio.sleep(LOOK_EVERY_S)
+            await trio.sleep(self.look_every_s)
             await trio.to_thread.run_sync(self._refresh, self._signer(), abandon_on_cancel=True)
 
     def _signer(self) -> Issued | None:

@@ -119,8 +119,10 @@ class HomeIndex:
 
     def __init__(self, references: Callable[[], HomeContent], state_path: str, read_index: ReadIndex,
                  counts: ReferenceCounts | None = None, *,
-                 home_chunks: int = HOME_CHUNKS, most_chunks: int = MAX_CHUNKS) -> None:
+                 home_chunks: int = HOME_CHUNKS, most_chunks: int = MAX_CHUNKS,
+                 load_limit_s: float = LOAD_LIMIT_S) -> None:
         self._references, self._state_path, self._read_index = references, state_path, read_index
+        self.load_limit_s = load_limit_s
         self._home_chunks, self._most_chunks = home_chunks, most_chunks
         self._counts = counts
         self._homes: OrderedDict[int, Home] = OrderedDict()
@@ -165,7 +167,7 @@ class HomeIndex:
                 return
             self._loading[uid] = trio.Event()
             self._nursery.start_soon(self._load, uid)
-        with trio.move_on_after(LOAD_LIMIT_S):
+        with trio.move_on_after(self.load_limit_s):
             await self._loading[uid].wait()
 
     async def _load(self, uid: int) -> None:

@@ -123,8 +123,10 @@ class Scrubber:
     """
 
     def __init__(self, storage: SegmentStore, local_chunks: LocalChunks, repairer: Repairer, path: Path,
-                 days: Callable[[], int], now_ms: Callable[[], int], files_of: FilesOf) -> None:
+                 days: Callable[[], int], now_ms: Callable[[], int], files_of: FilesOf, *,
+                 max_sleep_s: float = MAX_SLEEP_S) -> None:
         self._storage, self._local_chunks, self._repairer = storage, local_chunks, repairer
+        self.max_sleep_s = max_sleep_s
         self._days, self._now_ms, self._files_of = days, now_ms, files_of
         self._file = MarkFile(path)
         self._mark = self._file.read()
@@ -211,7 +213,7 @@ class Scrubber:
             if self._storage.damaged != self._saved_damage:
                 await self._save()  # a reader found damaged copies
             self._measure()
-            days, wait_s = self._days(), MAX_SLEEP_S
+            days, wait_s = self._days(), self.max_sleep_s
             if days:
                 self._mark.now = replace(self._mark.now, began_ms=min(
                     # the clock or the option may have changed
@@ -220,7 +222,7 @@ class Scrubber:
                 wait_s = (self._mark.now.began_ms - self._now_ms()) / 1000 + part * days * DAY_S
                 if wait_s <= 0:
                     return
-            with trio.move_on_after(min(wait_s, MAX_SLEEP_S)):
+            with trio.move_on_after(min(wait_s, self.max_sleep_s)):
                 await self._wake.wait()
             self._wake = trio.Event()
 

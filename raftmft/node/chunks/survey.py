@@ -88,8 +88,9 @@ class Survey:
 
     def __init__(self, me: str, links: PeerLinks, state: ReplicatedState, repairer: Repairer,
                  placing: Callable[[], Placing], who_holds: WhoHolds, read_index: ReadIndex,
-                 is_here: Callable[[bytes], bool], *, patience_s: float = PATIENCE_S) -> None:
+                 is_here: Callable[[bytes], bool], *, patience_s: float = PATIENCE_S, page_s: float = PAGE_S) -> None:
         self._me, self._links, self._state, self._repairer = me, links, state, repairer
+        self.page_s = page_s
         self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
         self._is_here, self._patience_s = is_here, patience_s
         links.handle(OWED, self._owed)
@@ -102,7 +103,7 @@ class Survey:
     async def look(self, position: Position, *, owed: bool = False) -> Page:
         """Returns the page at `position`. With `owed`, checks only files for which a member reports missing copies."""
         placing = self._placing()
-        versions, until = await self._all_owed(placing) if owed else None, trio.current_time() + PAGE_S
+        versions, until = await self._all_owed(placing) if owed else None, trio.current_time() + self.page_s
         inquiry, healths, looked = HealthQuery(placing, self._who_holds), dict[_Part, Health](), 0
         following: Position | None = None
         walk = Walk()

@@ -147,8 +147,9 @@ class Sweeper:
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, local_chunks: LocalChunks,
                  storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex,
-                 counts: ReferenceCounts) -> None:
+                 counts: ReferenceCounts, *, settle_s: float = SETTLE_S, pause_s: float = PAUSE_S) -> None:
         self._me, self._state, self._epoch, self._links = me, state, epoch, links
+        self.settle_s, self.pause_s = settle_s, pause_s
         self._local_chunks, self._storage, self._in_use, self._read_index = local_chunks, storage, in_use, read_index
         self._surplus, self._counts = surplus, counts
         self._has_more = False
@@ -181,7 +182,7 @@ class Sweeper:
             # being used. Both are therefore checked again, at growing intervals.
             is_waiting = self._surplus.is_waiting or self._has_spared
             await self._until_due(held, pause_s if is_waiting else LONGEST_PAUSE_S)
-            await trio.sleep(SETTLE_S)
+            await trio.sleep(self.settle_s)
             is_retry = is_waiting and not self._changed.is_set()
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S) if is_retry else LOOK_EVERY_S
             self._changed = trio.Event()
@@ -205,7 +206,7 @@ class Sweeper:
                     self.last_error = str(error)
                     await trio.sleep(AGAIN_S)
                 took = trio.current_time() - began
-                await trio.sleep(max(0.0 if self._has_more else PAUSE_S, took / WORK_SHARE - took))
+                await trio.sleep(max(0.0 if self._has_more else self.pause_s, took / WORK_SHARE - took))
             note_run()
 
     @property

@@ -32,6 +32,7 @@ from raftmft.core.protocols import SFTP
 from raftmft.logs.lines import fields
 from raftmft.node.host import filters
 from raftmft.node.listener import early_drop
+from raftmft.node.listener.early_drop import FRESH_S
 from raftmft.node.listener.origins import Origins
 from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.throttle import AddressRates, drop_chance
@@ -90,8 +91,14 @@ class ClientListener:
     def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
                  choose: Callable[[Collection[str]], str | None],
                  relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
-                 draw: Callable[[], float] = random.random, can_serve: Callable[[], bool] = lambda: True) -> None:
+                 draw: Callable[[], float] = random.random, can_serve: Callable[[], bool] = lambda: True, *,
+                 proxy_limit_s: float = PROXY_LIMIT_S, patience_s: float = PATIENCE_S,
+                 refusal_limit_s: float = REFUSAL_LIMIT_S, closing_s: float = CLOSING_S,
+                 fresh_s: float = FRESH_S) -> None:
         self._me, self._workers, self._rules, self._choose, self._relay = me, workers, rules, choose, relay
+        self.fresh_s = fresh_s
+        self.proxy_limit_s, self.patience_s = proxy_limit_s, patience_s
+        self.refusal_limit_s, self.closing_s = refusal_limit_s, closing_s
         self._draw, self._can_serve = draw, can_serve
         self._open = True
         self._listener: trio.socket.SocketType | None = None
@@ -130,10 +137,10 @@ class ClientListener:
         if self._listener is not None:
             if not filters.drop(self._listener, filters.NEW_CONNECTIONS):
                 log.info("the kernel refuses a socket filter, so closing the port may reset a connection attempt")
-            await trio.sleep(CLOSING_S)
+            await trio.sleep(self.closing_s)
             backlog = select.poll()
             backlog.register(self._listener.fileno(), select.POLLIN)
-            with trio.move_on_after(PATIENCE_S):
+            with trio.move_on_after(self.patience_s):
                 while backlog.poll(0):
                     await trio.sleep(LOOK_AGAIN_S)
         self._open = False
@@ -249,11 +256,11 @@ class ClientListener:
         if not any(covers(network, host) for network in self._rules.trusted()):
             return peer
         try:
-            with trio.fail_after(PROXY_LIMIT_S):
+            with trio.fail_after(self.proxy_limit_s):
                 header = self._headers[connection] = await read_proxy_header(connection)
                 return header.client or peer
         except trio.TooSlowError:
-            self._record_close("proxy", format_address(peer), f"timed out after {PROXY_LIMIT_S:g} s")
+            self._record_close("proxy", format_address(peer), f"timed out after {self.proxy_limit_s:g} s")
         except (FrameError, OSError) as error:
             self._record_close("proxy", format_address(peer), error)
         return None
@@ -278,7 +285,7 @@ class ClientListener:
         if self._rules.is_banned(parse_host(client)):
             self._record_close("banned", client)
             return False
-        if await self._has_capacity() or await self._has_capacity(early_drop.FRESH_S):
+        if await self._has_capacity() or await self._has_capacity(self.fresh_s):
             return True
         self._record_close("dropped", client)
         _refuse_without_waiting(connection, self._refusal(TOO_MANY))
@@ -295,7 +302,7 @@ class ClientListener:
         if chance == 0 or self._draw() >= chance:
             return True
         found = early_drop.longest(self._workers.live.values(), self._rules.limit_s(), trio.current_time(),
-                                   self._half_open_of)
+                                   self._half_open_of, fresh_s=self.fresh_s)
         if found is None:
             return False
         worker, number = found
@@ -328,7 +335,7 @@ class ClientListener:
 
     async def _target(self, tried: Collection[str], client: str) -> str | None:
         """Returns the member for the next session. Returns None only after PATIENCE_S, to ride out an election."""
-        with trio.move_on_after(PATIENCE_S):
+        with trio.move_on_after(self.patience_s):
             while (target := self._choose_for(client, tried)) is None:
                 await trio.sleep(LOOK_AGAIN_S)
             return target
@@ -365,7 +372,7 @@ class ClientListener:
     async def refuse(self, connection: socket.socket, text: str = NO_QUORUM) -> None:
         """Sends the reason and closes the connection. A client that does not read costs at most REFUSAL_LIMIT_S."""
         self.refused += 1
-        with trio.move_on_after(REFUSAL_LIMIT_S):
+        with trio.move_on_after(self.refusal_limit_s):
             try:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(connection))
                 await stream.send_all(self._refusal(text))

@@ -17,7 +17,8 @@ FRESH_S = 1.0
 
 
 def longest(workers: Iterable[Worker], limit_s: float, now_s: float,
-            half_open_of: Callable[[Worker], dict[int, tuple[str, float]]]) -> tuple[Worker, int] | None:
+            half_open_of: Callable[[Worker], dict[int, tuple[str, float]]], *,
+            fresh_s: float = FRESH_S) -> tuple[Worker, int] | None:
     """Returns the worker and number of the connection to drop, or None if all connections are too young.
 
     `limit_s` is the time that each connection initially had to log in. `half_open_of` returns a worker's connections
@@ -27,7 +28,7 @@ def longest(workers: Iterable[Worker], limit_s: float, now_s: float,
                for number, (address, deadline) in half_open_of(worker).items()]
     counts = Counter(host for host, _, _, _ in waiting)
     late = [(-counts[host], deadline, number, worker) for host, deadline, number, worker in waiting
-            if deadline - limit_s <= now_s - FRESH_S]
+            if deadline - limit_s <= now_s - fresh_s]
     if not late:
         return None
     _, _, number, worker = min(late, key=lambda each: each[:2])

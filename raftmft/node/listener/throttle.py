@@ -39,9 +39,10 @@ def drop_chance(half_open: int, startups: Startups) -> float:
 class AddressRates:
     """A token bucket for each address. It gains `rate` tokens per second, and has a capacity of BURST_S seconds."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, burst_s: float = BURST_S, max_delay_s: float = MAX_DELAY_S) -> None:
         # Each bucket is represented only by the time at which it will be full again (GCRA, ITU-T I.371).
         self._full_at: OrderedDict[int | Address, float] = OrderedDict()
+        self.burst_s, self.max_delay_s = burst_s, max_delay_s
 
     def __len__(self) -> int:
         return len(self._full_at)
@@ -50,8 +51,8 @@ class AddressRates:
         """Counts a connection and returns its delay in seconds. Returns None, without counting, if it is refused."""
         key = _key(address)
         full_at = max(now_s, self._full_at.get(key, now_s)) + 1 / rate
-        wait_s = full_at - now_s - BURST_S
-        if wait_s > MAX_DELAY_S:
+        wait_s = full_at - now_s - self.burst_s
+        if wait_s > self.max_delay_s:
             self._full_at.move_to_end(key)
             return None
         self._full_at[key] = full_at

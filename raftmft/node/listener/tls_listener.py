@@ -22,6 +22,8 @@ from raftmft.wakeups import beat
 CHECK_TARGETS_S = 1.0
 TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
 """A record with the fatal alert internal_error, which is the one for an overloaded server (RFC 8446, 6.2)."""
+ESTABLISHED_S = CONNECT_TIMEOUT_S + FIRST_WORD_S
+"""After this time, a relay has either reached its target or given up."""
 
 
 class TlsListener(ClientListener):
@@ -39,14 +41,15 @@ class TlsListener(ClientListener):
         self.begun_relays = self.unserved = 0
         """Counters for metrics: attempts to relay, and connections for which there was no member."""
 
-    async def watch_targets(self, is_dead: Callable[[str], bool]) -> None:
+    async def watch_targets(self, is_dead: Callable[[str], bool], *, check_targets_s: float = CHECK_TARGETS_S,
+                            established_s: float = ESTABLISHED_S) -> None:
         """Resets the connections that are relayed to a dead member, until canceled. It is idle without relays."""
         while True:
             await self._has_relays.wait()
-            await beat(CHECK_TARGETS_S)
+            await beat(check_targets_s)
             dead = set(filter(is_dead, {target for target, _ in self._targets.values()}))
             # A younger relay may still be waiting for its member, and will then try another one.
-            established = trio.current_time() - CONNECT_TIMEOUT_S - FIRST_WORD_S
+            established = trio.current_time() - established_s
             for scope, (target, began) in self._targets.items():
                 if target in dead and began < established:
                     scope.cancel()

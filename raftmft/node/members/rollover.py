@@ -45,8 +45,9 @@ class Rollover:
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, authority: Authority, renewal: Renewal,
                  cluster_key: Callable[[], bytes], leads: Callable[[], bool], on_change: Callable[[], None],
-                 clock_ms: Callable[[], int]) -> None:
+                 clock_ms: Callable[[], int], *, stagger_s: float = STAGGER_S, key_wait_s: float = KEY_WAIT_S) -> None:
         self._me, self._machine, self._epoch = me, state.machine, epoch
+        self.stagger_s, self.key_wait_s = stagger_s, key_wait_s
         self._authority, self._renewal, self._cluster_key = authority, renewal, cluster_key
         self._leads, self._on_change, self._clock_ms = leads, on_change, clock_ms
         self._changed = trio.Event()
@@ -87,7 +88,7 @@ class Rollover:
         await self._renewal.update_trust()
         awaited = sorted(self._machine.authorities.awaited())
         if self._me in awaited:
-            await trio.sleep(STAGGER_S * awaited.index(self._me))
+            await trio.sleep(self.stagger_s * awaited.index(self._me))
             await self._renewal.adopt()
         elif not awaited and self._machine.authorities.trusts_former():  # the last awaited member was removed
             await self._renewal.adopt()
@@ -103,7 +104,7 @@ class Rollover:
     async def _await_cluster_key(self) -> None:
         """Waits briefly for the rotation of the cluster key that follows the removal of a member."""
         await self._epoch.barrier()
-        with trio.move_on_after(KEY_WAIT_S):
+        with trio.move_on_after(self.key_wait_s):
             while self._machine.settings.owes_rotation:
                 await trio.sleep(KEY_POLL_S)
 

@@ -173,8 +173,10 @@ def _certificates_match(data_dir: DataDir) -> bool:
 class SpareUpdater:
     """Keeps the spare copy up to date. `others` returns the other members."""
 
-    def __init__(self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]]) -> None:
+    def __init__(self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]], *,
+                 look_every_s: float = LOOK_EVERY_S) -> None:
         self._data_dir, self._others = data_dir, others
+        self.look_every_s = look_every_s
         self._copied: object = None
         self._kicked = trio.Event()
 
@@ -197,5 +199,5 @@ class SpareUpdater:
                 log.info("the spare copy of this member's identity files could not be updated (%s); retrying",
                          error.strerror or error)
             note_run()
-            with trio.move_on_after(LOOK_EVERY_S):
+            with trio.move_on_after(self.look_every_s):
                 await self._kicked.wait()

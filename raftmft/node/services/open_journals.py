@@ -29,6 +29,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.reads import OPTION_CHANGES, Reads, batch_length
 from raftmft.polling import Poller
 from raftmft.store import open_journal
+from raftmft.store.open_journal import SYNC_LIMIT_S
 from raftmft.wire.worker.reports import decode_open
 
 log = logging.getLogger(__name__)
@@ -43,8 +44,9 @@ class JournalService:
     """The open journals in this node's data directory. `run` must be started once the node has an epoch."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, reads: Reads, data_dir: DataDir,
-                 poller: Poller) -> None:
+                 poller: Poller, *, sync_limit_s: float = SYNC_LIMIT_S) -> None:
         self._state, self._epoch, self._member, self._reads = state, epoch, member, reads
+        self.sync_limit_s = sync_limit_s
         self._folder, self._data_dir, self._poller = data_dir.open_journals, data_dir, poller
         self._in_use: set[str] = set()
         self._replaying = trio.Lock()
@@ -112,7 +114,7 @@ class JournalService:
             open_journal.create(self._folder / name, cluster_id)
 
     async def _serve_own(self, name: str, fd: int) -> None:
-        writer = open_journal.JournalWriter(name, fd)
+        writer = open_journal.JournalWriter(name, fd, sync_limit_s=self.sync_limit_s)
         try:
             watch = self._poller.watch(writer.ready_fd, writer.deliver)
             self._reads.journal = writer

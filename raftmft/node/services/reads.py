@@ -128,8 +128,10 @@ class End(NamedTuple):
 class Reads:
     """The open reads of this node. `run` must be running to record them."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, *, record_delay_s: float = RECORD_DELAY_S,
+                 sync_limit_s: float = SYNC_LIMIT_S) -> None:
         self._state, self._epoch, self._member = state, epoch, member
+        self.record_delay_s, self.sync_limit_s = record_delay_s, sync_limit_s
         self._waiting: list[Open] = []
         self._last_number = 0
         self._recording = trio.Lock()
@@ -193,7 +195,8 @@ class Reads:
         if not self._waiting:
             self._last_number = max(self._last_number, self._state.machine.opens.recorded(self._member))
         self._last_number += 1
-        self._waiting.append(Open(self._last_number, record, journal, position, trio.current_time() + RECORD_DELAY_S))
+        due_s = trio.current_time() + self.record_delay_s
+        self._waiting.append(Open(self._last_number, record, journal, position, due_s))
         if len(self._waiting) in (1, RECORDS_AT_ONCE):
             self._wake.set()
         return -self._last_number
@@ -238,7 +241,7 @@ class Reads:
 
         async def commit() -> dict[str, Any]:
             try:
-                with trio.move_on_after(OPERATION_LIMIT_S - 2 * SYNC_LIMIT_S):
+                with trio.move_on_after(OPERATION_LIMIT_S - 2 * self.sync_limit_s):
                     await self.record()
                     return value
                 raise NoQuorum("no quorum: the download could not be recorded")
@@ -259,7 +262,7 @@ class Reads:
     async def _expire_syncs(self) -> None:
         while True:
             await self._journaled.wait()
-            await trio.sleep(SYNC_LIMIT_S)
+            await trio.sleep(self.sync_limit_s)
             if self.journal is None or not self.journal.expire():
                 self._journaled = trio.Event()
 

@@ -51,8 +51,10 @@ class Link:
     _handler: Handler
     _nursery: trio.Nursery
 
-    def __init__(self, sock: socket.socket, poller: Poller | None = None) -> None:
+    def __init__(self, sock: socket.socket, poller: Poller | None = None, *,
+                 stall_limit_s: float = STALL_LIMIT_S) -> None:
         sock.setblocking(False)
+        self.stall_limit_s = stall_limit_s
         self._sock, self._poller = sock, poller or Poller()
         self._watch: Watch | None = None
         self._reader = frames.FrameReader(MAX_FRAME_BYTES)
@@ -229,7 +231,7 @@ class Link:
         while True:
             await self._has_unsent.wait()
             while self._unsent:
-                with trio.move_on_after(STALL_LIMIT_S) as patience:
+                with trio.move_on_after(self.stall_limit_s) as patience:
                     await trio.lowlevel.wait_writable(self._sock)
                 if patience.cancelled_caught:
                     raise trio.BrokenResourceError("the worker is not reading from its link")

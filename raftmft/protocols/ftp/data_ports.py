@@ -58,8 +58,10 @@ class ActiveRefused(DataPortError):
 class PassivePort:
     """A port that waits for one client. `advertised` is the IPv4 address for the reply to PASV."""
 
-    def __init__(self, listener: socket.socket, settings: FtpSettings, client: Client, advertised: str) -> None:
+    def __init__(self, listener: socket.socket, settings: FtpSettings, client: Client, advertised: str, *,
+                 connect_limit_s: float = CONNECT_LIMIT_S) -> None:
         self._listener, self._settings, self._client = listener, settings, client
+        self.connect_limit_s = connect_limit_s
         self.port: int = listener.getsockname()[1]
         self.advertised = advertised
         self._loop = asyncio.get_running_loop()
@@ -73,7 +75,7 @@ class PassivePort:
         """Gives the client CONNECT_LIMIT_S to connect, because its transfer has begun."""
         if not self._is_released.is_set():
             self._expiry.cancel()
-            self._expiry = self._loop.call_later(CONNECT_LIMIT_S, self._time_out)
+            self._expiry = self._loop.call_later(self.connect_limit_s, self._time_out)
 
     async def connection(self) -> socket.socket:
         """Returns the client's connection, which the caller then owns. Raises DataPortError once the port expires."""

@@ -19,6 +19,7 @@ from raftmft.protocols import tls_failures
 from raftmft.protocols.host import Client, Host
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.connection import Connection
+from raftmft.protocols.https.http.limits import HttpTimings
 from raftmft.protocols.https.http.messages import Request
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import ConnectionLost, TlsStream
@@ -35,8 +36,9 @@ class HttpsServer:
     as waiting for a login until its first request has arrived. From then on, the limits of this worker apply.
     """
 
-    def __init__(self, host: Host, handle: Handler) -> None:
+    def __init__(self, host: Host, handle: Handler, *, timings: HttpTimings | None = None) -> None:
         self._host, self._handle = host, handle
+        self.timings = timings or HttpTimings()
         self._context_for = lru_cache(2)(server_context)
         self._connections: set[Connection] = set()
         self._is_draining = False
@@ -62,7 +64,8 @@ class HttpsServer:
             accepted.close()
             self._host.ended_without_login(client)
             return
-        connection = Connection(stream, client, self._handle, partial(self._host.ended_without_login, client),
+        connection = Connection(stream, client, self._handle, self.timings,
+                                partial(self._host.ended_without_login, client),
                                 self._report_discard_limit)
         if self._is_draining:
             connection.close_when_idle()

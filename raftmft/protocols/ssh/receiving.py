@@ -41,8 +41,10 @@ class Consumer(Protocol):
 class Receiver(asyncio.BufferedProtocol):
     """Takes over the input of a transport. All other events still go to the transport's previous protocol."""
 
-    def __init__(self, transport: asyncio.BaseTransport, consumer: Consumer) -> None:
+    def __init__(self, transport: asyncio.BaseTransport, consumer: Consumer, *,
+                 max_delay_s: float = MAX_DELAY_S) -> None:
         self._transport, self._consumer = transport, consumer
+        self.max_delay_s = max_delay_s
         self._protocol = cast(asyncio.Protocol, transport.get_protocol())
         self._awaited_bytes = 1
         self._is_timer_set = False
@@ -65,7 +67,7 @@ class Receiver(asyncio.BufferedProtocol):
             self._wake_at(expected_bytes)
             if not self._is_timer_set:
                 self._is_timer_set = True
-                asyncio.get_running_loop().call_later(MAX_DELAY_S, self._end_delay)
+                asyncio.get_running_loop().call_later(self.max_delay_s, self._end_delay)
         elif self._awaited_bytes > 1:
             self._wake_at(1)
 

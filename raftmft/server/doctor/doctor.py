@@ -54,8 +54,9 @@ class Doctor:
     def __init__(self, me: str, settings: Settings, data_dir: DataDir, view: ClusterView, links: PeerLinks,
                  gossip: Gossip, dial: Callable[[str], Awaitable[TlsStream]], had_crashed: bool,
                  admin_end_s: Callable[[], float], https: Callable[[], list[Finding]] = list,
-                 others: Sequence[network.Check] = ()) -> None:
+                 others: Sequence[network.Check] = (), *, host_limit_s: float = HOST_LIMIT_S) -> None:
         self._me, self._settings, self._data_dir, self._view = me, settings, data_dir, view
+        self.host_limit_s = host_limit_s
         self._links, self._gossip, self._dial = links, gossip, dial
         self._had_crashed, self._admin_end_s, self._https = had_crashed, admin_end_s, https
         self._others = others
@@ -96,10 +97,10 @@ class Doctor:
         return judged("copies", copies.text, copies.advice, warning=copies.are_too_few)
 
     async def _host(self) -> list[Finding]:
-        with trio.move_on_after(HOST_LIMIT_S):
+        with trio.move_on_after(self.host_limit_s):
             return await trio.to_thread.run_sync(host.examine, self._settings, self._data_dir, abandon_on_cancel=True,
                                                  limiter=self._at_disk)
-        return [Finding("disk sync", PROBLEM, f"no response within {HOST_LIMIT_S:g} s",
+        return [Finding("disk sync", PROBLEM, f"no response within {self.host_limit_s:g} s",
                         "check the disk for errors (dmesg)")]
 
     async def _tcp(self, member: MemberRow) -> list[Finding]:

@@ -108,7 +108,8 @@ def overlaps(settings: Settings, members: Sequence[tuple[MemberRow, MemberFtp | 
                                           "the data connections of the two apart", advice, is_advisory=True)
 
 
-async def reachability(name: str, listen: str, ports: range, trusted: Sequence[Network]) -> list[Finding]:
+async def reachability(name: str, listen: str, ports: range, trusted: Sequence[Network], *,
+                       limit_s: float = LIMIT_S) -> list[Finding]:
     """Checks that both ends of the range lead to this node at this host, and with a PROXY header where one is due."""
     address = await _ipv4_of(name)
     if address is None:
@@ -122,7 +123,7 @@ async def reachability(name: str, listen: str, ports: range, trusted: Sequence[N
         if (listener := passive_probe.open_first(listen, end)) is None:
             continue  # `_range` reports that
         with listener:
-            port, arrival = listener.getsockname()[1], await passive_probe.probe(listener, address)
+            port, arrival = listener.getsockname()[1], await passive_probe.probe(listener, address, limit_s=limit_s)
         if arrival is None:
             return [Finding(ADDRESS, WARNING, f"{address_text(name, port)} does not lead to this node",
                             f"forward {port_range_text(ports)}/tcp at that address to the same ports of this node, or "

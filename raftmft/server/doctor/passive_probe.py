@@ -36,10 +36,10 @@ def open_first(listen: str, ports: range) -> socket.socket | None:
     return None
 
 
-async def probe(listener: socket.socket, host: str) -> Arrival | None:
+async def probe(listener: socket.socket, host: str, *, limit_s: float = LIMIT_S) -> Arrival | None:
     """Connects to the listener's port number at `host`. Returns None unless that connection reaches the listener."""
     mark = secrets.token_hex(MARK_BYTES).encode()
-    with trio.move_on_after(LIMIT_S), suppress(OSError, UnicodeError, trio.BrokenResourceError):
+    with trio.move_on_after(limit_s), suppress(OSError, UnicodeError, trio.BrokenResourceError):
         async with await trio.open_tcp_stream(host, listener.getsockname()[1]) as outgoing:
             await outgoing.send_all(mark)
             with trio.socket.from_stdlib_socket(listener.dup()) as accepting:

@@ -1,5 +1,7 @@
 """How `raftmft job run` follows a run, and what it reports."""
 
+from types import SimpleNamespace
+
 import pytest
 from click.testing import CliRunner
 
@@ -24,7 +26,8 @@ def job_run(monkeypatch):
             return answer
 
         monkeypatch.setattr(Client, "call", call)
-        monkeypatch.setattr(job_runs, "POLL_MS", 0)
+        slept = []
+        monkeypatch.setattr(job_runs, "time", SimpleNamespace(sleep=slept.append, monotonic=lambda: sum(slept)))
         result = CliRunner().invoke(job_runs.run_job, ["in", "--admin", "http://127.0.0.1:1"],
                                     env={"RAFTMFT_DATA_DIR": None})
         assert not remaining
@@ -38,9 +41,9 @@ def test_it_follows_a_run_through_an_election_and_a_restart_of_its_node(job_run)
     assert (result.exit_code, result.stdout) == (0, "job in took 1 file (2 B)\n")
 
 
-def test_it_gives_up_on_a_node_that_stays_away_and_says_that_the_run_continues(job_run, monkeypatch):
-    monkeypatch.setattr(job_runs, "PATIENCE_S", -1)
-    error = job_run(RUNNING, NodeUnreachable("refused")).exception
+def test_it_gives_up_on_a_node_that_stays_away_and_says_that_the_run_continues(job_run):
+    polls = 2 + int(1000 * job_runs.PATIENCE_S) // job_runs.POLL_MS
+    error = job_run(RUNNING, *[NodeUnreachable("refused")] * polls).exception
     assert isinstance(error, NodeUnreachable) and "run 7 continues" in str(error)
 
 

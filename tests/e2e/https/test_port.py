@@ -94,7 +94,7 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
         assert session.get("/api/me").status_code == 503
 
 
-@pytest.mark.timings({"protocols.https.http.limits.HEAD_LIMIT_S": 3600})
+@pytest.mark.timings({"protocols.https.http.limits.HttpTimings.head_limit_s": 3600})
 def test_idle_connections_make_way_for_new_ones_and_for_sftp(lone: Cluster) -> None:
     lone.run("config", "set", "login.limit_s", "3600")
     lone.run("config", "set", "login.max_startups", "3:100:3")

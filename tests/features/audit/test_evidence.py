@@ -144,10 +144,9 @@ def test_who_may_read_a_folder_and_who_did(world):
 
 
 @asynccontextmanager
-async def receiving(world, monkeypatch, ways, name="127.0.0.1"):
+async def receiving(world, ways, name="127.0.0.1"):
     """The messages that a receiver keeps, which treats its connections in these ways and later ones in the last."""
-    for pause in ("ROUND_S", "LOOK_S", "LEADS_S", "FIRST_RETRY_S"):
-        monkeypatch.setattr(syslog, pause, 0.01)
+    pauses = dict.fromkeys(("round_s", "look_s", "leads_s", "first_retry_s"), 0.01)
     authority, kept, ways = make_authority("logs"), [], list(ways)
     own = issue_member(authority, "client")
     Path("server.pem").write_bytes(sign_server(authority, own.key, [IPAddress(ip_address(name))]) + own.key)
@@ -176,7 +175,7 @@ async def receiving(world, monkeypatch, ways, name="127.0.0.1"):
     async with trio.open_nursery() as nursery:
         (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         for leads in (lambda: True, lambda: False):
-            nursery.start_soon(syslog.Sender(*world.parts, leads).run)
+            nursery.start_soon(syslog.Sender(*world.parts, leads, **pauses).run)
         await world.api.do("PUT", SYSLOG, {
             "address": f"127.0.0.1:{listener.socket.getsockname()[1]}", "ca": authority.certificate.decode(),
             "identity": (own.certificate + own.key).decode(), "after": 0})
@@ -192,8 +191,8 @@ async def shown(world, condition):
 
 
 @pytest.mark.parametrize("ways", ["answers", "closes", "away away answers", "unread closes", "crashes away closes"])
-async def test_syslog_gets_every_record(world, monkeypatch, ways):
-    async with receiving(world, monkeypatch, ways.split()) as kept:
+async def test_syslog_gets_every_record(world, ways):
+    async with receiving(world, ways.split()) as kept:
         for name in ("bob", "cy"):
             world.ok(c.UserAdd(name))
             told = await shown(world, lambda told: told["sent_index"] == told["last_index"])
@@ -201,8 +200,8 @@ async def test_syslog_gets_every_record(world, monkeypatch, ways):
     assert [json.loads(message.split(" ", 7)[7]) for message in kept] == world.machine.audit.query()
 
 
-async def test_syslog_sends_nothing_to_another_name_and_says_why(world, monkeypatch):
-    async with receiving(world, monkeypatch, ["answers"], "192.0.2.1") as kept:
+async def test_syslog_sends_nothing_to_another_name_and_says_why(world):
+    async with receiving(world, ["answers"], "192.0.2.1") as kept:
         told = await shown(world, lambda told: told["error"])
         assert "mismatch" in told["error"] and not told["sent_index"] and not kept
         assert (await world.api.do("DELETE", SYSLOG))["address"] is None

@@ -286,7 +286,7 @@ def test_a_rebuild_begins_with_the_newest_records_resumes_and_ends_like_a_forwar
     database.discard(site.path)
     monkeypatch.setattr(service, "FIRST_PASS_RECORDS", 8)
     monkeypatch.setattr(service, "PASS_FACTOR", 2)
-    monkeypatch.setattr(service, "READ_WAIT_S", 0)
+    site.transfers.read_wait_s = 0
     monkeypatch.setattr(process, "started", started)
     monkeypatch.setattr(process, "catch_up", dies_after_a_batch)
     site.fetched = 0

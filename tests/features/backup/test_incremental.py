@@ -245,9 +245,8 @@ def test_only_the_lacking_blocks_of_the_state_are_read_and_each_is_checked(site,
 
 
 @pytest.mark.parametrize("pinned_s", [math.inf, 0])
-def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned(site, monkeypatch, pinned_s):
-    monkeypatch.setattr(planning, "MIN_PINNED_S", pinned_s)
-    monkeypatch.setattr(planning, "COPY_BYTES_S", math.inf)
+def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned(site, pinned_s):
+    pinning = {"min_pinned_s": pinned_s, "copy_bytes_s": math.inf}
     task = SimpleNamespace(repository=site.repository, scratch=site.folder, shared={}, pacer=SimpleNamespace())
     site.repository.claim("test", site.world.machine.settings.cluster_id)
     site.add_files(3)
@@ -257,7 +256,7 @@ def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned
     for content, damaged in ((flipped(image, 0), [0]), (flipped(image, 2 * STATE_BLOCK_BYTES - 1), [1]), (image, [])):
         path.write_bytes(content)
         planning.begin(task)
-        assert planning.read_state(task, str(path), ids, 1) == damaged
+        assert planning.read_state(task, str(path), ids, 1, **pinning) == damaged
     path.unlink()
     assert (site.folder / "state.db").exists() == (not pinned_s)
     assert planning.plan(task, 1)["chunks"] == 3

@@ -25,11 +25,11 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 from tests.support.node.chunk_cluster import Cluster
-from tests.support.node.sweeping import contents_of, without_rest
+from tests.support.node.sweeping import contents_of, without_threads
 
 PIECE = bytes(100)
 SOURCE_BYTES = 100
-__all__ = ["without_rest"]  # virtual time would run on while a real thread works
+__all__ = ["without_threads"]  # virtual time would run on while a real thread works
 
 
 class Node(World):

@@ -159,8 +159,9 @@ async def test_a_query_sees_every_record_wherever_the_packs_end_and_nothing_is_i
 
 
 async def test_a_large_backlog_is_left_to_a_child_process_and_answers_say_so_meanwhile(node, monkeypatch):
-    for name, value in (("MAX_QUERY_BACKLOG", 20), ("BACKGROUND_RECORDS", 20), ("WAIT_S", 0.01), ("READ_WAIT_S", 0)):
+    for name, value in (("MAX_QUERY_BACKLOG", 20), ("BACKGROUND_RECORDS", 20)):
         monkeypatch.setattr(service, name, value)
+    node.transfers.wait_s, node.transfers.read_wait_s = 0.01, 0
     node.grow(60)
     answer = await node.api.get(LIST)
     assert answer["indexing"] == {"done": 0, "total": node.machine.audit.count, "error": ""}
@@ -180,7 +181,7 @@ async def test_a_large_backlog_is_left_to_a_child_process_and_answers_say_so_mea
 def test_the_command_waits_for_the_index_and_fails_if_it_cannot_be_updated(node, monkeypatch):
     node.grow(30)
     monkeypatch.setattr(service, "MAX_QUERY_BACKLOG", 0)
-    monkeypatch.setattr(service, "WAIT_S", 0)
+    node.transfers.wait_s = 0
     monkeypatch.setattr(transfer.time, "sleep", lambda _: setattr(service, "MAX_QUERY_BACKLOG", 100))
     done = run("list")
     assert "waiting for this node" in done.stderr and done.stdout.count("upload") == 30

@@ -107,8 +107,7 @@ async def test_a_mailed_report_waits_for_the_index_and_keeps_its_period(w, nurse
                             *EventsApi(w.state, w, None, w.reader).operations()])
     monkeypatch.setattr(mail, "deliver", deliver)
     monkeypatch.setattr(delivery, "delay_ms", lambda _: 1)
-    monkeypatch.setattr(delivery, "LOOK_EVERY_S", 0.01)
-    monkeypatch.setattr(service, "READ_WAIT_S", 0)
+    w.transfers.read_wait_s = 0
     monkeypatch.setattr(service, "MAX_QUERY_BACKLOG", 0)
     await api.do("POST", "/api/v1/rules", {"name": "r", "schedule": "30 0 30 10 * Europe/Berlin", "actions": [MAIL],
                                            "attempts": 10_000})
@@ -116,7 +115,7 @@ async def test_a_mailed_report_waits_for_the_index_and_keeps_its_period(w, nurse
     w.ok(due_run(w.machine, w.machine.rules.all["r"], w.now_ms))
     owner = w.machine.events.get(1).member
     services = Services(w.machine, w, w.vault, None, None, SimpleNamespace(), transfers=w.transfers)
-    nursery.start_soon(delivery.Delivery(owner, w.state, services).run)
+    nursery.start_soon(delivery.Delivery(owner, w.state, services, look_every_s=0.01).run)
     while not w.machine.events.get(1).turn:
         await trio.sleep(0.01)
     assert not sent and "transfer index" in w.machine.events.get(1).error

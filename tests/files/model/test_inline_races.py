@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from raftmft.files import inline
 from raftmft.files.attrs import FileAttrs
 from raftmft.wire.worker.uploads import PutFile
 from tests.support.session_model.expecting import until
@@ -64,9 +63,9 @@ def test_attributes_that_another_channel_sets_meanwhile_are_kept(tmp_path, endin
 
 
 @pytest.mark.parametrize("ending", ["commit", "sync"])
-def test_reaching_the_age_limit_or_losing_the_connection_meanwhile_leaves_nothing_behind(tmp_path, ending, monkeypatch):
+def test_reaching_the_age_limit_or_losing_the_connection_meanwhile_leaves_nothing_behind(tmp_path, ending):
     async def scenario(held):
-        monkeypatch.setattr(inline, "MAX_AGE_S", 0.0)
+        held.node.connections.inline.max_age_s = 0.0
         held.node.connections.inline.tick()
         held.one.connection_lost()
         held.release.set()

@@ -71,12 +71,12 @@ class Host:
         write_member_files(self.data_dir.certificates, self.signer.certificate, issue_member(self.signer, "m"))
 
     def tls(self, **settings: str) -> tls.AdminTls:
-        return tls.AdminTls(Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer)
+        return tls.AdminTls(Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer,
+                            look_every_s=0.02)
 
 
 @pytest.fixture
-def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
-    monkeypatch.setattr(tls, "LOOK_EVERY_S", 0.02)
+def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 

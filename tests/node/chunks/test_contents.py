@@ -11,9 +11,9 @@ from raftmft.core.commands import FeatureRaise
 from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import CHUNK_SIZE
 from tests.support.node.chunk_cluster import Cluster
-from tests.support.node.sweeping import SETTLED_S, contents_of, without_rest
+from tests.support.node.sweeping import SETTLED_S, contents_of, without_threads
 
-__all__ = ["without_rest"]
+__all__ = ["without_threads"]
 
 
 @pytest.mark.parametrize("size", [0, 7, 2 * CHUNK_SIZE + 1])

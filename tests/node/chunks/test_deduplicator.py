@@ -26,12 +26,7 @@ from tests.support.core.machine_world import World, content
 MIB = CHUNK_SIZE
 OWNERS = ("a", "b", "c")
 LOAD_LIMIT_S = 60.0
-
-
-@pytest.fixture(autouse=True)
-def patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A home's set is whole after `refresh`, on a slow machine too."""
-    monkeypatch.setattr("raftmft.node.chunks.home_index.LOAD_LIMIT_S", LOAD_LIMIT_S)
+"""A home's set is whole after `refresh`, on a slow machine too."""
 
 
 def ids_of(size: int, seed: int) -> list[bytes]:
@@ -65,6 +60,7 @@ class Cluster:
         self.indexes: dict[bytes, bytes] = {}
         links = SimpleNamespace(handle=lambda op, handler: setattr(self, "answer", handler), request=self.request)
         self.hits = Deduplicator("a", links, self, self.read_index, SimpleNamespace(machine=world.machine))  # type: ignore[arg-type]
+        self.hits._homes.load_limit_s = LOAD_LIMIT_S
 
     # holdings
     def find(self, chunk_id: bytes) -> Any:
@@ -232,7 +228,8 @@ async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum
 
 # --- the sets ----------------------------------------------------------------------------------------------------
 def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: int) -> HomeIndex:
-    return HomeIndex(lambda: world.machine.references, world.machine.path, cluster.read_index, **bounds)
+    return HomeIndex(lambda: world.machine.references, world.machine.path, cluster.read_index,
+                     load_limit_s=LOAD_LIMIT_S, **bounds)
 
 
 @pytest.mark.slow
@@ -305,7 +302,7 @@ async def test_an_upload_waits_for_its_set_and_others_share_the_reading(
         await gate.wait()
         return b"".join(ids_of(64 * MIB, 3)) + b"x" * 32
 
-    homes = HomeIndex(lambda: state.machine.references, state.machine.path, read)
+    homes = HomeIndex(lambda: state.machine.references, state.machine.path, read, load_limit_s=LOAD_LIMIT_S)
     await nursery.start(homes.run)
     async with trio.open_nursery() as both:
         for _ in range(2):

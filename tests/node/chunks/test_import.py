@@ -23,9 +23,9 @@ from raftmft.features.retention.file_restore.execution import Executor
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.store.contentkeys import ContentKeys
 from tests.support.node.chunk_cluster import Cluster
-from tests.support.node.sweeping import SETTLED_S, contents_of, without_rest
+from tests.support.node.sweeping import SETTLED_S, contents_of, without_threads
 
-__all__ = ["without_rest"]
+__all__ = ["without_threads"]
 SECRET = bytes(32)
 
 

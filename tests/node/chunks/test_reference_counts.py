@@ -47,7 +47,7 @@ def without_threads(monkeypatch):
         return work(*args)
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
-    monkeypatch.setattr(cpu_throttle, "LONGEST_SLEEP_S", 0)
+    monkeypatch.setattr(cpu_throttle.CpuThrottle, "rest", lambda _: None)
 
 
 class Site:

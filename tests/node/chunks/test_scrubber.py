@@ -60,14 +60,14 @@ class World:
             self.content[chunk_id], self.places[chunk_id] = data, self.store.append(chunk_id, data)
         self.store.sync()
         self.now_ms, self.days, self.looks = BEGIN_MS, 10, 0
-        self.repairer = FakeRepairer(self)
+        self.repairer, self.max_sleep_s = FakeRepairer(self), module.MAX_SLEEP_S
         self.scrubber = self.make()
 
     def make(self) -> Scrubber:
         local_chunks: Any = LocalChunks(self.store)
         repairer: Any = self.repairer
         return Scrubber(self.store, local_chunks, repairer, self.folder / "scrub.mark", self.look, lambda: self.now_ms,
-                        self.files_of)
+                        self.files_of, max_sleep_s=self.max_sleep_s)
 
     async def files_of(self, ids: Sequence[bytes]) -> dict[bytes, str]:
         """Every other chunk is of a known file."""
@@ -197,7 +197,7 @@ async def test_a_segment_that_is_gone_is_missed(world: World, nursery: trio.Nurs
 async def test_the_pace_is_even_and_a_restart_goes_on(
         world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "BURST_BYTES", 3 * MIB)
-    monkeypatch.setattr(module, "MAX_SLEEP_S", 0.01)
+    world.max_sleep_s = world.scrubber.max_sleep_s = 0.01
     async with trio.open_nursery() as first:
         await first.start(world.scrubber.run)
         await until(lambda: world.scrubber.standing()["all_bytes"])
@@ -228,9 +228,8 @@ async def test_a_node_that_is_often_restarted_is_checked_in_time_all_the_same(wo
     assert world.make().standing()["now"]["began_ms"] == BEGIN_MS
 
 
-async def test_it_can_be_switched_off_and_asked_all_the_same(
-        world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "MAX_SLEEP_S", 0.01)
+async def test_it_can_be_switched_off_and_asked_all_the_same(world: World, nursery: trio.Nursery) -> None:
+    world.max_sleep_s = world.scrubber.max_sleep_s = 0.01
     world.days = 0
     await nursery.start(world.scrubber.run)
     world.now_ms += 10_000 * DAY_MS

@@ -59,7 +59,8 @@ class Cluster:
         epoch: Any = self.world
         placing = Placing(MEMBERS, [StorageMember(member, 100) for member in ALL], 3)
         self.survey = Survey("id-n1", links, self.world.state, self.repairer, lambda: placing, self.who_holds,
-                             self.read, lambda chunk_id: ("id-n1", chunk_id) not in self.missing, patience_s=0.3)
+                             self.read, lambda chunk_id: ("id-n1", chunk_id) not in self.missing, patience_s=0.3,
+                             page_s=60.0)  # no page ends because the machine is slow
         self.client = Client(CheckApi(epoch, self.survey, lambda: MEMBERS, lambda: 7).operations())  # type: ignore[arg-type,return-value]
 
     async def who_holds(self, ids: Any, members: Any) -> Any:
@@ -117,8 +118,7 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.setattr(module, "PAGE_S", 60.0)  # no page ends because the machine is slow
+def cluster(tmp_path: Path) -> Cluster:
     return Cluster(tmp_path)
 
 
@@ -157,7 +157,7 @@ async def test_a_page_may_end_anywhere_even_within_a_file(cluster: Cluster, monk
         cluster.lose(number, "id-n3")
     (whole,) = await cluster.check()
     assert told([whole]) == [("/b", "degraded", 1, ["n3"])] * 2 + [("/c", "degraded", 1, ["n3"])]
-    monkeypatch.setattr(module, "PAGE_S", 0.0)
+    cluster.survey.page_s = 0.0
     pages = await cluster.check()
     assert [page["chunks"] for page in pages] == [1, 2, 32768, 39_900 - 32768, 1]
     assert sum(page["files"] for page in pages) == 3 and told(pages) == told([whole])
@@ -193,9 +193,8 @@ async def test_what_was_published_later_is_left_out_and_what_was_removed_is_not_
         assert (await cluster.client.refused("GET", f"/api/v1/check?from={wrong}"))[0] == 400
 
 
-async def test_a_page_may_end_between_manifests_at_one_position(
-        cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PAGE_S", 0.0)
+async def test_a_page_may_end_between_manifests_at_one_position(cluster: Cluster) -> None:
+    cluster.survey.page_s = 0.0
     version, db = cluster.put("a", 1), cluster.world.machine._db
     upload = cluster.world.ok(c.BeginUpload(cluster.session, (b"b",)))["upload"]
     for inode, number in enumerate((1, 2, 3)):

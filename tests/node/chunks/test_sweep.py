@@ -40,10 +40,10 @@ from tests.support.node.chunk_cluster import (
     surplus_and_missing,
 )
 from tests.support.node.reference_workload import ReferenceStorm
-from tests.support.node.sweeping import SETTLED_S, without_rest
+from tests.support.node.sweeping import SETTLED_S, without_threads
 from tests.support.tiers import scaled
 
-__all__ = ["without_rest"]
+__all__ = ["without_threads"]
 
 SEEDS = scaled(3, 9)
 """Three in a row cover one, two and three copies."""

@@ -79,10 +79,10 @@ async def test_no_entry_makes_more_than_its_share_and_a_short_list_is_one_entry(
 async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expire(w, monkeypatch, part_bytes):
     def between():
         assert len(w.rows("SELECT * FROM plan_steps")) <= 1
+        w.now_ms += staging.KEPT_MS + 1
         w.machine._staging.sweep()
 
     monkeypatch.setattr(proposing, "PART_BYTES", part_bytes)
-    monkeypatch.setattr(staging, "KEPT_MS", -1)
     w.between = between
     await w.run(USERS)
     assert len(w.users()) == 40 and not w.rows("SELECT * FROM staged")

@@ -21,7 +21,7 @@ from raftmft.core import commands as c
 from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.node.members import renewal, rollover
+from raftmft.node.members import renewal
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.rollover import DAY_MS, Rollover
 from raftmft.server.attention.authority import authority_attention
@@ -29,12 +29,6 @@ from raftmft.wire import joining
 from raftmft.wire.token import JoinToken
 from tests.support.node.renewal_world import CLUSTER, KEY, NOW, World, now_ms
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
-
-
-@pytest.fixture(autouse=True)
-def without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rollover, "STAGGER_S", 0)
-    monkeypatch.setattr(rollover, "KEY_WAIT_S", 0)
 
 
 class Member:
@@ -47,7 +41,7 @@ class Member:
         self.renewal = Renewal(CLUSTER, name, self.files, world.state, world.epoch, self.authority, [self.me.reload],
                                now_ms)
         duty = Rollover(name, world.state, world.epoch, self.authority, self.renewal, lambda: KEY, lambda: True,
-                        lambda: None, self.clock_ms)
+                        lambda: None, self.clock_ms, stagger_s=0, key_wait_s=0)
         self.step, self.rotate = duty.step, duty.rotate
 
     def clock_ms(self) -> int:

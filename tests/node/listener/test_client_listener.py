@@ -50,9 +50,9 @@ class FakeWorkers:
 LOOPBACK = parse_network("127.0.0.0/8")
 
 
-def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, draw: Any = lambda: 0.5,
-         **rules: Any) -> ClientListener:
-    return ClientListener("me", workers, FakeRules(**rules), choose, relay or no_relay, draw)
+def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, draw: Any = lambda: 0.5, *,
+         timings: Any = None, **rules: Any) -> ClientListener:
+    return ClientListener("me", workers, FakeRules(**rules), choose, relay or no_relay, draw, **timings or {})
 
 
 async def knock(door: ClientListener, talk: Callable[[trio.SocketStream], Any]) -> Any:
@@ -175,7 +175,7 @@ async def test_a_relayed_client_has_its_remaining_time_but_never_more_than_the_l
     near.close()
 
 
-async def test_an_election_is_waited_out(monkeypatch: Any) -> None:
+async def test_an_election_is_waited_out() -> None:
     answers = [None, None, "me"]
     workers = FakeWorkers()
     door = make(workers, lambda _: answers.pop(0))
@@ -183,17 +183,14 @@ async def test_an_election_is_waited_out(monkeypatch: Any) -> None:
     assert len(workers.taken) == 1 and door.refused == 0
 
 
-async def test_without_a_quorum_the_client_is_notified_before_authentication(monkeypatch: Any) -> None:
-    monkeypatch.setattr(client_listener, "PATIENCE_S", 0.1)
-    door = make(FakeWorkers(), lambda _: None)
+async def test_without_a_quorum_the_client_is_notified_before_authentication() -> None:
+    door = make(FakeWorkers(), lambda _: None, timings={"patience_s": 0.1})
     answer = await knock(door, everything)
     assert answer.startswith(b"SSH-2.0-raftmft_") and b"no quorum" in answer and door.refused == 1
 
 
-async def test_a_client_that_never_reads_nor_closes_is_dropped(monkeypatch: Any) -> None:
-    monkeypatch.setattr(client_listener, "PATIENCE_S", 0.1)
-    monkeypatch.setattr(client_listener, "REFUSAL_LIMIT_S", 0.2)
-    door = make(FakeWorkers(), lambda _: None)
+async def test_a_client_that_never_reads_nor_closes_is_dropped() -> None:
+    door = make(FakeWorkers(), lambda _: None, timings={"patience_s": 0.1, "refusal_limit_s": 0.2})
 
     async def silent(stream: trio.SocketStream) -> bytes:
         data = b""
@@ -245,9 +242,9 @@ async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refu
 
 async def test_without_a_socket_filter_a_closing_port_serves_late_clients(nursery, monkeypatch, caplog) -> None:
     monkeypatch.setattr(filters, "_ATTACH", 9999)  # an option that the kernel refuses
-    monkeypatch.setattr(client_listener, "CLOSING_S", GUARD_S)
     caplog.set_level("INFO")
-    door, listening = make(workers := FakeWorkers()), socket.create_server(("127.0.0.1", 0))
+    door = make(workers := FakeWorkers(), timings={"closing_s": GUARD_S})
+    listening = socket.create_server(("127.0.0.1", 0))
     nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
     await trio.testing.wait_all_tasks_blocked()
     nursery.start_soon(door.close)
@@ -302,10 +299,9 @@ async def test_a_trusted_balancer_without_a_good_header_is_closed_unanswered(hea
     assert "PROXY header" in caplog.text
 
 
-async def test_a_trusted_balancer_has_a_limit_for_its_header(monkeypatch: Any) -> None:
-    monkeypatch.setattr(client_listener, "PROXY_LIMIT_S", 0.1)
+async def test_a_trusted_balancer_has_a_limit_for_its_header() -> None:
     workers = FakeWorkers()
-    door = make(workers, networks=(LOOPBACK,))
+    door = make(workers, networks=(LOOPBACK,), timings={"proxy_limit_s": 0.1})
     assert await knock(door, saying(V2[:-1], b"")) == b""
     assert not workers.taken and door.counts["proxy"] == 1
 
@@ -383,11 +379,10 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
 
 
 # --- how many ----------------------------------------------------------------------------------------------------
-async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: Any, mock_clock: Any) -> None:
-    monkeypatch.setattr(throttle, "BURST_S", 0.1)
-    monkeypatch.setattr(throttle, "MAX_DELAY_S", 0.3)
+async def test_an_address_over_its_rate_waits_and_then_is_refused(mock_clock: Any) -> None:
     workers = FakeWorkers()
     door = make(workers, rate=20)
+    door._rates = throttle.AddressRates(burst_s=0.1, max_delay_s=0.3)
 
     async def talk(stream: trio.SocketStream) -> None:
         address = stream.socket.getpeername()
@@ -406,17 +401,15 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(monkeypatch: A
     assert door._delayed == 0
 
 
-async def test_while_too_many_have_not_logged_in_and_all_are_fresh_further_ones_are_dropped_with_a_reason(
-        monkeypatch: Any) -> None:
-    monkeypatch.setattr(early_drop, "FRESH_S", 0.05)
+async def test_while_too_many_have_not_logged_in_and_all_are_fresh_further_ones_are_dropped_with_a_reason() -> None:
     workers = FakeWorkers()
     workers.live = {0: SimpleNamespace(waiting=200, half_open={})}
     for draw, is_dropped in ((0.64, True), (0.66, False)):
-        door = make(workers, draw=lambda draw=draw: draw)
+        door = make(workers, draw=lambda draw=draw: draw, timings={"fresh_s": 0.05})
         answer = await knock(door, everything)
         assert (b"too many clients" in answer) == is_dropped == (door.counts["dropped"] == 1)
     workers.live = {n: SimpleNamespace(waiting=150, half_open={}) for n in range(2)}
-    door = make(workers, draw=lambda: 0.999)
+    door = make(workers, draw=lambda: 0.999, timings={"fresh_s": 0.05})
     near, far = socket.socketpair()
     await door.arrived(far, ("203.0.113.9", 4711), 30.0)
     assert b"too many clients" in near.recv(4096), "relayed ones count as well"
@@ -455,7 +448,7 @@ async def test_the_oldest_connection_of_the_address_with_the_most_is_evicted(aut
     assert await door._has_capacity(early_drop.FRESH_S) and door.counts["dropped"] == 3
 
 
-async def test_a_connection_that_never_logs_in_is_cut_in_time(monkeypatch: Any) -> None:
+async def test_a_connection_that_never_logs_in_is_cut_in_time() -> None:
     door = make(FakeWorkers(), lambda _: None, limit=0.2)
 
     async def talk(stream: trio.SocketStream) -> bytes:

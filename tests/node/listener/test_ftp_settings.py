@@ -9,7 +9,7 @@ import trio
 from raftmft.errors import ConfigError
 from raftmft.node.host.settings import Settings, parse, render
 from raftmft.node.listener.ftp_members import MemberFtp
-from raftmft.server.doctor import ftp, passive_probe
+from raftmft.server.doctor import ftp
 from tests.support.suite.ports import own_address
 
 PORTS = range(62100, 62120)
@@ -67,15 +67,14 @@ async def forward(header, *, task_status):
     await trio.serve_listeners(serve, listeners, task_status=task_status)
 
 
-def test_the_probe_reports_where_the_address_leads_and_whether_the_header_is_right(monkeypatch):
-    monkeypatch.setattr(passive_probe, "LIMIT_S", 600)
+def test_the_probe_reports_where_the_address_leads_and_whether_the_header_is_right():
     header, trusted = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n", [ipaddress.ip_network("127.0.0.0/8")]
 
     async def last_finding(host, sent, networks):
         async with trio.open_nursery() as nursery:
             if sent is not None:
                 await nursery.start(forward, sent)
-            finding = (await ftp.reachability(host, NODE, PORTS, networks))[-1]
+            finding = (await ftp.reachability(host, NODE, PORTS, networks, limit_s=600))[-1]
             nursery.cancel_scope.cancel()
         return f"{finding.verdict}: {finding.found}"
 

@@ -7,6 +7,7 @@ import struct
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 
 import msgpack
 import pytest
@@ -15,7 +16,7 @@ import trio
 from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.options import Startups
 from raftmft.core.protocols import FTPS, HTTPS
-from raftmft.node.listener import early_drop, tls_listener
+from raftmft.node.listener import early_drop
 from raftmft.node.listener.tls_listener import TLS_ALERT
 from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, FtpPreface, Preface, decode_preface, encode_preface
 from tests.support.node.listeners import KEY, Member
@@ -33,7 +34,8 @@ async def listen() -> trio.socket.SocketType:
 
 
 @asynccontextmanager
-async def running(first: Member, *others: Member, dead: Collection[str] = ()) -> AsyncIterator[Callable]:
+async def running(first: Member, *others: Member, dead: Collection[str] = (),
+                  **timings: float) -> AsyncIterator[Callable]:
     """Yields a function that connects to a port of the first member."""
     ports, clients = {"https": await listen(), "sftp": await listen()}, []
 
@@ -47,7 +49,7 @@ async def running(first: Member, *others: Member, dead: Collection[str] = ()) ->
             await nursery.start(first.pump)
             nursery.start_soon(first.https.run, ports["https"])
             nursery.start_soon(first.sftp.run, ports["sftp"])
-            nursery.start_soon(first.https.watch_targets, lambda member: member in dead)
+            nursery.start_soon(partial(first.https.watch_targets, **timings), lambda member: member in dead)
             for other in others:
                 listener = await listen()
                 first.peers[other.name] = listener.getsockname()
@@ -84,9 +86,9 @@ def test_each_protocol_uses_the_oldest_preface_that_can_describe_it() -> None:
 
 
 async def test_a_flood_is_dropped_with_a_tls_alert_and_leaves_sftp_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(early_drop, "FRESH_S", 0.0)
-    monkeypatch.setattr(early_drop, "longest", lambda *_: None)  # as if all connections were still young
+    monkeypatch.setattr(early_drop, "longest", lambda *_, **__: None)  # as if all connections were still young
     member = Member("a", max_startups=Startups(6, 100, 6), rate=1)
+    member.https.fresh_s = member.sftp.fresh_s = 0.0
     async with running(member) as connect:
         for _ in range(6):
             await connect()
@@ -112,10 +114,9 @@ async def test_the_proxy_header_names_the_client_and_bans_apply_to_it() -> None:
             assert (message.address, await sock.recv(100)) == ("192.0.2.7:5000", b"hello")
 
 
-async def test_without_a_member_only_a_last_resort_gets_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftmft.node.listener.client_listener.PATIENCE_S", 0.01)
+async def test_without_a_member_only_a_last_resort_gets_the_connection() -> None:
     member = Member("a")
-    member.has_quorum = False
+    member.has_quorum, member.https.patience_s = False, 0.01
     async with running(member) as connect:
         assert await read_to_end(await connect()) == TLS_ALERT
         member.is_last_resort = True
@@ -152,11 +153,9 @@ async def test_too_many_relays_make_a_member_serve_locally(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("who", ["client", "server", "dead member"])
-async def test_a_reset_is_passed_on(who: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"CHECK_TARGETS_S": 0.01, "CONNECT_TIMEOUT_S": 0, "FIRST_WORD_S": 0}.items():
-        monkeypatch.setattr(tls_listener, name, value)
+async def test_a_reset_is_passed_on(who: str) -> None:
     first, serving, dead = Member("a", ["b"]), Member("b"), []
-    async with running(first, serving, dead=dead) as connect:
+    async with running(first, serving, dead=dead, check_targets_s=0.01, established_s=0) as connect:
         client = await connect()
         with (await serving.taken.receive())[1] as server:
             await server.send(b"1")

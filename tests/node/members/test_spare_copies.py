@@ -117,10 +117,9 @@ def test_what_is_kept_aside_is_bounded(tmp_path: Path, monkeypatch: pytest.Monke
     assert (tmp_path / "large").exists() and sorted(os.listdir(folder)) == left
 
 
-def test_the_copy_includes_a_new_member_at_once(member: DataDir, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftmft.node.members.spare.LOOK_EVERY_S", 3600)
+def test_the_copy_includes_a_new_member_at_once(member: DataDir) -> None:
     others = []
-    keeper = SpareUpdater(member, lambda: tuple(others))
+    keeper = SpareUpdater(member, lambda: tuple(others), look_every_s=3600)
 
     async def copied() -> None:
         with trio.fail_after(GUARD_S):

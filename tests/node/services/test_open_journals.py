@@ -42,14 +42,16 @@ class Host:
         self.log.subscribe = self.log.on_installed = lambda *_: None
 
     @asynccontextmanager
-    async def running(self, member: str = ME) -> AsyncIterator[Reads]:
+    async def running(self, member: str = ME, sync_limit_s: float | None = None) -> AsyncIterator[Reads]:
         """Starts the node, waits for its replay, and ends like a crash."""
-        reads, machine = Reads(self.log, self.log, member), self.world.machine
+        machine = self.world.machine
+        reads = Reads(self.log, self.log, member, record_delay_s=1e6,
+                      sync_limit_s=sync_limit_s or open_journal.SYNC_LIMIT_S)
         files, listed = set(self.files()), set(machine.opens.journals.of_host(member))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reads.run)
-            nursery.start_soon(
-                open_journals.JournalService(self.log, self.log, member, reads, self.data_dir, Poller()).run)
+            nursery.start_soon(open_journals.JournalService(self.log, self.log, member, reads, self.data_dir, Poller(),
+                                                            sync_limit_s=sync_limit_s or 1e6).run)
             await until(lambda: files.isdisjoint(self.files()), LIMIT_S)
             await until(lambda: listed.isdisjoint(machine.opens.journals.of_host(member)), LIMIT_S)
             await until(lambda: reads.journal or not machine.options.opens_are_journaled, LIMIT_S)
@@ -68,9 +70,7 @@ class Host:
 
 @pytest.fixture
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
-    monkeypatch.setattr(reads_module, "RECORD_DELAY_S", 1e6)
     monkeypatch.setattr(reads_module, "now_ms", lambda: 1_800_000_000_123)
-    monkeypatch.setattr(open_journal, "SYNC_LIMIT_S", 1e6)
     monkeypatch.setattr(open_journal, "RING_BYTES", 4096)
     host = Host(tmp_path)
     yield host
@@ -128,9 +128,7 @@ async def test_without_its_sync_an_open_is_committed_or_fails(
         is_over.wait(LIMIT_S if is_stalled else 0)
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    for module in (open_journal, reads_module) if is_stalled else ():
-        monkeypatch.setattr(module, "SYNC_LIMIT_S", 0.01)
-    async with host.running() as reads:
+    async with host.running(sync_limit_s=0.01 if is_stalled else None) as reads:
         monkeypatch.setattr(open_journal, "pwrite_all", fail)
         assert await host.open(reads) < 0 and len(host.log.records()) == 1
         host.log.trouble, host.log.applies = NoQuorum("no quorum"), False

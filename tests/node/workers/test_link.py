@@ -145,9 +145,9 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
 
 
 @pytest.mark.parametrize("reads", [True, False])
-async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool, monkeypatch) -> None:
-    monkeypatch.setattr("raftmft.node.workers.link.STALL_LIMIT_S", 30 if reads else 0.01)
+async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool) -> None:
     link, worker = pair()
+    link.stall_limit_s = 30 if reads else 0.01
 
     async def handler(message: Any, call: wire.Call) -> Any:
         return message.id * (1 << 20)

@@ -10,7 +10,6 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 import uvloop
 
-from raftmft.protocols.ftp import data_ports
 from raftmft.protocols.ftp.data_ports import ActiveRefused, DataPortError, check_active, connect, listen, share_of
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
@@ -116,10 +115,10 @@ async def test_one_client_gets_half_of_the_range_and_a_port_is_free_once_it_is_c
 
 
 @in_loop
-async def test_a_port_to_which_nobody_connects_is_given_up(monkeypatch):
-    monkeypatch.setattr(data_ports, "CONNECT_LIMIT_S", 0)
+async def test_a_port_to_which_nobody_connects_is_given_up():
     counted = []
     with closing(await listen(FtpSettings(count=counted.append), CLIENT, needs_address=False)) as port:
+        port.connect_limit_s = 0
         port.expect()
         with pytest.raises(DataPortError, match="No data connection"):
             await port.connection()

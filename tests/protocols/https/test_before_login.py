@@ -115,8 +115,8 @@ def test_urllib_answers_the_challenge_but_never_with_a_file_that_it_has_already_
         with opener.open(urllib.request.Request(url, body, method="PUT")) as response:
             return response.status
 
-    monkeypatch.setattr(limits, "LINGER_S", 0)
-    monkeypatch.setattr(limits, "FIRST_CHUNK_WAIT_S", 1000)
+    monkeypatch.setattr(site.server.timings, "linger_s", 0)
+    monkeypatch.setattr(site.server.timings, "first_chunk_wait_s", 1000)
     url, basic = f"https://127.0.0.1:{site.port}/a", urllib.request.HTTPBasicAuthHandler()
     basic.add_password("test", url, "a", "b")
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), basic,
@@ -167,11 +167,11 @@ async def test_the_latest_challenge_of_any_member_counts_once(autojump_clock):
 
 
 @pytest.mark.parametrize(("framing", "limit", "value", "reason"), [
-    ("Content-Length: 100000", "DISCARD_LIMIT_S", 0, "took too long"),
-    (f"Content-Length: {3 << 30}", "LINGER_S", 0, "larger than 2 GiB"),
+    ("Content-Length: 100000", "discard_limit_s", 0, "took too long"),
+    (f"Content-Length: {3 << 30}", "linger_s", 0, "larger than 2 GiB"),
     ("Transfer-Encoding: chunked", "MAX_DISCARDED_BYTES", 5000, "larger than")])
 def test_an_anonymous_body_is_bounded_and_its_end_is_reported(site, monkeypatch, framing, limit, value, reason):
-    monkeypatch.setattr(limits, limit, value)
+    monkeypatch.setattr(limits if limit.isupper() else site.server.timings, limit, value)
     with site.connect() as connection:
         connection.sendall(request("PUT /a", framing) + b"1\r\na\r\n" * 10)
         assert rest_of(connection).startswith(b"HTTP/1.1 401")

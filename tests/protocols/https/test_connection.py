@@ -175,9 +175,9 @@ def test_slow_clients_are_cut_off(site, monkeypatch):
     for connection in connections:
         connection.sendall(request("GET /files"))
         answer(connection)
-    for name in ("HEAD_LIMIT_S", "STALL_LIMIT_S"):
-        monkeypatch.setattr(limits, name, 0.05)
-    monkeypatch.setattr(replies, "_PATIENCE", (0.05, 1))
+    for name in ("head_limit_s", "stall_limit_s"):
+        monkeypatch.setattr(site.server.timings, name, 0.05)
+    monkeypatch.setattr(replies, "STALL_BYTES", 1)
     slow_head, slow_body, slow_reader = connections
     slow_head.sendall(b"GET /fi")
     slow_body.sendall(request("PUT /put", "Content-Length: 10") + b"a")
@@ -230,7 +230,7 @@ def test_a_drain_lets_a_request_finish(site):
 @pytest.mark.parametrize("query", ["size=3000000", "size=3000000&chunked"])
 @pytest.mark.parametrize("then", ["close", "request", "wait"])
 def test_a_download_that_was_read_is_delivered(site, query, then, monkeypatch):
-    monkeypatch.setattr(replies, "MOST_QUIET_S", 0.01 if then == "wait" else 1000)
+    monkeypatch.setattr(site.server.timings, "most_quiet_s", 0.01 if then == "wait" else 1000)
     with site.connect() as connection:
         connection.sendall(request(f"GET /get?{query}"))
         assert answer(connection).body == bytes(3_000_000)
@@ -243,8 +243,8 @@ def test_a_download_that_was_read_is_delivered(site, query, then, monkeypatch):
 
 @pytest.mark.parametrize("pipelined", [b"", request("GET /files")], ids=["alone", "pipelined"])
 def test_a_download_that_was_sent_but_not_read_is_not_delivered(site, pipelined, monkeypatch):
-    monkeypatch.setattr(replies, "LEAST_QUIET_S", 1000)
-    monkeypatch.setattr(replies, "MOST_QUIET_S", 1000)
+    monkeypatch.setattr(site.server.timings, "least_quiet_s", 1000)
+    monkeypatch.setattr(site.server.timings, "most_quiet_s", 1000)
     with site.connect() as connection:
         connection.sendall(request("GET /get?size=50000") + pipelined)
         assert site.events.get() == "sent"
@@ -255,8 +255,8 @@ def test_a_download_that_was_sent_but_not_read_is_not_delivered(site, pipelined,
 @pytest.mark.parametrize("then", ["close", "reset", "wait"])
 def test_behind_a_proxy_an_acknowledged_download_waits_for_the_client(site, then, monkeypatch):
     monkeypatch.setattr(site, "proxied_host", "127.0.0.8")
-    monkeypatch.setattr(replies, "MOST_QUIET_S", 1000 if then == "wait" else 0)
-    monkeypatch.setattr(replies, "PROXIED_QUIET_S", 0.01 if then == "wait" else 1000)
+    monkeypatch.setattr(site.server.timings, "most_quiet_s", 1000 if then == "wait" else 0)
+    monkeypatch.setattr(site.server.timings, "proxied_quiet_s", 0.01 if then == "wait" else 1000)
     with site.connect() as connection:
         connection.sendall(request("GET /get?size=3000000"))
         assert len(answer(connection).body) == 3_000_000 and site.events.get() == "sent"

@@ -6,6 +6,7 @@ import posixpath
 import re
 import types
 from dataclasses import replace
+from itertools import count, repeat
 
 import pytest
 
@@ -97,7 +98,8 @@ def test_the_name_and_logo_follow_the_state_and_a_logo_cannot_run_scripts(world,
         answers.append(await node.handler_of(message)(None, message))
         return replace(answers[-1])
 
-    monkeypatch.setattr(branding, "MAX_AGE_S", 0)
+    clock = types.SimpleNamespace(monotonic=count(0, 2 * branding.MAX_AGE_S).__next__)
+    monkeypatch.setattr(branding, "time", clock)
     with serving_routes(branding.routes(types.SimpleNamespace(ask=ask))) as served:
         get = getter(served)
         assert json.loads(get("/api/site").body) == {"name": "File transfer", "logo": None}
@@ -116,6 +118,6 @@ def test_the_name_and_logo_follow_the_state_and_a_logo_cannot_run_scripts(world,
         world.ok(c.LogoSet(PNG))
         assert get("/logo").body == PNG and json.loads(get("/api/site").body)["logo"] != site["logo"]
         world.ok(c.LogoSet(b""))
-        monkeypatch.setattr(branding, "MAX_AGE_S", 3600)
+        clock.monotonic = repeat(clock.monotonic()).__next__  # the time stands still
         answers.clear()
         assert [get("/logo").status for _ in range(3)] == [404] * 3 and len(answers) == 1

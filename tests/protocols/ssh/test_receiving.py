@@ -17,11 +17,12 @@ REQUEST_BYTES = 200_000
 class OneRequest(asyncio.Protocol):
     """Expects a request of REQUEST_BYTES, and leaves all input unprocessed."""
 
-    unparsed = b""
+    def __init__(self, max_delay_s: float) -> None:
+        self.unparsed, self.max_delay_s = b"", max_delay_s
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.was_woken = asyncio.Event()
-        transport.set_protocol(receiving.Receiver(transport, self))
+        transport.set_protocol(receiving.Receiver(transport, self, max_delay_s=self.max_delay_s))
 
     def process_input(self, data: memoryview) -> int:
         self.unparsed = bytes(data)
@@ -35,15 +36,13 @@ class OneRequest(asyncio.Protocol):
 
 
 @pytest.mark.parametrize("is_completed", [True, False])
-def test_input_waits_until_the_request_is_complete_or_the_delay_ends(monkeypatch: pytest.MonkeyPatch,
-                                                                     is_completed: bool) -> None:
-    if is_completed:
-        monkeypatch.setattr(receiving, "MAX_DELAY_S", 3600)
+def test_input_waits_until_the_request_is_complete_or_the_delay_ends(is_completed: bool) -> None:
+    protocol = OneRequest(3600 if is_completed else receiving.MAX_DELAY_S)
 
     async def main() -> None:
         with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as client:
             accepted = server.accept()[0]
-            transport, consumer = await asyncio.get_running_loop().connect_accepted_socket(OneRequest, accepted)
+            transport, consumer = await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, accepted)
             client.sendall(b"a")
             await consumer.until_received(b"a")
             client.sendall(b"b")

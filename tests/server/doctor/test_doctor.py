@@ -3,6 +3,7 @@
 import socket
 import time
 from datetime import UTC, datetime, timedelta
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -31,8 +32,7 @@ async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock)
     make_cluster("c", [FirstMember(data_dir.path, settings)])
     data_dir.certificates.certificate.write_text("damaged")
     monkeypatch.setattr("trio.socket.getaddrinfo", no_address)
-    monkeypatch.setattr(host, "TOO_SLOW_MS", 0)
-    monkeypatch.setattr(doctor, "HOST_LIMIT_S", 60)
+    monkeypatch.setattr(host, "time", SimpleNamespace(monotonic=count().__next__))  # each sync takes a second
     monkeypatch.setattr(host, "look_at", lambda *_: DiskUsage(1 << 40, 1 << 31, 1 << 30, False))
     monkeypatch.setattr(host.resource, "getrlimit", lambda _: (1024, 1024))
     rows = [MemberRow(name, name, "localhost", 1, 1, 2, "", version=name) for name in "ab"]
@@ -40,7 +40,8 @@ async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock)
                             hears=bool, answers_by_udp=works,
                             facts=lambda: SimpleNamespace(members=rows, replicas=3, is_replicas_set=True))
     soon = (datetime.now(UTC) + timedelta(days=3)).timestamp
-    findings = await doctor.Doctor("a", settings, data_dir, parts, parts, parts, works, True, soon).examine()
+    findings = await doctor.Doctor("a", settings, data_dir, parts, parts, parts, works, True, soon,
+                                   host_limit_s=60).examine()
     assert {one.check: one.verdict for one in findings} == {
         **dict.fromkeys(("node", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"), "clock of b": clock,
         **dict.fromkeys(("last stop", "versions", "admin port", "free space", "open files", "copies"), "warning"),

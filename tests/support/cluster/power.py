@@ -31,14 +31,15 @@ _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, struct.pack("I", 2)  # EXT4_IOC_SHUTDOWN,
 SMALL_SNAPSHOTS = """
 from raftmft.raft import checkpointer, compaction, journal, snapshotter, state_file, streaming
 compaction.SNAPSHOT_ENTRIES, compaction.KEEP_BYTES, journal.SEGMENT_BYTES = 60, 0, 8192
-snapshotter.LOOK_EVERY_S = checkpointer.LOOK_EVERY_S = 0.01
+for part in (snapshotter.Snapshotter, checkpointer.Checkpointer):
+    part.__init__.__kwdefaults__.update(look_every_s=0.01)
 state_file.FLUSH_FRAMES, state_file.CHECKED_BYTES, streaming.PART_BLOCKS = 100, 0, 1
 """
 """For `bent`: checkpoints are saved all the time, the log before them is dropped, and a start trusts `changes`."""
 
 SWEEPING = """
 from raftmft.node.chunks import cpu_throttle, reclaimer, sweep
-sweep.SETTLE_S = sweep.PAUSE_S = 0.02
+sweep.Sweeper.__init__.__kwdefaults__.update(settle_s=0.02, pause_s=0.02)
 cpu_throttle.WORK_SHARE = sweep.WORK_SHARE = reclaimer.WORK_SHARE = 0.9
 reclaimer.FINISH_BUSY = reclaimer.FINISH_IDLE = 1 << 18
 reclaimer.Reclaimer.__init__.__kwdefaults__.update(idle_s=0.5, settle_s=0.02)

@@ -22,7 +22,7 @@ def pause_s(waited_s: float, first_s: float) -> float:
     return min(0.25, first_s + waited_s / (20 if tiers.IS_TIMED else 4))
 
 
-def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
+def settle(running: Mapping[str, Path], *, copies: bool = True, limit_s: float = LIMIT_S) -> None:
     """Waits until all of this is true at each running node (name -> data directory):
 
     - it serves, and has applied everything that was acknowledged before this call, as all the others have;
@@ -30,7 +30,7 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
     - gossip agrees: it knows the same leader, the running members as alive and caught up, and all others as dead;
     - no running member lacks a chunk. Not with `copies=False`, for content that is lost or cannot be copied.
 
-    Copies that are owed to a stopped member are not waited for. AssertionError names what is missing after LIMIT_S.
+    Copies that are owed to a stopped member are not waited for. AssertionError names what is missing after `limit_s`.
     """
     clients = {name: Client(str(data_dir), None) for name, data_dir in running.items()}
     began, committed, order = time.monotonic(), None, list(clients)
@@ -48,7 +48,7 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
         if not pending:
             return
         waited_s = time.monotonic() - began
-        assert waited_s < LIMIT_S, f"the cluster has not settled within {LIMIT_S:.0f} s: {pending}"
+        assert waited_s < limit_s, f"the cluster has not settled within {limit_s:.0f} s: {pending}"
         time.sleep(pause_s(waited_s, 0.05))
 
 

@@ -33,11 +33,10 @@ class ForkedCluster(Cluster):
 
     def start(self) -> ForkedCluster:
         """Starts the nodes, and returns when the cluster has settled."""
-        dev = DevCluster(self.folder)
+        dev = DevCluster(self.folder, poll_s=0.15)  # an election takes longer than that
         dev.prepare(0, 0, 0)  # only reads the plan
         self._starting = [self.start_node(name) for name in dev._plan["nodes"]]
-        with patch("raftmft.cli.server.dev.POLL_S", 0.15):  # an election takes longer than that
-            dev.announce(self)
+        dev.announce(self)
         self.read_about()
         del self.about["pid"]  # of this process
         self.settle()

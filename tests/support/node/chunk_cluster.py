@@ -267,7 +267,7 @@ class Member(CallbackEpoch):
                                hits.shares,  # type: ignore[arg-type]
                                self.fetcher.read, self.counts, mark_path=Path(f"{self.machine.path}.surplus"))
         self.sweeper = Sweeper(self.name, self.state, self, self, self.local_chunks, self.disk, in_use, self.surplus,
-                               self.fetcher.read, self.counts)
+                               self.fetcher.read, self.counts, settle_s=0.5, pause_s=0.2)
         self.worker = SimpleNamespace(name="w", sessions={}, addresses={})
         self.cluster.background.start_soon(self._live, self.scope, hits)
         await self.cluster.pause()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.users import UsersApi
@@ -22,9 +20,8 @@ class World(api_world.World):
     index = property(lambda self: self.machine.applied)
 
     def apply(self, command):
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(api_world, "NOW_MS", api_world.NOW_MS + 1000 * self.index)
-            return super().apply(command)
+        self.now_ms = api_world.NOW_MS + 1000 * self.index
+        return super().apply(command)
 
     async def value(self, command, **_):
         return await super().value(command)

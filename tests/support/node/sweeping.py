@@ -6,7 +6,6 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.node.chunks import sweep
 from raftmft.node.chunks.contents import Contents
 
 SETTLED_S = 600.0
@@ -20,10 +19,8 @@ def contents_of(member) -> Contents:
 
 
 @pytest.fixture(autouse=True)
-def without_rest(monkeypatch):
-    """Sweeps follow one another, and threads' work is done at once, so that a seed replays."""
-    monkeypatch.setattr(sweep, "SETTLE_S", 0.5)
-    monkeypatch.setattr(sweep, "PAUSE_S", 0.2)
+def without_threads(monkeypatch):
+    """Threads' work is done at once, so that a seed replays."""
 
     async def run_sync(work, *args, **_):
         await trio.lowlevel.checkpoint()

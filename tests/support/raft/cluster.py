@@ -123,9 +123,11 @@ class Host:
                               rng=Random(cluster.rng.random()), snapshots=folder.held)
             self.driver = RaftDriver(replica, lambda member, body: cluster.send(self.name, member, body))
             if cluster.snapshots:
-                self.checkpointer = Checkpointer(self.driver, machine, self.data_dir.state, checkpoint)
+                self.checkpointer = Checkpointer(self.driver, machine, self.data_dir.state, checkpoint,
+                                                 look_every_s=0.02)
                 files.callback(self.checkpointer.close)
-                self.snapshotter = Snapshotter(self.driver, folder, self.checkpointer, cluster.fetch)
+                self.snapshotter = Snapshotter(self.driver, folder, self.checkpointer, cluster.fetch,
+                                               **cluster.snapshot_timings)
             self._files = files.pop_all()
             on_failure.pop_all()
         self._scope, self._ended = trio.CancelScope(), trio.Event()
@@ -168,6 +170,7 @@ class LiveCluster:
     def __init__(self, nursery: trio.Nursery, directory: Path, size: int = 3, snapshots: str = "") -> None:
         self.snapshots = snapshots
         """Their kind: "files" or "streams". Without any, the state is only in memory."""
+        self.snapshot_timings = {"look_every_s": 0.02, "fetch_again_s": 0.05}
         self.nursery, self.directory = nursery, directory
         self.names = [f"n{i}" for i in range(size)]
         self.hosts = {name: Host(self, name) for name in self.names}

@@ -26,7 +26,8 @@ class ActionTestWorld(World):
         self.ok(c.FeatureRaise(EXPECTED_FILES))
         self.allow("127.0.0.1")
         vault = Vault(self.state, self, lambda: bytes(32))
-        self.operations = RulesApi(self.state, self, vault, None, Settings("n1", "n1", **settings)).operations()
+        rules = RulesApi(self.state, self, vault, None, Settings("n1", "n1", **settings))
+        self.operations, self.tester = rules.operations(), rules._tester
         self.api = Client(self.operations)
 
     def allow(self, hosts: str) -> None:

@@ -103,7 +103,8 @@ def _new_plan(task: Task) -> Plan:
     return made
 
 
-def read_state(task: Task, path: str, block_ids: bytes, term: int) -> list[int]:
+def read_state(task: Task, path: str, block_ids: bytes, term: int, *, min_pinned_s: float = MIN_PINNED_S,
+               copy_bytes_s: float = COPY_BYTES_S) -> list[int]:
     """Takes all that the run needs from the pinned checkpoint. Returns its damaged blocks, if it has met any.
 
     The callback "chunk" returns a chunk, or None if no member has it.
@@ -112,7 +113,7 @@ def read_state(task: Task, path: str, block_ids: bytes, term: int) -> list[int]:
     state = Path(path)
     try:
         try:
-            allowed_s = max(MIN_PINNED_S, state.stat().st_size / COPY_BYTES_S)
+            allowed_s = max(min_pinned_s, state.stat().st_size / copy_bytes_s)
             made.list_contents(task, state, term, time.monotonic() + allowed_s)
             made.draft.add_state(state, block_ids)
         except _PinExpired:

@@ -38,8 +38,8 @@ class DiscardLimit(ConnectionLost):
 class Input:
     """The bytes that a connection receives. `buffered` is what has been decrypted but belongs to no request yet."""
 
-    def __init__(self, stream: TlsStream) -> None:
-        self.stream, self.buffered = stream, bytearray()
+    def __init__(self, stream: TlsStream, timings: limits.HttpTimings) -> None:
+        self.stream, self.timings, self.buffered = stream, timings, bytearray()
 
     def try_fill(self) -> bool:
         """Adds what has already arrived, up to one record, to `buffered`. Returns whether there was anything."""
@@ -67,7 +67,8 @@ class Input:
             try:
                 await self.fill(deadline)
             except TooSlow:
-                raise HttpError(408, f"the headers did not arrive within {limits.HEAD_LIMIT_S:g} seconds") from None
+                limit_s = self.timings.head_limit_s
+                raise HttpError(408, f"the headers did not arrive within {limit_s:g} seconds") from None
         head = bytes(self.buffered[:end.end()])
         del self.buffered[:len(head)]
         return head.lstrip(b"\r\n")  # RFC 9112, 2.2: some clients send an empty line after a body
@@ -79,7 +80,7 @@ class Body:
     def __init__(self, source: Input, head: Head) -> None:
         self._input, self._parser, self.left = source, head.parser, head.content_length
         self._buffer = _EMPTY
-        self._credit_s = limits.STALL_LIMIT_S
+        self._credit_s = self._input.timings.stall_limit_s
         self.trailers: dict[str, str] = {}
         self._chunks, self._piece_bytes = 0, PIECE_BYTES
         self.deadline = float("inf")
@@ -113,8 +114,9 @@ class Body:
         self._buffer, self._piece_bytes, self._input.stream.is_bulk = _EMPTY, RECORD_BYTES, False
         too_large = f"was larger than {limits.MAX_DISCARDED_BYTES >> 30} GiB"
         is_hopeless = (self.left or 0) > limits.MAX_DISCARDED_BYTES
-        deadline = time.monotonic() + (limits.LINGER_S if is_hopeless else limits.DISCARD_LIMIT_S)
-        self.deadline = deadline if is_expected else time.monotonic() + limits.LINGER_S
+        timings = self._input.timings
+        deadline = time.monotonic() + (timings.linger_s if is_hopeless else timings.discard_limit_s)
+        self.deadline = deadline if is_expected else time.monotonic() + timings.linger_s
         cost = 0
         try:
             while piece := await self.read():
@@ -157,5 +159,5 @@ class Body:
         if not size:
             raise ConnectionLost("the client closed the connection")
         earned_s = size / limits.LEAST_BYTES_PER_S - (time.monotonic() - began)
-        self._credit_s = min(limits.STALL_LIMIT_S, self._credit_s + earned_s)
+        self._credit_s = min(self._input.timings.stall_limit_s, self._credit_s + earned_s)
         return self._buffer[:size]

@@ -32,10 +32,10 @@ class Connection:
     `on_discard_limit` gets a request whose client has probably not read the response, and the text of DiscardLimit.
     """
 
-    def __init__(self, stream: TlsStream, client: Client, handle: Handler,
+    def __init__(self, stream: TlsStream, client: Client, handle: Handler, timings: limits.HttpTimings,
                  on_first_request: Callable[[], None],
                  on_discard_limit: Callable[[Request, str], None] = lambda *_: None) -> None:
-        self._stream, self._input, self._handle = stream, Input(stream), handle
+        self._stream, self._input, self._handle = stream, Input(stream, timings), handle
         self.client = self._last_client = client
         self._on_discard_limit = on_discard_limit
         self._on_first_request: Callable[[], None] | None = on_first_request
@@ -69,7 +69,7 @@ class Connection:
                 log.debug("the HTTPS connection from %s ended: %s", self.client.address, error,
                           extra=fields(address=self.client.address))
             self._report_first_request()
-            await self._stream.close(limits.LINGER_S)
+            await self._stream.close(self._input.timings.linger_s)
         finally:
             self._report_first_request()
             self._stream.abort()
@@ -87,7 +87,7 @@ class Connection:
         self._stream.abort()
 
     async def _serve_requests(self, handshake: Callable[[float], Awaitable[None]]) -> None:
-        deadline = time.monotonic() + min(self.client.limit_s, limits.HEAD_LIMIT_S)
+        deadline = time.monotonic() + min(self.client.limit_s, self._input.timings.head_limit_s)
         await handshake(deadline)
         while True:
             request = Request(self._input, parse_head(await self._input.read_head(deadline)), self.client)
@@ -108,12 +108,12 @@ class Connection:
             if request.is_last:
                 return
             if self._stream.has_backlog and not request.is_authenticated:  # otherwise, unread responses would pile up
-                await self._stream.wait_until_acknowledged(limits.STALL_LIMIT_S, limits.LEAST_BYTES_PER_S)
+                await self._stream.wait_until_acknowledged(self._input.timings.stall_limit_s, limits.LEAST_BYTES_PER_S)
             if self._input.buffered:
                 await asyncio.sleep(0)  # a client that sends many requests at once must not keep others waiting
             else:
                 await self._input.fill(time.monotonic() + limits.IDLE_LIMIT_S)
-            deadline = time.monotonic() + limits.HEAD_LIMIT_S
+            deadline = time.monotonic() + self._input.timings.head_limit_s
 
     async def _answer(self, request: Request) -> None:
         try:
@@ -125,7 +125,7 @@ class Connection:
             if request.reply is None or not request.reply.is_finished:
                 raise ConnectionLost("the response could not be completed")
             if request.is_last:
-                await self._stream.wait_until_acknowledged(limits.STALL_LIMIT_S, limits.LEAST_BYTES_PER_S)
+                await self._stream.wait_until_acknowledged(self._input.timings.stall_limit_s, limits.LEAST_BYTES_PER_S)
         except ConnectionLost:
             self._stream.abort()  # without close_notify, which could make a truncated body look complete
             raise

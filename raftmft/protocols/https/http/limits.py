@@ -1,5 +1,7 @@
 """The limits that protect the HTTPS port. docs/operations/https.md lists them."""
 
+from dataclasses import dataclass
+
 MAX_CONNECTIONS = 2048
 """For each worker, and at most half of its file descriptors. One more closes an idle or anonymous one."""
 MAX_TARGET_BYTES = 16 << 10
@@ -32,3 +34,19 @@ FIRST_CHUNK_WAIT_S = 1.0
 """How long a Basic challenge waits to see whether a chunked body is empty."""
 LEAST_CHUNK_COST_BYTES = 1 << 10
 """A smaller chunk counts as this much toward MAX_DISCARDED_BYTES, because parsing it takes as long."""
+LEAST_QUIET_S, MOST_QUIET_S, PROXIED_QUIET_S = 0.2, 10.0, 300.0
+"""How long a download waits for evidence that it was delivered (replies.py)."""
+
+
+@dataclass(slots=True)
+class HttpTimings:
+    """The time limits of one server's connections. Each is described at the constant that is its default."""
+
+    head_limit_s: float = HEAD_LIMIT_S
+    stall_limit_s: float = STALL_LIMIT_S
+    linger_s: float = LINGER_S
+    discard_limit_s: float = DISCARD_LIMIT_S
+    first_chunk_wait_s: float = FIRST_CHUNK_WAIT_S
+    least_quiet_s: float = LEAST_QUIET_S
+    most_quiet_s: float = MOST_QUIET_S
+    proxied_quiet_s: float = PROXIED_QUIET_S

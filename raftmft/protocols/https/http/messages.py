@@ -124,7 +124,7 @@ class Request:
         """Returns whether a client may have spent content on this refused request. It can consume part of the body."""
         if self.content_length is not None or self._awaits_continue:
             return bool(self.content_length)
-        self._body.deadline = time.monotonic() + limits.FIRST_CHUNK_WAIT_S
+        self._body.deadline = time.monotonic() + self._input.timings.first_chunk_wait_s
         try:
             return bool(await self._body.read())
         except BodyCut:
@@ -152,7 +152,7 @@ class Request:
 
     async def read_all(self, most_bytes: int = limits.MAX_JSON_BYTES) -> bytes:
         """Returns a small body, which must arrive within HEAD_LIMIT_S. Raises HttpError or BodyCut."""
-        self._body.deadline = time.monotonic() + limits.HEAD_LIMIT_S
+        self._body.deadline = time.monotonic() + self._input.timings.head_limit_s
         body = bytearray()
         while max(len(body), self.content_length or 0) <= most_bytes:
             if not (piece := await self.read()):
@@ -179,7 +179,7 @@ class Request:
     async def _send_continue(self) -> None:
         try:
             self._input.stream.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            await self._input.stream.drain(limits.HEAD_LIMIT_S, 1)
+            await self._input.stream.drain(self._input.timings.head_limit_s, 1)
         except ConnectionLost:
             raise BodyCut(400, "the connection ended before the body of the request was sent") from None
 

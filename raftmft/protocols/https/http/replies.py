@@ -24,10 +24,9 @@ from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.bodies import Input
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TooSlow
 
-LEAST_QUIET_S, MOST_QUIET_S, BROWSER_QUIET_S = 0.2, 10.0, 1.0
-PROXIED_QUIET_S = 300.0
+BROWSER_QUIET_S = 1.0
+STALL_BYTES = int(limits.STALL_LIMIT_S * limits.LEAST_BYTES_PER_S)
 SLOW_READER_BYTES_PER_S = 16 << 10
-_PATIENCE = limits.STALL_LIMIT_S, int(limits.STALL_LIMIT_S * limits.LEAST_BYTES_PER_S)
 
 
 class Reply:
@@ -41,6 +40,8 @@ class Reply:
         self._input, self._stream, self._head, self._length = source, source.stream, head, length
         self._is_chunked, self._has_body, self._is_for_browser = is_chunked, has_body, is_for_browser
         self._is_last, self._is_proxied = is_last, is_proxied
+        self._timings, stall_s = source.timings, source.timings.stall_limit_s
+        self._patience = stall_s, STALL_BYTES
         self._sent = 0
         self._is_pipelined = False
         self.is_finished = False
@@ -63,7 +64,7 @@ class Reply:
             self._stream.write(before)
             self._stream.write(memoryview(data))
             self._stream.write(after)
-        await self._stream.drain(*_PATIENCE)
+        await self._stream.drain(*self._patience)
 
     async def finish(self) -> None:
         """Ends the body. If a handler returns without this, the connection is cut, so that the client sees an error."""
@@ -74,7 +75,7 @@ class Reply:
             self._note_pipelining()
             self._stream.write(rest)
         self._head, self.is_finished = b"", True
-        await self._stream.drain(*_PATIENCE)
+        await self._stream.drain(*self._patience)
 
     async def is_delivered(self) -> bool:
         """Waits for evidence that the client has read the finished response, and returns whether there is any."""
@@ -84,9 +85,9 @@ class Reply:
     async def _await_evidence(self) -> bool:
         if not self.is_finished:
             return False
-        direct_s = BROWSER_QUIET_S if self._is_for_browser else MOST_QUIET_S
-        quiet_s = min(PROXIED_QUIET_S if not self._is_last and self._is_proxied() else direct_s,
-                      LEAST_QUIET_S + self._sent / SLOW_READER_BYTES_PER_S)
+        direct_s = BROWSER_QUIET_S if self._is_for_browser else self._timings.most_quiet_s
+        quiet_s = min(self._timings.proxied_quiet_s if not self._is_last and self._is_proxied() else direct_s,
+                      self._timings.least_quiet_s + self._sent / SLOW_READER_BYTES_PER_S)
         try:
             while True:
                 was_acknowledged = not self._stream.unacknowledged_bytes()
@@ -94,7 +95,7 @@ class Reply:
                     if await self._has_next_request(time.monotonic() + quiet_s):
                         return True
                     was_acknowledged = True  # the client has closed its direction
-                await self._stream.wait_until_acknowledged(*_PATIENCE)
+                await self._stream.wait_until_acknowledged(*self._patience)
                 if was_acknowledged:  # once the client has left, a proxy may acknowledge the rest only to discard it
                     return not (self._stream.has_closed_early and self._is_proxied())
         except ConnectionLost:

@@ -67,7 +67,7 @@ async def test_nothing_is_contacted_unless_a_delivery_could_be_and_the_test_is_r
     assert not got
 
 
-async def test_the_number_and_the_duration_of_tests_are_limited(w, nursery, monkeypatch):
+async def test_the_number_and_the_duration_of_tests_are_limited(w, nursery):
     connected, connections = trio.open_memory_channel(action_tests.MAX_RUNNING + 1)
 
     async def stay_silent(_stream):
@@ -81,7 +81,7 @@ async def test_the_number_and_the_duration_of_tests_are_limited(w, nursery, monk
             await connections.receive()
         assert (await w.api.refused("POST", ROUTE, {"step": {"kind": "webhook", "options": options}}))[0] == 429
         tests.cancel_scope.cancel()
-    monkeypatch.setattr(action_tests, "MAX_TEST_S", 0.01)
+    w.tester.max_test_s = 0.01
     assert "did not finish within 0.01 s" in (await w.test("webhook", options))["text"]
 
 
