@@ -19,9 +19,9 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.core.command import Command
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.outcome import Code, Rejection
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
-from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.asking import MemberRequest, contained
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
@@ -81,6 +81,25 @@ class JobKind(Generic[ProgressT]):
     leaves_draining_members: bool = False
 
 
+class MemberView(Protocol):
+    """What this node knows about the members (node/members/view.py)."""
+
+    def members(self) -> tuple[MemberRow, ...]:
+        """Returns the members."""
+
+    def is_here(self, member_id: str) -> bool:
+        """Returns whether the member is alive."""
+
+    def loads(self) -> Mapping[str, Mapping[str, Any]]:
+        """Returns each member's last reported load."""
+
+    def dead(self) -> dict[str, float]:
+        """Returns the seconds since the last Raft acknowledgment for each member that gossip reports as dead."""
+
+    def has_quorum(self) -> bool:
+        """Returns whether this node is in contact with a majority."""
+
+
 class JobNode(Protocol):
     """What a JobRunner uses of its node."""
 
@@ -88,22 +107,25 @@ class JobNode(Protocol):
     stop: trio.Event
     state: ReplicatedState
     driver: RaftDriver
-    view: ClusterView
     links: PeerLinks
     epoch: Epoch
 
+    @property
+    def view(self) -> MemberView:
+        """The members."""
+
 
 def dead_members(dead: Mapping[str, float]) -> set[str]:
-    """Returns the members of `ClusterView.dead` that have also stopped acknowledging Raft messages."""
+    """Returns the members of `MemberView.dead` that have also stopped acknowledging Raft messages."""
     return {member for member, silent_s in dead.items() if silent_s >= DEAD_AFTER_S}
 
 
 def lost_members(dead: Mapping[str, float], contacts: Mapping[str, float]) -> set[str]:
-    """Returns the members whose work must move, given `ClusterView.dead` and the contacts of the Raft status."""
+    """Returns the members whose work must move, given `MemberView.dead` and the contacts of the Raft status."""
     return dead_members(dead) | {member for member, silent_s in contacts.items() if silent_s >= CUT_OFF_AFTER_S}
 
 
-def available_members(view: ClusterView, driver: RaftDriver, *, omits_draining: bool) -> list[str]:
+def available_members(view: MemberView, driver: RaftDriver, *, omits_draining: bool) -> list[str]:
     """Returns the members that can take a job. Raises RaftmftError if there is none."""
     unfit = _unfit_members(view, driver, omits_draining)
     if not (found := [row.id for row in view.members() if row.stores and row.id not in unfit and view.is_here(row.id)]):
@@ -111,7 +133,7 @@ def available_members(view: ClusterView, driver: RaftDriver, *, omits_draining: 
     return found
 
 
-def _unfit_members(view: ClusterView, driver: RaftDriver, with_draining: bool) -> set[str]:
+def _unfit_members(view: MemberView, driver: RaftDriver, with_draining: bool) -> set[str]:
     unfit = lost_members(view.dead(), driver.status().contacts)
     if with_draining:
         unfit |= {member for member, load in view.loads().items() if load["mode"] == "draining"}
