@@ -58,7 +58,7 @@ def attempts(addresses: Sequence[str]) -> list[tuple[str, float]]:
 def new_socket(address: str, kind: type[S]) -> S:
     """Returns an unconnected socket for an IP address. Raises OSError."""
     with ExitStack() as on_failure:
-        sock = on_failure.enter_context(kind(socket.AF_INET6 if ":" in address else socket.AF_INET))
+        on_failure.enter_context(sock := kind(socket.AF_INET6 if ":" in address else socket.AF_INET))
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)

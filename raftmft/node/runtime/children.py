@@ -111,7 +111,7 @@ async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Seq
 
     `preload` names the modules that the child would otherwise import each time. It gets copies of the `sockets`.
     """
-    if (server := _SERVER.get(None)) is None:
+    if (server := _SERVER.get()) is None:
         _SERVER.set(server := _ForkServer())
     request = link.encode(fork_server.Request(f"raftmft-{name}", [module, *preload]))
     try:
@@ -175,7 +175,7 @@ class _ForkServer:
                     requests.close()
 
 
-_SERVER = trio.lowlevel.RunVar[_ForkServer]("fork server")
+_SERVER = trio.lowlevel.RunVar[_ForkServer | None]("fork server", None)
 
 
 async def _open(arguments: Sequence[str], kind: socket.SocketKind,

@@ -51,7 +51,7 @@ class Endpoint:
     def client_modules(self) -> list[str]:
         """What a fork server should load for this kind of server (child/fork_server.py)."""
         shared = ["sftp.login"] if self.kind == SFTP else ["tls"] * (self.uses_tls and self.trusts_system_cas)
-        return [f"raftmft.outbound.{module}" for module in (f"remote.{self.kind}", *shared)]
+        return ["encodings.idna", *(f"raftmft.outbound.{module}" for module in (f"remote.{self.kind}", *shared))]
 
     @property
     def trusts_system_cas(self) -> bool:

@@ -89,7 +89,7 @@ class _Client(asyncssh.SSHClient):
 @functools.cache
 def prepare_fork() -> None:
     """Does once, for all forks, what the libraries put off until the first login (child/fork_server.py)."""
-    for module in ("concurrent.futures.thread", "encodings.idna", "pwd"):
+    for module in ("concurrent.futures.thread", "pwd"):
         importlib.import_module(module)
     asyncssh.import_private_key(asyncssh.generate_private_key("ssh-ed25519").export_private_key()).sign(
         b"", b"ssh-ed25519")

@@ -32,6 +32,7 @@ MAX_LAST_SAVE_S = 5
 _PUSHER = "raftmft.outbound.sftp.main"
 _CONNECTION_PUSHER = "raftmft.outbound.push.main"
 _PROBE = "raftmft.outbound.sftp.probe"
+_LOGIN = "raftmft.outbound.sftp.login"
 _SERVER_OPTIONS = ("server", "user", "host_key", "key", "passphrase", "password", "ssh_rsa")
 """The options that a connection replaces."""
 NO_PIN = "SHA256:" + "A" * 43
@@ -172,7 +173,7 @@ def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> dict[st
 
 async def _start(endpoint: Endpoint | None) -> children.Child:
     if endpoint is None:
-        return await children.fork("push", _PUSHER)
+        return await children.fork("push", _PUSHER, [_LOGIN])
     delivery = _PUSHER if endpoint.kind == SFTP else f"raftmft.outbound.push.{endpoint.kind}"
     return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery])
 
@@ -218,7 +219,7 @@ async def _test(options: Options, job: Job) -> str:
         return await _test_connection(options, job)
     order = await _order(options, job)
     try:
-        async with await children.fork("test", _PROBE) as child:
+        async with await children.fork("test", _PROBE, [_LOGIN]) as child:
             has_passed, result, fingerprint = await child.ask(order)
     except children.ChildFailed as error:
         raise Failed(str(error)) from None
