@@ -16,6 +16,7 @@ from raftmft.core.names import bytes_of, text_of
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.config.common.values import Flag, Size, Text
+from raftmft.node.config.schedule import ScheduleText
 from raftmft.node.runtime import schedules
 from raftmft.text.display import clipped
 from raftmft.text.holidays import WEEKDAYS, holidays_of
@@ -108,7 +109,7 @@ class Expectation(Resource):
         "", description="the deadline as a time of day, like 06:00, or several separated by commas")
     days: Annotated[Text, _optional(days_of)] = Field(
         "", description="with by: the days of the week, like mon-fri; default: every day")
-    schedule: values.Schedule = Field("", description=f"instead of by: the deadlines as {FORMS}")
+    schedule: ScheduleText = Field("", description=f"instead of by: the deadlines as {FORMS}")
     zone: Annotated[Text, _optional(schedules.zone_of, "UTC")] = Field(
         "UTC", description="the time zone of the deadlines and holidays, like Europe/Berlin; default: UTC")
     holidays: Annotated[list[Text], Field(max_length=MAX_TEXTS), values.from_texts(holidays_of)] = Field(

@@ -21,6 +21,7 @@ from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag
+from raftmft.node.config.schedule import ScheduleText
 from raftmft.node.runtime import schedules
 from raftmft.text.schedules import FORMS
 
@@ -92,7 +93,7 @@ class PullJob(Resource):
         "", description="the user whose uploads the files become")
     to: Annotated[_Text, _text(_target_directory), Form(emptied="/")] = Field(
         "/", description="the target directory, as the user sees it; default: /")
-    schedule: values.Schedule = Field("", description=f"{FORMS}; default: the job runs only on request")
+    schedule: ScheduleText = Field("", description=f"{FORMS}; default: the job runs only on request")
     after: Annotated[Literal["keep", "delete", "move"], _text(str.lower)] = Field(
         "keep", description="what happens to the remote file once it is stored here; default: keep")
     move_to: Annotated[_Text, _text(_move_directory), Form(emptied="none")] = Field(

@@ -24,6 +24,7 @@ from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.config.common.values import Flag, Size, Text
+from raftmft.node.config.schedule import ScheduleText
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 from raftmft.text.schedules import FORMS
@@ -88,7 +89,7 @@ class Rule(Resource):
     actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
                        Form(option="--do {}"), REQUIRED] = Field(
         [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
-    schedule: Annotated[values.Schedule, ADVANCED] = Field("", description=f"for the trigger schedule: {FORMS}")
+    schedule: Annotated[ScheduleText, ADVANCED] = Field("", description=f"for the trigger schedule: {FORMS}")
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
         100, description="the maximum number of attempts for an action; default: 100")
     parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE, ADVANCED] = Field(

@@ -15,7 +15,6 @@ from raftmft.node.config.common import spelling
 from raftmft.node.config.common.form import Form
 from raftmft.node.config.common.model import MAX_TEXT
 from raftmft.node.config.common.references import ENV, FILE, Reference, in_field
-from raftmft.node.runtime.schedules import MAX_SCHEDULE_CHARS, schedule_of
 
 STRING: dict[str, Any] = {"type": "string"}
 STRINGS: dict[str, Any] = {"type": "array", "items": STRING}
@@ -97,5 +96,4 @@ Hours = Annotated[Text, limit_text(spelling.hours_of), _LIMIT]
 Protocols = Annotated[Text, from_text(spelling.protocols_of, STRINGS), Form(emptied="default")]
 LinkKinds = Annotated[Text, from_text(spelling.links_of, STRINGS), Form(emptied="none")]
 Expiry = Annotated[Text, limit_text(spelling.expiry_of), _LIMIT, Form("time")]
-Schedule = Annotated[str, Field(max_length=MAX_SCHEDULE_CHARS), from_text(schedule_of, SCALAR), _LIMIT]
 Secret = Annotated[Any, PlainValidator(reference_of), WithJsonSchema(REFERENCE)]
