@@ -186,6 +186,27 @@ async def test_without_a_quorum_nothing_is_begun_or_repeated(w, nursery, autojum
         w.trouble = None
 
 
+@pytest.mark.parametrize("place", ["action", "preparation"])
+async def test_a_bug_fails_only_its_event(w, nursery, autojump_clock, monkeypatch, place):
+    async def act():
+        assert place != "action" or w.job.key != "c0ffee-1-1"
+
+    def spec_of(version, original=w.machine.rules.spec_of):
+        monkeypatch.setattr(w.machine.rules, "spec_of", original)
+        raise KeyError(version)
+
+    await rule(w, attempts=1, parallel=1)
+    w.behave = act
+    w.login("ann")
+    w.login("ann")
+    if place == "preparation":
+        monkeypatch.setattr(w.machine.rules, "spec_of", spec_of)
+    nursery.start_soon(w.deliver)
+    await until(lambda: not w.machine.rules.counts()["waiting"])
+    assert w.machine.events.get(1).error.startswith("internal error")
+    assert (w.machine.rules.counts()["failed"], w.machine.rules.counts()["done"]) == (1, 1)
+
+
 async def test_successive_leaders_report_once(w):
     await rule(w, on=["schedule", "expiry", "member-down"], schedule="30 6 * * * Europe/Berlin")
     w.ok(Arrange(encode([Change("set", "user", "ann", {"expires": "2023-12-01T00:00:00Z"})])))
