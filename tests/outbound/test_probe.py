@@ -151,10 +151,9 @@ def test_blocked_passive_ports(closed_port: int) -> None:
         fails(server.endpoint, "list", f"passive port {closed_port} cannot be reached .* firewalls")
 
 
-def test_a_server_that_stops_answering(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(probing, "MAX_PROBE_S", 0.05)
+def test_a_server_that_stops_answering() -> None:
     with ScriptedServer() as server:
         server.script["PASS"] = lambda session, password: None
-        result: Any = probing.probe(server.endpoint)
+        result: Any = probing.probe(server.endpoint, max_probe_s=0.05)
     assert "did not answer within" in result["failed"]["text"]
     assert result["failed"]["step"] == STEPS[len(result["passed"])]

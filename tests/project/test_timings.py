@@ -31,10 +31,9 @@ EXCEPTIONS = {
     "support/session_model/seeds.py": {"EVERY_S", "LAST_CHECKPOINT_S", "LATE_S", "TICK_S"},
     # Clients on real sockets, which are created several layers below the test.
     "features/rules/actions/test_mail.py": {"SAVE_AGAIN_S"},
-    "node/runtime/test_children.py": {"MAX_IDLE_S"},
     "outbound/test_dialer.py": {"CONNECT_LIMIT_S", "NEXT_ADDRESS_S"},
     "outbound/test_ftps.py": {"STALL_LIMIT_S"},
-    "outbound/test_probe.py": {"MAX_GREETING_S", "MAX_PEEK_S", "MAX_PROBE_S"},
+    "outbound/test_probe.py": {"MAX_GREETING_S", "MAX_PEEK_S"},
     "outbound/test_push.py": {"RENAME_PAUSES_S"},
     "repository/storage/test_s3.py": {"STALL_LIMIT_S"},
     "repository/storage/test_sftp.py": {"STALL_LIMIT_S"},

@@ -140,8 +140,8 @@ async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Seq
 class _ForkServer:
     """The node's side of child/fork_server.py. The process ends at the latest with the event loop."""
 
-    def __init__(self) -> None:
-        self._lock = trio.Lock()
+    def __init__(self, max_idle_s: float = MAX_IDLE_S) -> None:
+        self._max_idle_s, self._lock = max_idle_s, trio.Lock()
         self._running: tuple[trio.Process, trio.socket.SocketType] | None = None
 
     async def send(self, request: bytes, sockets: Sequence[socket.socket]) -> trio.Process:
@@ -149,7 +149,7 @@ class _ForkServer:
         rights = array.array("i", [one.fileno() for one in sockets]).tobytes()
         async with self._lock:
             if self._running is None:
-                started, packets = await _open([fork_server.__name__, str(MAX_IDLE_S)], socket.SOCK_SEQPACKET,
+                started, packets = await _open([fork_server.__name__, str(self._max_idle_s)], socket.SOCK_SEQPACKET,
                                                {"LANG": "C.UTF-8"})
                 self._running = started, trio.socket.from_stdlib_socket(packets)
                 trio.lowlevel.spawn_system_task(self._reap, *self._running)

@@ -26,8 +26,8 @@ MAX_COUNTED_ENTRIES = 100
 _NO_FINGERPRINT = "0" * 64
 
 
-def probe(endpoint: Endpoint) -> dict[str, object]:
-    """Returns the result. After MAX_PROBE_S, it leaves the attempt behind in its thread."""
+def probe(endpoint: Endpoint, *, max_probe_s: float = MAX_PROBE_S) -> dict[str, object]:
+    """Returns the result. After `max_probe_s`, it leaves the attempt behind in its thread."""
     passed: dict[Step, str] = {}
     outcomes: list[RemoteError | None] = []
 
@@ -42,7 +42,7 @@ def probe(endpoint: Endpoint) -> dict[str, object]:
 
     thread = threading.Thread(target=attempt, daemon=True)
     thread.start()
-    thread.join(MAX_PROBE_S)
+    thread.join(max_probe_s)
     assert outcomes or thread.is_alive(), "the probe has crashed"
     details = dict(passed)
     steps = [step for step in Step if step not in (Step.RESOLVE, Step.TRANSFER)]
@@ -50,7 +50,7 @@ def probe(endpoint: Endpoint) -> dict[str, object]:
         steps = [step for step in steps if step not in (Step.HANDSHAKE, Step.VERIFY)]
     next_step = next((step for step in steps if step not in details), Step.LIST)
     error = outcomes[0] if outcomes else RemoteError(
-        next_step, f"the server did not answer within {MAX_PROBE_S:.0f} s; check the server and the firewalls")
+        next_step, f"the server did not answer within {max_probe_s:.0f} s; check the server and the firewalls")
     failed = None
     if error:
         failed = {"step": next_step if isinstance(error, FileError) else error.step, "text": clipped(str(error), 400)}

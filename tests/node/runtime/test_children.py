@@ -151,7 +151,7 @@ async def test_a_fork_server_that_was_killed_is_replaced_and_its_children_go_on(
     await ended(pid)
 
 
-async def test_an_idle_fork_server_exits_and_is_started_again(imports, monkeypatch):
-    monkeypatch.setattr(children, "MAX_IDLE_S", 0.2)
+async def test_an_idle_fork_server_exits_and_is_started_again(imports):
+    children._SERVER.set(children._ForkServer(max_idle_s=0.2))
     await ended(await value_of("os.getppid()"))
     assert await value_of("1 + 1") == 2 and imports() == 2
