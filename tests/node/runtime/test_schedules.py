@@ -25,7 +25,6 @@ from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.node.api.operations import V1
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.errors import BadRequest
-from raftmft.server.attention.configuration import Problems
 from raftmft.server.attention.entries import attention
 from raftmft.server.doctor.clock import clock_findings
 from tests.support.node.api_world import MEMBERS, NOW_MS
@@ -231,7 +230,7 @@ async def test_schedules_recover_as_soon_as_the_cluster_reaches_level_13(tmp_pat
 
 async def test_status_and_doctor_report_a_recorded_time_that_is_ahead(site: Site) -> None:
     def reported(now_ms: int) -> list[str]:
-        entries = attention(site.machine, SimpleNamespace(of=lambda _: {}), Problems([], [], {}), now_ms)
+        entries = attention(site.machine, SimpleNamespace(of=lambda _: {}), [], now_ms)
         return [*(entry.text for entry in entries), *(one.found for one in clock_findings(site.machine, now_ms))]
 
     assert not reported(NOW_MS - MINUTE_MS)
