@@ -11,13 +11,13 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.inputs import Duration, new_password, read_text
+from raftmft.cli.common.inputs import Duration, combined, new_password, read_text
 from raftmft.cli.common.output import print_json, print_table, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted
 
 PATH = "/api/v1/directories"
-_FIELDS = (
+_with_fields = combined(
     click.option("--server", "servers", multiple=True, metavar="URL",
                  help="An LDAP server: ldaps://HOST, or ldap://HOST for StartTLS. Can be repeated."),
     click.option("--kind", type=click.Choice(["ldap", "ad"]),
@@ -53,12 +53,6 @@ _FIELDS = (
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
 _EXAMPLE = "Example: raftmft directory add corp --server ldaps://ldap.example.com --base dc=example,dc=com"
-
-
-def _with_fields(command: Any) -> Any:
-    for option in reversed(_FIELDS):
-        command = option(command)
-    return command
 
 
 @click.group(cls=CommandGroup, epilog=_EXAMPLE)

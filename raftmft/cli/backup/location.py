@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftmft.cli.backup.credentials import s3_credentials, secret_line, secret_text
-from raftmft.cli.common.inputs import passphrase, read_text
+from raftmft.cli.common.inputs import passphrase, read_text, variable
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
 from raftmft.outbound.sftp.pins import pins_in
@@ -101,17 +101,13 @@ def _locate(given: dict[str, Any], text: str) -> Location:
     return location
 
 
-def _variable(*names: str) -> str:
-    return next((value for name in names if (value := os.environ.get(name, "").strip())), "")
-
-
 def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]]:
-    usual_endpoint = "" if urls.names_host(url) else _variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+    usual_endpoint = "" if urls.names_host(url) else variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
     options = {"endpoint": given.get("s3_endpoint", usual_endpoint),
-               "region": given.get("s3_region", _variable("AWS_REGION", "AWS_DEFAULT_REGION")),
+               "region": given.get("s3_region", variable("AWS_REGION", "AWS_DEFAULT_REGION")),
                "addressing": given.get("s3_addressing", "")}
     is_tls = urls.bucket_of(url, **options).is_tls
-    if file := given.get("s3_ca_file", _variable("AWS_CA_BUNDLE") if is_tls else ""):
+    if file := given.get("s3_ca_file", variable("AWS_CA_BUNDLE") if is_tls else ""):
         from raftmft.outbound.tls import certificates_in
 
         try:  # Only the certificates are kept, because the file may also contain a private key.
@@ -119,9 +115,9 @@ def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]
         except ValueError as error:
             raise ConfigError(f"the CA file {file}: {error}") from None
     if file := given.get("s3_credentials_file"):
-        return options, s3_credentials(file, _variable("AWS_PROFILE"))
-    return options, {"access_key": _variable("AWS_ACCESS_KEY_ID"), "secret_key": _variable("AWS_SECRET_ACCESS_KEY"),
-                     "session_token": _variable("AWS_SESSION_TOKEN")}
+        return options, s3_credentials(file, variable("AWS_PROFILE"))
+    return options, {"access_key": variable("AWS_ACCESS_KEY_ID"), "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
+                     "session_token": variable("AWS_SESSION_TOKEN")}
 
 
 def _sftp(given: dict[str, Any]) -> tuple[dict[str, str], dict[str, str]]:

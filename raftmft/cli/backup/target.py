@@ -11,7 +11,7 @@ import click
 from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
 from raftmft.cli.backup.location import location_options
 from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.inputs import Size, passphrase
+from raftmft.cli.common.inputs import Size, combined, passphrase
 from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.amounts import duration_text
@@ -34,24 +34,20 @@ class Bandwidth(Size):
         return 0 if text.strip().lower() in ("off", "none", "unlimited") else super().read(re.sub(r"/s\s*$", "", text))
 
 
-def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the options that `add` and `set` share. Their names are the fields of the request."""
-    count = click.IntRange(0)
-    for option in reversed([
-        click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}, or 'none'."),
-        click.option("--keep-last", type=count, metavar="N", help="Keep the latest N snapshots."),
-        *(click.option(f"--keep-{name}", type=count, metavar="N",
-                       help=f"Keep the newest snapshot of each of the last N {periods} that have one.")
-          for name, periods in _PERIODS.items()),
-        click.option("--append-only", is_flag=True, default=None,
-                     help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned "
-                          "off."),
-        click.option("--bandwidth", type=Bandwidth(), help="A limit for the whole cluster, such as 20MiB/s, or 'off'."),
-        click.option("--take-over", is_flag=True, default=None,
-                     help="Claim a repository that belongs to another cluster, whose backups then fail."),
-    ]):
-        command = option(command)
-    return command
+_COUNT = click.IntRange(0)
+settings_options = combined(
+    click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}, or 'none'."),
+    click.option("--keep-last", type=_COUNT, metavar="N", help="Keep the latest N snapshots."),
+    *(click.option(f"--keep-{name}", type=_COUNT, metavar="N",
+                   help=f"Keep the newest snapshot of each of the last N {periods} that have one.")
+      for name, periods in _PERIODS.items()),
+    click.option("--append-only", is_flag=True, default=None,
+                 help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned off."),
+    click.option("--bandwidth", type=Bandwidth(), help="A limit for the whole cluster, such as 20MiB/s, or 'off'."),
+    click.option("--take-over", is_flag=True, default=None,
+                 help="Claim a repository that belongs to another cluster, whose backups then fail."),
+)
+"""Adds the options that `add` and `set` share. Their names are the fields of the request."""
 
 
 def _body(settings: dict[str, Any], location: Location | None) -> dict[str, Any]:

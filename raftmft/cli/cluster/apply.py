@@ -11,7 +11,7 @@ import click
 
 from raftmft.cli.common import references
 from raftmft.cli.common.client import Client, NotFound, node_options
-from raftmft.cli.common.output import print_json, progress, terminal_width
+from raftmft.cli.common.output import print_json, print_warnings, progress, terminal_width
 from raftmft.cli.common.tables import wrapped
 from raftmft.cli.common.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_document
 from raftmft.text.display import counted, one_line
@@ -124,5 +124,4 @@ def _confirm(preview: dict[str, Any]) -> None:
 
 
 def _print_losses(value: dict[str, Any]) -> None:
-    for line in value.get("losses", ()):
-        click.echo(f"warning: {one_line(line)}", err=True)
+    print_warnings(value.get("losses", ()))

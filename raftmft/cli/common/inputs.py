@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from abc import ABC, abstractmethod
@@ -87,6 +88,16 @@ class Duration(Read):
         return seconds
 
 
+class Period(Read):
+    """A duration in seconds, or 0 for "none"."""
+
+    name = "duration"
+
+    def read(self, text: str) -> int:
+        """Returns the duration in seconds."""
+        return 0 if text.strip().lower() in ("none", "0") else duration_of(text)
+
+
 class Moment(Read):
     """A point in time like 2027-03-01, 01.03.2027 18:00 or 30d, converted for the admin API.
 
@@ -119,6 +130,21 @@ class Networks(Read):
 
 
 NETWORK = Networks(network_text)
+
+
+def combined(*options: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Returns one decorator that adds all of these options to a command, in this order."""
+    def decorate(command: Any) -> Any:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return decorate
+
+
+def variable(*names: str) -> str:
+    """Returns the value of the first of these environment variables that is not empty, or ""."""
+    return next((value for name in names if (value := os.environ.get(name, "").strip())), "")
 
 
 def read_bytes(file: str, what: str = "", *, most_bytes: int = MAX_TEXT_BYTES) -> bytes:

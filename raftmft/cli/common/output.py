@@ -6,7 +6,7 @@ import json
 import os
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,7 @@ import click
 
 from raftmft.cli.common.tables import table_lines
 from raftmft.text.amounts import size_text as size_text
+from raftmft.text.display import one_line
 
 
 def output_option(command: Any) -> Any:
@@ -41,6 +42,17 @@ def print_json(value: Any) -> None:
 def say(output: str, value: Any, text: str) -> None:
     """Prints `value` for `-o json`, and otherwise `text`."""
     print_json(value) if output == "json" else click.echo(text)
+
+
+def print_warnings(lines: Iterable[str]) -> None:
+    """Prints each warning as one line on standard error."""
+    for line in lines:
+        click.echo(f"warning: {one_line(line)}", err=True)
+
+
+def second(time: str | None) -> str:
+    """Shortens a time of the admin API to whole seconds. Returns "" for no time."""
+    return f"{time[:19]}Z" if time else ""
 
 
 def terminal_width() -> int | None:

@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common import exit_codes
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table, progress, say
+from raftmft.cli.common.output import print_json, print_table, print_warnings, progress, say, second
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import print_terms
 from raftmft.cli.connections.options import body_of, connection_options, is_interactive, prompted, s3_defaults
@@ -170,17 +170,12 @@ def _save(client: Client, output: str, method: str, route: str, body: dict[str, 
     if dry_run:
         with progress("testing"):
             tried = client.call(method, route, {**body, "dry_run": True}, timeout_s=TEST_LIMIT_S)
-        _warn(tried["warnings"])
+        print_warnings(tried["warnings"])
         _finish_test(output, tried["test"], tried, " Dry run: nothing was saved.")
         return
     saved = client.call(method, route, body)
     say(output, saved, f"{done}; to try it, run: raftmft connection test {saved['name']}")
-    _warn(saved["problems"] + saved["warnings"])
-
-
-def _warn(lines: list[str]) -> None:
-    for line in lines:
-        click.echo(f"warning: {one_line(line)}", err=True)
+    print_warnings(saved["problems"] + saved["warnings"])
 
 
 def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], remark: str = "") -> None:
@@ -208,7 +203,7 @@ def _used_by(one: dict[str, Any]) -> str:
 
 
 def _time(use: dict[str, Any] | None) -> str:
-    return f"{use['time'][:19]}Z" if use else ""
+    return second(use["time"]) if use else ""
 
 
 def _result(use: dict[str, Any] | None) -> str:

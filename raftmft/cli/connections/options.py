@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from raftmft.cli.backup.credentials import require_private, s3_credentials, secret_line
-from raftmft.cli.common.inputs import read_bytes, read_text
+from raftmft.cli.common.inputs import combined, read_bytes, read_text, variable
 from raftmft.errors import ConfigError
 from raftmft.text.encodings import text_of_bytes
 
@@ -22,7 +22,7 @@ _DER_SEQUENCE = b"\x30"
 _S3_VARIABLES = {"s3_endpoint": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
                  "s3_region": ("AWS_REGION", "AWS_DEFAULT_REGION")}
 # The longer spellings are those of backup targets.
-_OPTIONS = (
+connection_options = combined(
     click.option("--password-file", "--sftp-password-file", "password", metavar="FILE",
                  help="SFTP and FTPS: file (mode 0600) with the password, or - for standard input or a prompt."),
     click.option("--key-file", "--sftp-key-file", "key", metavar="FILE",
@@ -56,13 +56,7 @@ _OPTIONS = (
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
     click.option("--dry-run", is_flag=True, help="Test the connection with these settings, without saving them."),
 )
-
-
-def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the options. The command passes their values, except `dry_run`, to `body_of`."""
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+"""Adds the options. The command passes their values, except `dry_run`, to `body_of`."""
 
 
 def body_of(values: dict[str, Any]) -> dict[str, Any]:
@@ -79,7 +73,7 @@ def body_of(values: dict[str, Any]) -> dict[str, Any]:
     body = {name: "" if value == NONE and name != "note" else readers[name](value) if name in readers else value
             for name, value in given.items()}
     if file := body.pop("credentials", ""):
-        body |= _permanent(s3_credentials(file, _variable("AWS_PROFILE")))
+        body |= _permanent(s3_credentials(file, variable("AWS_PROFILE")))
     return body
 
 
@@ -87,12 +81,12 @@ def s3_defaults(url: str, body: dict[str, Any]) -> dict[str, str]:
     """Returns the fields that a new S3 connection takes from the usual variables, because `body` lacks them."""
     from raftmft.repository.storage.urls import names_host
 
-    found = {name: _variable(*variables) for name, variables in _S3_VARIABLES.items()
+    found = {name: variable(*variables) for name, variables in _S3_VARIABLES.items()
              if name not in body and not (name == "s3_endpoint" and names_host(url))}
     if "access_key" not in body:
-        found |= _permanent({"access_key": _variable("AWS_ACCESS_KEY_ID"),
-                             "secret_key": _variable("AWS_SECRET_ACCESS_KEY"),
-                             "session_token": _variable("AWS_SESSION_TOKEN")})
+        found |= _permanent({"access_key": variable("AWS_ACCESS_KEY_ID"),
+                             "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
+                             "session_token": variable("AWS_SESSION_TOKEN")})
     return {name: value for name, value in found.items() if value}
 
 
@@ -104,10 +98,6 @@ def is_interactive() -> bool:
 def prompted(label: str) -> str:
     """Asks for a secret without echo."""
     return str(click.prompt(label, hide_input=True, err=True))
-
-
-def _variable(*names: str) -> str:
-    return next((value for name in names if (value := os.environ.get(name, "").strip())), "")
 
 
 def _permanent(credentials: dict[str, str]) -> dict[str, str]:

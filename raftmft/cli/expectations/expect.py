@@ -9,12 +9,12 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Read, Size, read_text
-from raftmft.cli.common.output import print_json, print_table, say, size_text
+from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_text
+from raftmft.cli.common.output import print_json, print_table, print_warnings, say, second, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
-from raftmft.text.amounts import duration_of, duration_text
+from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted, one_line
 from raftmft.text.schedules import FORMS
 
@@ -24,17 +24,7 @@ MAX_LISTED_HOLIDAYS = 30
 _ID = click.IntRange(min=1)
 
 
-class _Period(Read):
-    """A duration in seconds, or 0 for "none"."""
-
-    name = "duration"
-
-    def read(self, text: str) -> int:
-        """Returns the duration in seconds."""
-        return 0 if text.strip().lower() in ("none", "0") else duration_of(text)
-
-
-_OPTIONS = (
+_options = combined(
     click.option("--names", "--pattern", metavar="PATTERNS",
                  help="The file names, such as 'orders-*.csv'. {{date}}, {{yyyy}}, {{yy}}, {{mm}} and {{dd}} stand for "
                       "the deadline's date.  [default: any name]"),
@@ -52,7 +42,7 @@ _OPTIONS = (
     click.option("--holiday-file", metavar="FILE",
                  help="Read the holidays from an iCalendar file, or from a file with one on each line. Together with "
                       "any --holiday, they replace the whole list."),
-    click.option("--window", "window_s", type=_Period(), metavar="DURATION",
+    click.option("--window", "window_s", type=Period(), metavar="DURATION",
                  help="Count only files that arrive within this time before a deadline, such as 6h; 'none' to count "
                       "all since the previous deadline.  [default: none]"),
     click.option("--min-count", type=click.IntRange(1, MAX_COUNT), metavar="N",
@@ -60,18 +50,12 @@ _OPTIONS = (
     click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Do not count smaller files."),
     click.option("--date-offset", type=click.IntRange(-366, 366), metavar="DAYS",
                  help="Days to add to the deadline's date in the names; -1 for the day before.  [default: 0]"),
-    click.option("--collect-within", "collect_s", type=_Period(), metavar="DURATION",
+    click.option("--collect-within", "collect_s", type=Period(), metavar="DURATION",
                  help="Instead of deadlines: report each file that nobody has completely downloaded within this time, "
                       "such as 4h."),
     click.option("--enabled/--disabled", default=None, help="Whether the expectation is checked."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
-
-
-def _options(command: Any) -> Any:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft expect add orders --user acme --names '*.csv' --by 06:00")
@@ -143,10 +127,10 @@ def show(client: Client, output: str, name: str) -> None:
         "window": one["window_s"] and duration_text(one["window_s"]), "minimum_size_bytes": one["min_bytes"],
         "date_offset": one["date_offset"], "note": one["note"], "disabled": not one["enabled"],
         "progress": _progress(one), "expected_next": one["expected_names"] != one["names"] and one["expected_names"],
-        "last_file": one["last_file"] and f"{one['last_file']} at {_second(one['last_arrival'])}",
+        "last_file": one["last_file"] and f"{one['last_file']} at {second(one['last_arrival'])}",
         "misses": f"{one['open_misses']} open, {one['missed']} in total"})
     for file in one["current_files"]:
-        when = f"to be collected by {_second(file['time'])}" if one["collect_s"] else f"at {_second(file['time'])}"
+        when = f"to be collected by {second(file['time'])}" if one["collect_s"] else f"at {second(file['time'])}"
         click.echo(one_line(f"{'waiting' if one['collect_s'] else 'arrived'}: {file['file']} "
                             f"({size_text(file['size'])}) {when}"))
     if one["next_deadlines"]:
@@ -189,7 +173,7 @@ def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
         print_json(value["misses"])
     else:
         print_table(("id", "deadline", "expectation", "state", "what happened"), [
-            (one["id"], _second(one["deadline"]), one["name"], one["state"],
+            (one["id"], second(one["deadline"]), one["name"], one["state"],
              "; ".join(filter(None, (one["text"], one["resolution"])))) for one in value["misses"]])
     if value["more"]:
         click.echo(f"there are more: add --before {value['misses'][-1]['id']}", err=True)
@@ -223,8 +207,7 @@ def _body(fields: dict[str, Any], *, needed: bool = False) -> dict[str, Any]:
 
 def _report(output: str, value: dict[str, Any], text: str) -> None:
     say(output, value, text + (value["deadline_local"] and f"; its next deadline is {value['deadline_local']}"))
-    for line in value["warnings"]:
-        click.echo(f"warning: {one_line(line)}", err=True)
+    print_warnings(value["warnings"])
 
 
 def _files(one: dict[str, Any]) -> str:
@@ -240,10 +223,6 @@ def _progress(one: dict[str, Any]) -> str:
 def _print_problems(one: dict[str, Any]) -> None:
     for line in one["problems"]:
         click.echo(one_line(f"expectation {one['name']} is broken: {line}"))
-
-
-def _second(time: str) -> str:
-    return f"{time[:19]}Z"
 
 
 def _route(name: str) -> str:

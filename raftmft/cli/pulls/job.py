@@ -8,28 +8,17 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.inputs import Read
-from raftmft.cli.common.output import print_json, print_table, say, size_text
+from raftmft.cli.common.inputs import Period, combined
+from raftmft.cli.common.output import print_json, print_table, print_warnings, say, second, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.pulls import job_runs
-from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of, second
-from raftmft.text.amounts import duration_of, duration_text
+from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of
+from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted, one_line
 from raftmft.text.schedules import FORMS
 
-
-class _Period(Read):
-    """A duration in seconds, or 0 for "none"."""
-
-    name = "duration"
-
-    def read(self, text: str) -> int:
-        """Returns the duration in seconds."""
-        return 0 if text.strip().lower() in ("none", "0") else duration_of(text)
-
-
-_OPTIONS = (
+_options = combined(
     click.option("--connection", metavar="NAME", help="The partner's server; see 'raftmft connection list'."),
     click.option("--from", "from", metavar="DIRECTORY",
                  help="The directory on that server. A relative path begins at the connection's directory.  "
@@ -46,7 +35,7 @@ _OPTIONS = (
                  help="Run at this interval, such as 5m. Short for --schedule 'every 5m'."),
     click.option("--schedule", metavar="WHEN",
                  help=f"When to run: {FORMS}; 'none' to run only with 'raftmft job run'."),
-    click.option("--stable-for", "stable_for_s", type=_Period(), metavar="DURATION",
+    click.option("--stable-for", "stable_for_s", type=Period(), metavar="DURATION",
                  help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]"),
     click.option("--marker", metavar="NAME",
                  help="Take a file only once this file exists beside it, such as '{{name}}.done' or '{{stem}}.ok'; "
@@ -59,12 +48,6 @@ _OPTIONS = (
                       "[default: rename]"),
     click.option("--enabled/--disabled", default=None, help="Whether the job runs on its schedule."),
 )
-
-
-def _options(command: Any) -> Any:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft job add statements --connection bank --user acme --every 5m")
@@ -207,8 +190,7 @@ def _report(output: str, value: dict[str, Any], name: str, deed: str) -> None:
     else:
         outlook = f"; it has no schedule, so start it with: raftmft job run {name}"
     say(output, value, f"job {name} {deed}{outlook}")
-    for line in value["warnings"]:
-        click.echo(f"warning: {one_line(line)}", err=True)
+    print_warnings(value["warnings"])
 
 
 def _readiness(one: dict[str, Any]) -> str:

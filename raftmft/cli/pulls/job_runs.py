@@ -10,7 +10,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
-from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
+from raftmft.cli.common.output import print_json, print_table, progress, say, second, size_text
 from raftmft.core.pulls.files import STATES
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted, one_line
@@ -32,11 +32,6 @@ def route_of(name: str) -> str:
     if not name or "/" in name or name in (".", ".."):
         raise click.UsageError(f"{name!r} is not the name of a job; see raftmft job list.")
     return f"{JOBS}/{quote(name, safe='', errors='replace')}"
-
-
-def second(time: str | None) -> str:
-    """Returns a time of the API without its fraction, or "" for None."""
-    return f"{time[:19]}Z" if time else ""
 
 
 def print_failures(run: Run) -> None:

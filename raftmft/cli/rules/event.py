@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import print_json, print_table, say, second
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.rules.rule import subject
@@ -52,7 +52,7 @@ def list_events(client: Client, output: str, **query: Any) -> None:
         print_json(value["events"])
     else:
         print_table(("id", "time", "rule", "state", "of", "error"), [
-            (one["id"], one["facts"]["time"][:19] + "Z", one["rule"], one["state"], subject(one["facts"]),
+            (one["id"], second(one["facts"]["time"]), one["rule"], one["state"], subject(one["facts"]),
              f"waits for {one['waits_for']}" if one.get("waits_for") else one["error"]) for one in value["events"]])
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
@@ -77,7 +77,7 @@ def show(client: Client, output: str, number: int) -> None:
     if history := value.get("history"):  # an older node does not report it
         click.echo()
         print_table(("time", "step", "attempt", "action", "state", "answer"), [
-            (one["time"][:19] + "Z", one["step"], one["attempt"], one["action"], one["state"], one["answer"] or None)
+            (second(one["time"]), one["step"], one["attempt"], one["action"], one["state"], one["answer"] or None)
             for one in history])
 
 

@@ -11,7 +11,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.inputs import Size
+from raftmft.cli.common.inputs import Size, combined
 from raftmft.cli.common.output import output_option, print_json, print_table, say
 from raftmft.cli.common.references import option_text
 from raftmft.cli.common.suggestions import CommandGroup
@@ -24,7 +24,7 @@ from raftmft.text.schedules import FORMS
 
 CONTACT_TIMEOUT_S = 90.0
 """Longer than the node's limit for one test."""
-_OPTIONS = (
+_rule_options = combined(
     click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
                  help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
     click.option("--do", "actions", multiple=True, metavar="ACTION",
@@ -62,12 +62,6 @@ _OPTIONS = (
     click.option("--enabled/--disabled", default=None, help="Whether the rule creates events."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
-
-
-def _rule_options(command: Any) -> Any:
-    for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
 
 
 @click.group(cls=CommandGroup,
