@@ -7,7 +7,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import LAST_SECOND, Moment
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_json, print_list
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, route
 from raftmft.core.identity.access.fields import USER
@@ -46,12 +46,8 @@ def list_keys(client: Client, output: str, name: str) -> None:
     NAME is the user. The time of a key's last use is that of its last login, and is accurate to an hour.
     """
     keys = client.get(f"{route(USER, name)}/api-keys")["api_keys"]
-    if output == "json":
-        print_json(keys)
-        return
-    print_table(("id", "name", "created", "by", "expires", "last used"), [
-        (key["id"], key["name"], key["created"], key["by"], key["expires"] or "never", key["last_used"] or "never")
-        for key in keys])
+    print_list(output, keys, ("id", "name", "created", "by", "expires", "last used"), lambda key: (
+        key["id"], key["name"], key["created"], key["by"], key["expires"] or "never", key["last_used"] or "never"))
 
 
 @api_key.command(epilog="Example: raftmft user api-key revoke acme 1042")

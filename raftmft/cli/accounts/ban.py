@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import NETWORK, Duration
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_json, print_list
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted
 
@@ -31,11 +31,8 @@ def attempts(client: Client, output: str) -> None:
     The entries with the most attempts come first.
     """
     found = client.get("/api/v1/attempts")["attempts"]
-    if output == "json":
-        print_json(found)
-        return
-    print_table(("network", "user", "attempts", "until"), [
-        (one["network"] or "(banned)", one["user"], one["count"], one["until"]) for one in found])
+    print_list(output, found, ("network", "user", "attempts", "until"), lambda one: (
+        one["network"] or "(banned)", one["user"], one["count"], one["until"]))
 
 
 @ban.command("list", epilog="Example: raftmft ban list -o json")
@@ -43,11 +40,8 @@ def attempts(client: Client, output: str) -> None:
 def list_bans(client: Client, output: str) -> None:
     """List the active bans."""
     bans = client.get("/api/v1/bans")["bans"]
-    if output == "json":
-        print_json(bans)
-        return
-    print_table(("network", "until", "since", "by", "reason"),
-                [(b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]) for b in bans])
+    print_list(output, bans, ("network", "until", "since", "by", "reason"), lambda b: (
+        b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]))
 
 
 @ban.command(epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")

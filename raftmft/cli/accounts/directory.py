@@ -12,7 +12,7 @@ from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import Duration, combined, new_password, read_text
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import print_list, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted
 
@@ -81,11 +81,8 @@ def add(client: Client, output: str, name: str, **given: Any) -> None:
 def list_directories(client: Client, output: str) -> None:
     """List the LDAP directories in the order they are queried."""
     rows = client.get(PATH)["directories"]
-    if output == "json":
-        print_json(rows)
-        return
-    print_table(("name", "kind", "servers", "cache", "note"),
-                [(r["name"], r["kind"], " ".join(r["servers"]), f"{r['cache_seconds']}s", r["note"]) for r in rows])
+    print_list(output, rows, ("name", "kind", "servers", "cache", "note"), lambda r: (
+        r["name"], r["kind"], " ".join(r["servers"]), f"{r['cache_seconds']}s", r["note"]))
 
 
 @directory.command(epilog="Example: raftmft directory show corp")

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table, progress, say, usage_text
+from raftmft.cli.common.output import print_json, print_list, print_table, progress, say, usage_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
@@ -47,11 +47,8 @@ def add(client: Client, output: str, name: str, **terms: Any) -> None:
 def list_folders(client: Client, output: str) -> None:
     """List the shared folders."""
     folders = client.get("/api/v1/folders")["folders"]
-    if output == "json":
-        print_json(folders)
-        return
-    print_table(("name", "files", "used", "grants", "note"), [
-        (one["name"], one["files"], usage_text(one), len(one["grants"]), one["note"]) for one in folders])
+    print_list(output, folders, ("name", "files", "used", "grants", "note"), lambda one: (
+        one["name"], one["files"], usage_text(one), len(one["grants"]), one["note"]))
 
 
 @folder.command(epilog="Example: raftmft folder show inbox")

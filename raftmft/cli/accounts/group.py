@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import print_json, print_list, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import GROUP
@@ -41,12 +41,8 @@ def add(client: Client, output: str, name: str, **terms: Any) -> None:
 def list_groups(client: Client, output: str) -> None:
     """List the groups."""
     groups = client.get("/api/v1/groups")["groups"]
-    if output == "json":
-        print_json(groups)
-        return
-    print_table(("name", "members", "folders", "note"), [
-        (one["name"], len(one["members"]), ", ".join(sorted({grant["folder"] for grant in one["grants"]})), one["note"])
-        for one in groups])
+    print_list(output, groups, ("name", "members", "folders", "note"), lambda one: (
+        one["name"], len(one["members"]), ", ".join(sorted({grant["folder"] for grant in one["grants"]})), one["note"]))
 
 
 @group.command(epilog="Example: raftmft group show partners")

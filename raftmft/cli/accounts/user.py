@@ -15,7 +15,7 @@ from raftmft.cli.backup.recreation import restore_user
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
-from raftmft.cli.common.output import print_json, print_table, progress, usage_text
+from raftmft.cli.common.output import print_json, print_list, print_table, progress, usage_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.core.identity.access.fields import DEFAULTS, USER
@@ -83,10 +83,7 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
 def list_users(client: Client, output: str) -> None:
     """List the users."""
     users = client.get("/api/v1/users")["users"]
-    if output == "json":
-        print_json(users)
-        return
-    print_table(COLUMNS, [_row(u) for u in users])
+    print_list(output, users, COLUMNS, _row)
 
 
 COLUMNS = ("name", "uid", "login", "keys", "password", "files", "used", "sessions", "access", "last login")

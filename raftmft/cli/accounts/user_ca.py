@@ -11,7 +11,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import public_key
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_json, print_list
 from raftmft.cli.common.suggestions import CommandGroup
 
 PATH = "/api/v1/user-cas"
@@ -45,11 +45,8 @@ def add(client: Client, output: str, file: str, name: str | None) -> None:
 def list_cas(client: Client, output: str) -> None:
     """List the certificate authorities and their revocations."""
     rows = client.get(PATH)["user_cas"]
-    if output == "json":
-        print_json(rows)
-        return
-    print_table(("name", "fingerprint", "since", "by", "revoked"),
-                [(r["name"], r["fingerprint"], r["since"], r["by"], ", ".join(r["revoked"])) for r in rows])
+    print_list(output, rows, ("name", "fingerprint", "since", "by", "revoked"), lambda r: (
+        r["name"], r["fingerprint"], r["since"], r["by"], ", ".join(r["revoked"])))
 
 
 @user_ca.command(epilog="Example: raftmft user-ca remove staff")

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.inputs import read_text
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import print_list, say
 from raftmft.cli.common.suggestions import CommandGroup
 
 _PATH = "/api/v1/user-oidc"
@@ -67,11 +67,8 @@ def remove(client: Client, output: str) -> None:
 def bindings(client: Client, output: str) -> None:
     """List the identities that are bound to users."""
     found = client.get(f"{_PATH}/bindings")["bindings"]
-    if output == "json":
-        print_json(found)
-        return
-    print_table(("user", "issuer", "subject", "since"),
-                [(one["name"], one["issuer"], one["subject"], one["since"]) for one in found])
+    print_list(output, found, ("user", "issuer", "subject", "since"), lambda one: (
+        one["name"], one["issuer"], one["subject"], one["since"]))
 
 
 @oidc.command(epilog="Example: raftmft user oidc unbind acme")

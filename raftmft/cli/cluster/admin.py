@@ -11,7 +11,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import Duration, read_text
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import print_list, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
@@ -80,12 +80,9 @@ def reset(client: Client, output: str, preview: Preview, name: str, ttl: int) ->
 def list_admins(client: Client, output: str) -> None:
     """List the administrator accounts."""
     admins = client.get("/api/v1/admins")["admins"]
-    if output == "json":
-        print_json(admins)
-        return
-    print_table(("name", "role", "state", "signs in by", "last sign-in"), [
-        (one["name"], one["role"], "enabled" if one["enabled"] else "disabled", one["signs_in_by"],
-         one["last_sign_in"] or "never") for one in admins])
+    print_list(output, admins, ("name", "role", "state", "signs in by", "last sign-in"), lambda one: (
+        one["name"], one["role"], "enabled" if one["enabled"] else "disabled", one["signs_in_by"],
+        one["last_sign_in"] or "never"))
 
 
 @admin.command("set-role", epilog="Example: raftmft admin set-role ann viewer")

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_json, print_list
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
@@ -42,10 +42,7 @@ def create(client: Client, output: str, name: str, role: str) -> None:
 def list_tokens(client: Client, output: str) -> None:
     """List the tokens, without their secrets."""
     tokens = client.get("/api/v1/admin-tokens")["tokens"]
-    if output == "json":
-        print_json(tokens)
-        return
-    print_table(("name", "role", "since", "by"), [(t["name"], t["role"], t["since"], t["by"]) for t in tokens])
+    print_list(output, tokens, ("name", "role", "since", "by"), lambda t: (t["name"], t["role"], t["since"], t["by"]))
 
 
 @admin_token.command(epilog="Example: raftmft admin-token revoke grafana")

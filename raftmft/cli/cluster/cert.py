@@ -9,7 +9,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.key_rotation import may_have_export, warn_of_rotation
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_list, say
 from raftmft.cli.common.suggestions import CommandGroup
 
 
@@ -30,11 +30,8 @@ def list_certs(client: Client, output: str) -> None:
     A certificate in the state 'listed' is accepted. Retired and revoked certificates are permanently rejected.
     """
     certs = client.get("/api/v1/certs")["certs"]
-    if output == "json":
-        print_json(certs)
-        return
-    print_table(("member", "fingerprint", "state", "valid until", "added"),
-                [(c["name"], c["fingerprint"][:16], c["state"], c["not_after"], c["added"]) for c in certs])
+    print_list(output, certs, ("member", "fingerprint", "state", "valid until", "added"), lambda c: (
+        c["name"], c["fingerprint"][:16], c["state"], c["not_after"], c["added"]))
 
 
 @cert.command(epilog="Example: raftmft cert renew --data-dir /var/lib/raftmft")
@@ -46,10 +43,7 @@ def renew(client: Client, output: str) -> None:
     automatically after two thirds of their lifetime.
     """
     value = client.call("POST", "/api/v1/certs")
-    if output == "json":
-        print_json(value)
-        return
-    click.echo(f"renewed: {value['fingerprint'][:16]}")
+    say(output, value, f"renewed: {value['fingerprint'][:16]}")
 
 
 @cert.command(epilog="Example: raftmft cert revoke n3")
@@ -68,7 +62,4 @@ def revoke(client: Client, output: str, preview: Preview, which: str) -> None:
     value = client.call("DELETE", f"/api/v1/certs/{quote(which, safe='')}")
     if has_export:
         warn_of_rotation("Revoking a certificate that is in use")
-    if output == "json":
-        print_json(value)
-        return
-    click.echo(f"revoked: {', '.join(fingerprint[:16] for fingerprint in value['revoked'])}")
+    say(output, value, f"revoked: {', '.join(fingerprint[:16] for fingerprint in value['revoked'])}")

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import print_json, print_list, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.retention.retention import WAITS
 from raftmft.core.options import FTP_CAS_KEY
@@ -29,11 +29,8 @@ def config() -> None:
 def list_options(client: Client, output: str) -> None:
     """List the options with their values and descriptions."""
     options = client.get("/api/v1/config")["options"]
-    if output == "json":
-        print_json(options)
-        return
-    print_table(("key", "value", "default", "what"),
-                [(o["key"], _shown(o), o["default"] if o["is_set"] else o["value"], o["help"]) for o in options])
+    print_list(output, options, ("key", "value", "default", "what"), lambda o: (
+        o["key"], _shown(o), o["default"] if o["is_set"] else o["value"], o["help"]))
 
 
 def _shown(option: dict[str, Any]) -> str:

@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import Duration, passphrase, read_text
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_json, print_list
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.errors import ConfigError
 
@@ -145,8 +145,5 @@ def known_hosts(client: Client, output: str, names: tuple[str, ...]) -> None:
 
 def _show(value: dict[str, Any], output: str) -> None:
     keys = value["host_keys"]
-    if output == "json":
-        print_json(keys)
-        return
-    print_table(("type", "fingerprint", "state", "since", "current from"),
-                [(k["type"], k["fingerprint"], k["state"], k["since"], k["current_from"] or "") for k in keys])
+    print_list(output, keys, ("type", "fingerprint", "state", "since", "current from"), lambda k: (
+        k["type"], k["fingerprint"], k["state"], k["since"], k["current_from"] or ""))

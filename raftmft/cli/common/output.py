@@ -66,6 +66,14 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
     click.echo("\n".join([click.style(head, bold=True), *lines]))
 
 
+def print_list(output: str, items: Sequence[Any], columns: Sequence[str], row: Callable[[Any], Sequence[Any]]) -> None:
+    """Prints `items` for `-o json`, and otherwise a table with the `row` of each."""
+    if output == "json":
+        print_json(items)
+    else:
+        print_table(columns, [row(item) for item in items])
+
+
 @contextmanager
 def progress(what: str) -> Iterator[Callable[[str], None]]:
     """Shows `what` and the latest text passed to the yielded function on a terminal. Shows nothing in a pipe."""

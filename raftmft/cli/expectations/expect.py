@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_text
-from raftmft.cli.common.output import print_json, print_table, print_warnings, say, second, size_text
+from raftmft.cli.common.output import print_json, print_list, print_table, print_warnings, say, second, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
@@ -169,12 +169,9 @@ def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
     With NAME, only those of that expectation. The last 500 misses of each expectation are kept.
     """
     value = client.get("/api/v1/misses", **query | ({"state": "open"} if only_open else {}))
-    if output == "json":
-        print_json(value["misses"])
-    else:
-        print_table(("id", "deadline", "expectation", "state", "what happened"), [
-            (one["id"], second(one["deadline"]), one["name"], one["state"],
-             "; ".join(filter(None, (one["text"], one["resolution"])))) for one in value["misses"]])
+    print_list(output, value["misses"], ("id", "deadline", "expectation", "state", "what happened"), lambda one: (
+        one["id"], second(one["deadline"]), one["name"], one["state"],
+        "; ".join(filter(None, (one["text"], one["resolution"])))))
     if value["more"]:
         click.echo(f"there are more: add --before {value['misses'][-1]['id']}", err=True)
 

@@ -13,7 +13,7 @@ from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import Moment, as_text
-from raftmft.cli.common.output import print_json, print_table, say, size_text
+from raftmft.cli.common.output import print_json, print_list, print_table, say, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
@@ -84,7 +84,7 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
     if not damaged:
         rows = _all(client, "files", "name", path=as_text(folder)) if folder else _all(client, "uploads", "id")
         keys = ("kind", "size", "mtime", "name") if folder else ("session", "user", "saved_bytes", "path")
-        print_json(rows) if output == "json" else print_table(keys, [[row[key] for key in keys] for row in rows])
+        print_list(output, rows, keys, lambda row: [row[key] for key in keys])
         if folder and output != "json":
             with suppress(NotFound):  # an older node does not have this route
                 if rows := _all(client, "partials", "id", path=as_text(folder)):
@@ -111,11 +111,8 @@ def unfinished(client: Client, output: str, path: str) -> None:
     inspection). The size is what an upload has stored or reserved.
     """
     rows = _all(client, "unfinished", "id", path=as_text(path))
-    if output == "json":
-        print_json(rows)
-        return
-    print_table(("id", "state", "size", "user", "sender", "path"), [
-        (str(row["id"]), row["state"], row["size"], row["user"], row["sender"], row["path"]) for row in rows])
+    print_list(output, rows, ("id", "state", "size", "user", "sender", "path"), lambda row: (
+        str(row["id"]), row["state"], row["size"], row["user"], row["sender"], row["path"]))
 
 
 @file.command(epilog="Example: raftmft file discard 4711")
@@ -272,7 +269,7 @@ def _print_partials(rows: list[dict[str, Any]]) -> None:
 
 def _tell_kept(output: str, rows: list[dict[str, Any]]) -> None:
     keys = ("version", "state", "since", "size", "path")
-    print_json(rows) if output == "json" else print_table(keys, [[row[key] for key in keys] for row in rows])
+    print_list(output, rows, keys, lambda row: [row[key] for key in keys])
 
 
 def _all(client: Client, what: str, key: str, **query: str) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
-from raftmft.cli.common.output import print_json, print_table, progress, say, second, size_text
+from raftmft.cli.common.output import print_json, print_list, print_table, progress, say, second, size_text
 from raftmft.core.pulls.files import STATES
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted, one_line
@@ -183,12 +183,8 @@ def files(client: Client, output: str, name: str, **query: Any) -> None:
     NAME is the job. With PATH, only the versions of that remote file are listed. The newest come first.
     """
     value = client.get(f"{route_of(name)}/files", **query)
-    if output == "json":
-        print_json(value["files"])
-    else:
-        print_table(("id", "time", "state", "size", "remote file", "detail"), [
-            (file["id"], second(file["time"]), file["state"], size_text(file["size"]), file["path"], _detail(file))
-            for file in value["files"]])
+    print_list(output, value["files"], ("id", "time", "state", "size", "remote file", "detail"), lambda file: (
+        file["id"], second(file["time"]), file["state"], size_text(file["size"]), file["path"], _detail(file)))
     if value["more"]:
         click.echo(f"there are more: add --before {value['files'][-1]['id']}", err=True)
 

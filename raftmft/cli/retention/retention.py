@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import Duration, Size, as_text
-from raftmft.cli.common.output import print_json, print_table, say, size_text
+from raftmft.cli.common.output import print_json, print_list, print_table, say, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 
@@ -193,8 +193,5 @@ def _tell(output: str, value: dict[str, Any], done: str) -> None:
 
 
 def _show(output: str, rows: list[dict[str, Any]], *keys: str) -> None:
-    if output == "json":
-        print_json(rows)
-        return
-    print_table(keys, [[("no", "yes")[row[key]] if isinstance(row[key], bool) else row[key] for key in keys]
-                       for row in rows])
+    print_list(output, rows, keys, lambda row: [
+        ("no", "yes")[row[key]] if isinstance(row[key], bool) else row[key] for key in keys])

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table, say, second
+from raftmft.cli.common.output import print_json, print_list, print_table, say, second
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.rules.rule import subject
@@ -48,12 +48,9 @@ def list_events(client: Client, output: str, **query: Any) -> None:
     If an event is blocked, the list shows what it is waiting for. The last 10,000 completed events are kept.
     """
     value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
-    if output == "json":
-        print_json(value["events"])
-    else:
-        print_table(("id", "time", "rule", "state", "of", "error"), [
-            (one["id"], second(one["facts"]["time"]), one["rule"], one["state"], subject(one["facts"]),
-             f"waits for {one['waits_for']}" if one.get("waits_for") else one["error"]) for one in value["events"]])
+    print_list(output, value["events"], ("id", "time", "rule", "state", "of", "error"), lambda one: (
+        one["id"], second(one["facts"]["time"]), one["rule"], one["state"], subject(one["facts"]),
+        f"waits for {one['waits_for']}" if one.get("waits_for") else one["error"]))
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
     if value["missed"]:

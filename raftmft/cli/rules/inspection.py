@@ -6,7 +6,7 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_json, print_list
 from raftmft.cli.common.suggestions import CommandGroup
 
 _ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
@@ -27,12 +27,8 @@ def inspection() -> None:
 def list_pending(client: Client, output: str, limit: int) -> None:
     """List the files that are pending inspection, oldest first."""
     found = client.get(f"/api/v1/inspections?limit={limit}")
-    if output == "json":
-        print_json(found["held"])
-    else:
-        print_table(("id", "since", "user", "file", "bytes", "rules", "error"), [
-            (one["id"], one["since"], one["user"], one["file"], one["size"], ",".join(one["rules"]), one["error"])
-            for one in found["held"]])
+    print_list(output, found["held"], ("id", "since", "user", "file", "bytes", "rules", "error"), lambda one: (
+        one["id"], one["since"], one["user"], one["file"], one["size"], ",".join(one["rules"]), one["error"]))
     if found["total"] > limit:
         click.echo(f"{found['total']} files are pending; raise --limit to see more", err=True)
 

@@ -12,7 +12,7 @@ import click
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
 from raftmft.cli.common.inputs import Size, combined
-from raftmft.cli.common.output import output_option, print_json, print_table, say
+from raftmft.cli.common.output import output_option, print_json, print_table, print_warnings, say
 from raftmft.cli.common.references import option_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
@@ -229,8 +229,7 @@ def _report(output: str, value: dict[str, Any], text: str) -> None:
 
 
 def _warn(value: dict[str, Any]) -> None:
-    for line in value.get("warnings", ()):  # a member of an earlier version has none
-        click.echo(f"warning: {one_line(line)}", err=True)
+    print_warnings(value.get("warnings", ()))  # a member of an earlier version has none
 
 
 def _print_problems(value: dict[str, Any]) -> None:
