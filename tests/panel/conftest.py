@@ -2,6 +2,8 @@
 tests/support/cluster/fixtures.py.
 """
 
+import asyncio
+
 import pytest
 from playwright.sync_api import expect
 
@@ -16,13 +18,33 @@ def cluster(request, clusters):
     return clusters(getattr(request, "param", 3))
 
 
-@pytest.fixture(scope="module")
-def browser():
-    """Not per session: while Playwright runs, its event loop occupies this thread, and `asyncio.run` fails."""
+@pytest.fixture(scope="session")
+def parked_browser():
+    """One browser for this process, and Playwright's event loop.
+
+    Between calls, Playwright leaves its loop marked as running in this thread, which would make `asyncio.run` fail in
+    other modules. The mark is therefore removed while no module uses the browser.
+    """
     if CHROMIUM is None:
         pytest.skip("chromium is missing")
     with chromium() as browser:
+        loop = asyncio.get_running_loop()
+        asyncio._set_running_loop(None)
+        yield browser, loop
+        asyncio._set_running_loop(loop)
+
+
+@pytest.fixture(scope="module")
+def browser(parked_browser):
+    """Contexts share no cookies, storage or cache, and none outlives its module."""
+    browser, loop = parked_browser
+    asyncio._set_running_loop(loop)
+    try:
         yield browser
+        for context in browser.contexts:
+            context.close()
+    finally:
+        asyncio._set_running_loop(None)
 
 
 @pytest.fixture
