@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import ClassVar
 
+from tests.support.cluster.harness import OPENSSH_ALLOCATOR
+
 LIMIT_S = 120.0
 
 
@@ -159,7 +161,7 @@ class Client:
 def run(*words: object, text: str = "", is_strict: bool = False, **environment: str) -> str:
     """A program's output. Raises AssertionError if it fails or, with `is_strict`, writes to standard error."""
     done = subprocess.run([str(word) for word in words], input=text.encode(), capture_output=True, timeout=LIMIT_S,
-                          env={**os.environ, **environment}, check=False)
+                          env={**os.environ, **OPENSSH_ALLOCATOR, **environment}, check=False)
     said = done.stdout.decode(errors="replace")
     has_failed = done.returncode != 0 or (is_strict and done.stderr)
     assert not has_failed, f"{words[0]}: {done.returncode} {said}\n{done.stderr.decode(errors='replace')}"

@@ -24,6 +24,8 @@ from tests.support.suite.forked import RAFTMFT
 
 T = TypeVar("T")
 SFTP = shutil.which("sftp")
+OPENSSH_ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
+"""Makes glibc keep the buffers that `ssh` frees. Otherwise it takes about 2,000 page faults for each megabyte."""
 
 
 def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> T:
@@ -265,6 +267,7 @@ class Cluster:
             input=batch.encode(),
             capture_output=True,
             timeout=timeout_s,
+            env=os.environ | OPENSSH_ALLOCATOR,
         )
         assert not check or done.returncode == 0, f"sftp through {name}: {done.stderr.decode(errors='replace')}"
         return done
