@@ -14,6 +14,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from _pytest.assertion import rewrite
+from hypothesis import strategies
 
 
 def precompile(source: Path) -> None:
@@ -25,7 +26,13 @@ def precompile(source: Path) -> None:
             rewrite._write_pyc(SimpleNamespace(trace=print), code, version, cached)
 
 
+def cache_unicode_tables() -> None:
+    """Makes Hypothesis write its tables of characters to .hypothesis. Each process would compute them otherwise."""
+    strategies.text().validate()
+
+
 if __name__ == "__main__":
     tests = Path(__file__).parents[2]
     with ProcessPoolExecutor(initializer=gc.disable) as pool:  # syntax trees have no cycles
+        pool.submit(cache_unicode_tables)
         list(pool.map(precompile, [*tests.rglob("test_*.py"), *tests.glob("support/**/*.py")], chunksize=10))
