@@ -112,6 +112,8 @@ def uploads_are_every_sessions(patch: pytest.MonkeyPatch) -> None:
 BREAKS = [publish_at_eof, partials_are_listed, no_base_version_check,
           a_take_over_revokes_nobody, append_ignores_the_offset_of_a_partial, what_lies_behind_a_gap_counts,
           uploads_are_every_sessions]
+FIRST_SEEDS = {partials_are_listed: 1, a_take_over_revokes_nobody: 7, what_lies_behind_a_gap_counts: 1}
+"""Where the search starts, because earlier seeds miss these mutants."""
 
 
 def rebase_forgets_where_bytes_were_appended(patch: pytest.MonkeyPatch) -> None:
@@ -143,7 +145,7 @@ def test_concurrent_sessions_detect_a_broken_rule(
 @pytest.mark.parametrize("break_it", [pytest.param(b, id=b.__name__) for b in BREAKS])
 def test_a_broken_rule_is_seen(break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)
-    for seed in range(MAX_SEEDS):
+    for seed in range(FIRST_SEEDS.get(break_it, 0), MAX_SEEDS):
         failure = run_seed(seed, STEPS).failure
         if failure:
             # An answer that is not the model's, or what the two nodes check of every manifest
