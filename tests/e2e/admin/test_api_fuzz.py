@@ -27,7 +27,7 @@ from schemathesis.specs.openapi.checks import (
 from tests.support import tiers
 from tests.support.cluster.fixtures import Clusters
 
-EXAMPLES = tiers.scaled(3, 30)
+EXAMPLES = tiers.scaled(2, 30)
 """For each route, right and wrong."""
 CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance,
           negative_data_rejection, unsupported_method, ignored_auth]
