@@ -9,6 +9,7 @@ real ones by power_rounds.py.
 from __future__ import annotations
 
 import argparse
+import os
 import random
 import shutil
 import subprocess
@@ -22,7 +23,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.support import tiers
-from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.harness import OPENSSH_ALLOCATOR, Cluster, wait_for
 
 KINDS = ("leader", "follower", "all")
 FILES = 40
@@ -46,7 +47,8 @@ class Uploader(threading.Thread):
         with tempfile.TemporaryFile() as commands:
             commands.write(batch.encode())
             commands.seek(0)
-            client = subprocess.Popen(self._command, stdin=commands, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+            client = subprocess.Popen(self._command, stdin=commands, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+                                      env=os.environ | OPENSSH_ALLOCATOR)
         self._client = client
         assert client.stdout
         echoed = 0

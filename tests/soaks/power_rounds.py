@@ -27,7 +27,7 @@ from blake3 import blake3
 
 from raftmft.raft import segment
 from tests.support import tiers
-from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.harness import OPENSSH_ALLOCATOR, Cluster, wait_for
 from tests.support.cluster.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
 
 SIZES = (0, 1, 4096, 4096, 4096, 70_000, 300_000, 1 << 20, (1 << 20) + 1, 2_500_000)
@@ -136,7 +136,8 @@ class Client(threading.Thread):
         with tempfile.TemporaryFile() as commands:
             commands.write("".join(f"{step.command}\n" for step in self.steps).encode() + b"pwd\n")
             commands.seek(0)
-            client = subprocess.Popen(self._command, stdin=commands, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+            client = subprocess.Popen(self._command, stdin=commands, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+                                      env=os.environ | OPENSSH_ALLOCATOR)
         assert client.stdout
         echoed = 0
         for line in client.stdout:
