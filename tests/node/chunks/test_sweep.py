@@ -148,7 +148,8 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", scaled(["entries meanwhile do not count"], MUTANTS))
+@pytest.mark.soak
+@pytest.mark.parametrize("mutant", MUTANTS)
 def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
     likely, *change = MUTANTS[mutant]
     sound = getattr(*change[:2])
