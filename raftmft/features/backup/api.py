@@ -27,7 +27,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.service import CLAIM, BackupService
-from raftmft.node.api.fields import Field, limit_field
+from raftmft.node.api.fields import Field, limit_field, validating
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
@@ -276,10 +276,8 @@ def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> Targ
         schedule = schedules.schedule_of(body["schedule"]) if "schedule" in body else settings.schedule
     except ValueError as error:
         raise BadRequest(f"schedule: {error}") from None
-    try:
+    with validating():
         schedules.check_level(schedule, level)
-    except ValueError as error:
-        raise BadRequest(str(error)) from None
     settings = replace(settings, schedule=schedule, keep={name: count for name, count in counts.items() if count},
                        append_only=body.get("append_only", settings.append_only),
                        bandwidth=body.get("bandwidth", settings.bandwidth))

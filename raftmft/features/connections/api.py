@@ -19,7 +19,7 @@ from raftmft.features.connections import descriptions, endpoints, model, specs
 from raftmft.features.connections.impact import of_connection_change
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester
-from raftmft.node.api.fields import Field, fields_of
+from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference
@@ -79,13 +79,11 @@ class ConnectionsApi:
         name = before.name if before else self._new_name(call.body.pop("name"))
         is_dry_run = call.body.pop("dry_run", False)
         stored = specs.secrets_of(before, self._vault) if before else None
-        try:
+        with validating():
             if is_dry_run and model.lacks_host_key(spec := specs.fields_from(before, call.body)):
                 draft = specs.Draft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
             else:
                 draft = specs.from_request(before, stored, call.body)
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         warnings = {"warnings": of_connection_change(self._machine.pulls, before, draft.spec)}
         if is_dry_run:
             return await self._try(name, draft, call.actor) | warnings

@@ -22,7 +22,7 @@ from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.features.expectations import model, references
 from raftmft.features.expectations.schedule import Schedule, set_command
-from raftmft.node.api.fields import Field, fields_of, limit_field
+from raftmft.node.api.fields import Field, fields_of, limit_field, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.config.common.model import Fields
@@ -119,12 +119,10 @@ class ExpectationsApi:
             raise Rejected(Code.CONFLICT, not_yet(EXPECTED_FILES, level))
         before = await self._known(call.path["name"]) if call.path else None
         name = before.name if before else composed(call.body.pop("name"))
-        try:
+        with validating():
             spec = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
             schedules.check_level(spec["schedule"], level)
             command = set_command(name, spec, before.version if before else 0, self._clock(), call.actor)
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         terms, exists = Terms.of(spec), self._machine.catalog.has
         for kind, called in references.references(terms):  # not users: an LDAP directory may create them later
             if kind == FOLDER and (before is None or before.terms.folder != terms.folder) and not exists(kind, called):

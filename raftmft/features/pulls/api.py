@@ -22,7 +22,7 @@ from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.service import PullService
 from raftmft.features.pulls.targets import current_target, is_retargeted
 from raftmft.features.pulls.warnings import warnings_of
-from raftmft.node.api.fields import Field, fields_of
+from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.config.impact import SHAPE
@@ -83,10 +83,8 @@ class PullJobsApi:
             raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, machine.settings.level))
         before = await known_job(machine, self._epoch, call.path["name"]) if call.path else None
         name = before.name if before else call.body.pop("name")
-        try:
+        with validating():
             settings = changed(before.settings if before else None, call.body, machine.settings.level)
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         self._check(settings, before, names_user="user" in call.body)
 
         account = machine.users.get(settings.user)

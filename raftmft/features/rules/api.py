@@ -28,7 +28,7 @@ from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import CONVERSIONS, input_text
 from raftmft.features.rules.problems import RuleChecker
 from raftmft.features.transfers.service import Transfers
-from raftmft.node.api.fields import SECRETS, Field, fields_of
+from raftmft.node.api.fields import SECRETS, Field, fields_of, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.egress.errors import Failed
@@ -107,10 +107,8 @@ class RulesApi:
             raise Rejected(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; load it again")
         for error in self._missing(rule.name, call.body):
             raise BadRequest(str(error))
-        try:
+        with validating():
             spec = await self._changed(rule, call.body)
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         await self._epoch.value(RuleSet(rule.name, json.dumps(spec), rule.version, call.actor))
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
         return {"warnings": [*problems, *specs.warnings_of(spec, self._vault)]}

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cache
@@ -97,11 +98,18 @@ def from_query(fields: tuple[Field, ...], items: Iterable[tuple[str, str]]) -> F
     return from_body(fields, given)
 
 
-def _read(model: type[Resource], given: Fields) -> Fields:
+@contextmanager
+def validating() -> Iterator[None]:
+    """Reports a ValueError in the block to the caller of the API, as a BadRequest with the same text."""
     try:
-        return model.read(given)
+        yield
     except ValueError as error:
         raise BadRequest(str(error)) from None
+
+
+def _read(model: type[Resource], given: Fields) -> Fields:
+    with validating():
+        return model.read(given)
 
 
 @cache

@@ -9,7 +9,7 @@ import trio
 
 from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
-from raftmft.node.api.fields import SECRETS, Field
+from raftmft.node.api.fields import SECRETS, Field, validating
 from raftmft.node.api.large_json import release, resume_full_collections
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.config.keyring import DryRunVault, Keyring
@@ -21,7 +21,7 @@ from raftmft.node.config.view import open_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.documents import planning
 from raftmft.server.documents.left_out import left_out
@@ -97,10 +97,8 @@ class DocumentsApi:
                 return work(Stored(view))
 
         await self._epoch.barrier()
-        try:
+        with validating():
             return await trio.to_thread.run_sync(read, limiter=self._thread)
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
 
 
 def _handed_over(steps: list[Step]) -> Iterator[Step]:

@@ -9,7 +9,7 @@ from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
-from raftmft.node.api.fields import Field
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.config.proposing import arrange
 from raftmft.node.listener.client_cas import check_client_cas, describe
@@ -63,10 +63,8 @@ class FtpApi:
         return self._client_cas()
 
     async def _add(self, call: Call) -> Any:
-        try:
+        with validating():
             check_client_cas(call.body["certificate"])
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         added = certificate_lists.parse(call.body["certificate"])
         if not added:
             raise BadRequest("the text contains no certificate; give the CA's certificate in PEM format")
@@ -74,10 +72,8 @@ class FtpApi:
         return await self._replace(stored, tuple(dict.fromkeys((*stored, *added))), call.actor)
 
     async def _remove(self, call: Call) -> Any:
-        try:
+        with validating():
             fingerprint = certificate_lists.fingerprints_of(call.path["fingerprint"])
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         stored = await self._stored()
         kept = tuple(one for one in stored if certificate_lists.fingerprint_of(one) != fingerprint)
         if kept == stored:

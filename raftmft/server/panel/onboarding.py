@@ -10,7 +10,7 @@ from raftmft.core.identity.access.fields import FOLDER, USER, Change, Fields
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
-from raftmft.node.api.fields import Field
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, Call, Operation
 from raftmft.node.auth.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
 from raftmft.node.config.common.spelling import new_name
@@ -52,10 +52,8 @@ class Onboarding:
     async def _onboard(self, call: Call) -> Any:
         await self._epoch.barrier()
         password, check = call.body.get("password"), call.body.get("check")
-        try:
+        with validating():
             folders, user = self._changes(call)
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         if password and (problem := password_problem(self._state.machine.options, user.name, password)):
             raise BadRequest(problem)
         if check == "all":

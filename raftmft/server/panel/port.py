@@ -9,13 +9,12 @@ from starlette.responses import JSONResponse
 
 from raftmft.core.command import ADMIN_PANEL
 from raftmft.node.api import server
-from raftmft.node.api.fields import Field
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.guard import Guard
 from raftmft.node.api.operations import ANYBODY, MANAGER, Call, Operation, build
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth.sign_in_attempts import Attempts
 from raftmft.node.host.sockets import Listeners
-from raftmft.node.runtime.errors import BadRequest
 from raftmft.server.admin.app import admin_api
 from raftmft.server.admin.context import NodeContext
 from raftmft.server.panel import pages
@@ -82,7 +81,5 @@ class AdminPort:
 
 
 async def _amount(call: Call) -> Any:
-    try:
+    with validating():
         return (size_of if call.query["kind"] == "size" else duration_of)(call.query["text"])
-    except ValueError as error:
-        raise BadRequest(str(error)) from None

@@ -24,7 +24,7 @@ from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Findings
 from raftmft.features.accounts.importing.preparing import Cluster, prepare, report
 from raftmft.features.accounts.importing.reading import read_upload
-from raftmft.node.api.fields import Field
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.auth.logins import DUMMY_HASH, hash_password
 from raftmft.node.config.view import read_view
@@ -63,10 +63,8 @@ class Uploads:
         def convert() -> str:
             return json.dumps(read_document(call.body["text"].encode(), "the document"), allow_nan=False)
 
-        try:
+        with validating():
             return Response(await self._in_thread(convert), media_type="application/json")
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
 
     async def _import(self, call: Call) -> Any:
         dry_run = call.body.get("dry_run", False)

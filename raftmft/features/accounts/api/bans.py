@@ -8,7 +8,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.commands import BanAdd, BanRemove
 from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_network
 from raftmft.features.accounts.model import Ban
-from raftmft.node.api.fields import Field, fields_of, limit_field
+from raftmft.node.api.fields import Field, fields_of, limit_field, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.runtime.epoch import Epoch
@@ -55,10 +55,8 @@ class BansApi:
 
     async def _add(self, call: Call) -> Any:
         body = call.body
-        try:
+        with validating():
             network = parse_network(network_text(body["network"]))
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         danger = danger_of(network)
         if danger is not None and not body.get("force"):
             raise BadRequest(f"{danger}: this ban could lock you out; use --force to add it anyway")
@@ -70,10 +68,8 @@ class BansApi:
         return await self._epoch.value(BanAdd(str(network), until_ms, body.get("reason", ""), call.actor))
 
     async def _remove(self, call: Call) -> Any:
-        try:
+        with validating():
             network = parse_network(network_text(call.query["network"]))
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         return await self._epoch.value(BanRemove(str(network), call.actor))
 
 

@@ -13,7 +13,7 @@ from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import NotApplied
-from raftmft.node.api.fields import Field, fields_of
+from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.auth.directory.accounts import Directories
@@ -83,10 +83,8 @@ class DirectoriesApi:
     async def _change(self, verb: str, name: str, before: Fields, call: Call) -> Any:
         refuse_file_reference(call, "bind_password", "raftmft directory set --bind-password-stdin")
         whole = {field: value for field, value in (before | call.body).items() if field in DEFAULTS}
-        try:
+        with validating():
             after = await trio.to_thread.run_sync(DirectoryModel.complete, whole)  # it may import ldap3
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         changed = {field: value for field, value in after.items() if before.get(field) != value}
         if lacking := self._missing_references(Directory(**changed)):
             raise BadRequest(lacking[0])

@@ -13,7 +13,7 @@ from raftmft.core.outcome import Code
 from raftmft.features.accounts import impact, removals
 from raftmft.features.accounts.api.api_keys import KEY_ID
 from raftmft.features.base import FeatureKinds
-from raftmft.node.api.fields import Field
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import ADMIN, OPERATOR, Call, Operation
 from raftmft.node.api.previews import FINGERPRINT, FORCE, Previews, name_field
 from raftmft.node.config.common.spelling import tidy_path
@@ -103,10 +103,8 @@ class AccountPreviews(Previews):
                                 at, path)
 
     async def _ban(self, call: Call) -> Impact:
-        try:
+        with validating():
             network = parse_network(network_text(call.query["network"]))
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         return await self._scan(impact.ban, network, call.query.get("force", False))
 
     def _user(self, call: Call) -> UserRow:

@@ -25,7 +25,7 @@ from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.audit.access import account_state
 from raftmft.features.base import FeatureKinds
-from raftmft.node.api.fields import Field, limit_field, sort_fields
+from raftmft.node.api.fields import Field, limit_field, sort_fields, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.auth.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
@@ -220,18 +220,14 @@ class UsersApi:
 
 def key_line(text: str) -> str:
     """Converts a public key in any supported format to an OpenSSH line. Raises BadRequest unless it is one key."""
-    try:
+    with validating():
         return read_public_key(text)
-    except ValueError as error:
-        raise BadRequest(str(error)) from None
 
 
 def _key_lines(texts: Iterable[str]) -> tuple[str, ...]:
     """Like `key_line`, for several texts, each of which may contain several keys."""
-    try:
+    with validating():
         return tuple(line for text in texts for line in read_public_keys(text))
-    except ValueError as error:
-        raise BadRequest(str(error)) from None
 
 
 def _new_name(name: str) -> str:

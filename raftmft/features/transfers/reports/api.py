@@ -27,7 +27,7 @@ from raftmft.features.transfers.reports.periods import DAY, PERIODS, period_of
 from raftmft.features.transfers.reports.records import origin_of, records_of
 from raftmft.features.transfers.reports.totals import report_of
 from raftmft.features.transfers.service import Transfers
-from raftmft.node.api.fields import Field
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -104,10 +104,8 @@ class ReportsApi:
         query = call.query
         if "user" in query and "group" in query:
             raise BadRequest("give a user or a group, not both")
-        try:
+        with validating():
             period = period_of(query.get("period", DAY), query.get("zone", "UTC"), now_ms(), query.get("date", ""))
-        except ValueError as error:
-            raise BadRequest(str(error)) from None
         which = {name: composed(query[name]) for name in ("user", "group") if name in query}
         report = await report_of(self._machine, self._transfers, period, **which)
         if (form := query.get("format")) not in _FILES:
