@@ -19,9 +19,10 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
 from raftmft.cluster.walks import Walk
-from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
+from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.locator import ids_in
 from raftmft.store.errors import StoreFull
 
 OPERATION = "chunks.durable"
@@ -145,11 +146,7 @@ class Coverage:
         return [place is not None for place in places]
 
     async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
-        ids = args.get("ids")
-        if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
-                isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
-            raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        return await self._durable(ids)
+        return await self._durable(ids_in(args, MAX_IDS))
 
 
 def _batches(ids: Sequence[bytes]) -> Iterator[list[bytes]]:

@@ -22,9 +22,9 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
-from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.home_index import HomeIndex, ReadIndex
+from raftmft.node.chunks.locator import ids_in
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -113,8 +113,4 @@ class Deduplicator:
         return held
 
     async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
-        ids = args.get("ids")
-        if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
-                isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
-            raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        return await self.touch(ids)
+        return await self.touch(ids_in(args, MAX_IDS))

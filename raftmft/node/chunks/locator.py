@@ -57,11 +57,16 @@ class ChunkLocator:
         return list(map(sum, zip([len(members) - len(asked)] * len(ids), *answers, strict=True)))
 
     async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
-        ids = args.get("ids")
-        if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
-                isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
-            raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        return await self._are_here(ids)
+        return await self._are_here(ids_in(args, MAX_IDS))
 
     async def _are_here(self, ids: Sequence[bytes]) -> list[bool]:
         return [place is not None for place in await self._find_many(ids)]
+
+
+def ids_in(args: dict[str, Any], max_ids: int) -> list[bytes]:
+    """Returns the chunk ids in another member's request. Raises ValueError."""
+    ids = args.get("ids")
+    if not isinstance(ids, list) or len(ids) > max_ids or not all(
+            isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
+        raise ValueError(f"ids must be at most {max_ids} chunk ids")
+    return ids

@@ -23,9 +23,11 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.fs.browser import Label
 from raftmft.core.fs.content_registry import Reference
-from raftmft.core.manifest import ID_SIZE, Manifest
+from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import OK, Health, HealthQuery, Placing, ReadIndex, WhoHolds, add_part, parts
+from raftmft.node.chunks.locator import ids_in
+from raftmft.node.runtime.asking import MemberRequest
 from raftmft.node.runtime.state import ReplicatedState
 
 OWED, LACKING = "repair.owed", "repair.lacking"
@@ -93,7 +95,7 @@ class Survey:
         self.page_s = page_s
         self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
         self._is_here, self._patience_s = is_here, patience_s
-        links.handle(OWED, self._owed)
+        self._owed_request = MemberRequest(me, links, OWED, self._owed)
         links.handle(LACKING, self._told)
 
     def begin(self) -> Position:
@@ -178,18 +180,8 @@ class Survey:
 
     async def _all_owed(self, placing: Placing) -> list[int] | None:
         """Returns the positions for which any member owes copies, or None if a member does not report them."""
-        answers: list[Any] = []
-
-        async def ask(member: str) -> None:
-            try:
-                answers.append(await self._owed(member, {}) if member == self._me else
-                               await self._links.request(member, OWED, timeout_s=ASK_LIMIT_S))
-            except RaftmftError:
-                answers.append(None)
-
-        async with trio.open_nursery() as nursery:
-            for member in placing.storing:
-                nursery.start_soon(ask, member.id)
+        members = [member.id for member in placing.storing]
+        answers = (await self._owed_request.ask_all(members, {}, ASK_LIMIT_S)).values()
         if not all(isinstance(answer, list) and all(type(version) is int for version in answer) for answer in answers):
             return None
         return sorted({version for answer in answers for version in answer})
@@ -200,10 +192,7 @@ class Survey:
         return None
 
     async def _told(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
-        ids = args.get("ids")
-        if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
-                isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
-            raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
+        ids = ids_in(args, MAX_IDS)
         async for chunk_id in Walk().over(ids):
             if not self._is_here(chunk_id):
                 self._repairer.lacks(chunk_id)
