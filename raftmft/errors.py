@@ -57,3 +57,10 @@ class NodeUnreachable(RaftmftError):
     """The node's admin socket or URL did not answer."""
 
     retry_is_safe = True
+
+
+def first_exception(error: BaseException) -> BaseException:
+    """Returns the first exception within nested exception groups, or `error` itself if it is not a group."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error

@@ -13,7 +13,7 @@ import trio
 
 from raftmft import traces
 from raftmft.cluster.discovery import Discovery
-from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
+from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError, first_exception
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.full_disk import FullDiskWait, explained
 from raftmft.node.host.logs import LogFile, set_up
@@ -83,7 +83,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
         known, other = group.split((RaftmftError, OSError))
         if other is not None or known is None:
             raise
-        raise explained(_first(known), data_dir.path) from None
+        raise explained(first_exception(known), data_dir.path) from None
     except OSError as error:
         raise explained(error, data_dir.path) from None
     finally:
@@ -195,10 +195,3 @@ async def _watch_rotation(node: Node, log_file: LogFile | None) -> None:
             if log_file is not None and log_file.reopen():
                 await node.workers.log_reopened()
                 log.info("SIGHUP: reopened the log file")
-
-
-def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    error: BaseException = group
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error

@@ -19,7 +19,7 @@ FILLED = 64 << 10
 _READ_AWAY = memoryview(bytearray(FILLED))
 
 
-def fsync_directory(directory: str) -> None:
+def fsync_directory(directory: str | os.PathLike[str]) -> None:
     """Makes the directory's current entries durable. Raises OSError."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:

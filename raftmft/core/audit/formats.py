@@ -34,6 +34,11 @@ def iso(time_ms: int) -> str:
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
+def iso_or_none(time_ms: int | None) -> str | None:
+    """Like `iso`, but returns None for 0 or None, which stand for no time."""
+    return iso(time_ms) if time_ms else None
+
+
 def json_line(record: Record) -> str:
     """Formats a record as one line of JSON, which is the format that `raftmft audit verify` reads.
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import trio
 
-from raftmft.errors import RaftmftError
+from raftmft.errors import RaftmftError, first_exception
 from raftmft.features.backup.tasks import messages
 from raftmft.node.runtime import children
 
@@ -28,10 +28,7 @@ def first_error() -> Iterator[None]:
     except ExceptionGroup as group:
         if group.split((RaftmftError, OSError))[1] is not None:
             raise
-        error: Exception = group
-        while isinstance(error, ExceptionGroup):
-            error = error.exceptions[0]
-        raise error from None
+        raise first_exception(group) from None
 
 
 @dataclass(slots=True)

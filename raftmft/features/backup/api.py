@@ -17,7 +17,7 @@ import trio
 
 from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES
 from raftmft.core import levels
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.backup.commands import BackupBegin, BackupCancel, BackupTargetRemove, BackupTargetSet
 from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, Job
 from raftmft.core.backup.registry import MAX_TARGETS
@@ -226,7 +226,7 @@ class BackupTargetsApi:
         except ValueError:
             next_ms = 0
         return {"name": target.name, "location": settings.location, "options": settings.options,
-                "schedule": settings.schedule, "next_run": iso(next_ms) if next_ms else None,
+                "schedule": settings.schedule, "next_run": iso_or_none(next_ms),
                 "keep": {name: settings.keep.get(name, 0) for name in GENERATIONS},
                 "append_only": settings.append_only, "bandwidth": settings.bandwidth, "added": iso(target.added_ms),
                 "last_good": good, "error": target.error, "job": await self._shown_job(job) if job else None}

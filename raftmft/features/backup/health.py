@@ -12,7 +12,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.backup.jobs import PRUNE, RUN, VERIFY, Job
 from raftmft.core.backup.registry import MAX_TARGETS
 from raftmft.core.backup.targets import Target
@@ -92,7 +92,7 @@ def _describe(health: TargetHealth, machine: Machine) -> dict[str, Any]:
         running = {"id": job.id, "kind": job.kind, "member": member.name if member else "", "since": iso(job.began_ms)}
     return {
         "name": target.name, "schedule": target.settings.schedule,
-        "last_good": iso(target.good_ms) if target.good_ms else None,
+        "last_good": iso_or_none(target.good_ms),
         "last_good_snapshot": target.good_snapshot or None, "age_seconds": health.age_s,
         "overdue": health.has(OVERDUE), "failures": target.failures, "damaged_snapshots": len(target.damaged),
         "error": target.error, "running": running, "warnings": [problem.text for problem in health.problems]}

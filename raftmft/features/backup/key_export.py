@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.members.key_exports import CURRENT, NONE, OUTDATED, UNKNOWN, export_state, exported_ms
 from raftmft.core.settings import Settings
@@ -22,7 +22,7 @@ _UNRECORDED = "the cluster key has been rotated, so a key export from before the
 def key_export_status(settings: Settings, has_good_backup: bool) -> dict[str, Any]:
     """Returns a document of the form KEY_EXPORT. `warning` is empty unless the operator has to act."""
     finding, made_ms = key_export_finding(settings, has_good_backup), exported_ms(settings)
-    return {"state": export_state(settings), "made": iso(made_ms) if made_ms else None,
+    return {"state": export_state(settings), "made": iso_or_none(made_ms),
             "rotation_due": bool(settings.owes_rotation),
             "warning": f"{finding.found} ({finding.advice})" if finding.verdict != OK else ""}
 

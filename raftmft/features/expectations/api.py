@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import trio
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.expectations.collection import MAX_UNCOLLECTED
 from raftmft.core.expectations.commands import ExpectationSet, MissDismiss
 from raftmft.core.expectations.records import MISS_STATES, Expectation, Miss, Progress, Terms
@@ -130,7 +130,7 @@ class ExpectationsApi:
         if before is None or spec != before.spec:
             await self._epoch.value(command)
         return {"warnings": [*references.problems(terms, exists), *self._warnings(terms)],
-                "deadline": _time(command.deadline_ms), "deadline_local": command.label}
+                "deadline": iso_or_none(command.deadline_ms), "deadline_local": command.label}
 
     async def _remove(self, call: Call) -> Any:
         expectation = await self._known(call.path["name"])
@@ -193,16 +193,17 @@ class ExpectationsApi:
         return {
             "name": name, **model.Expectation.defaults(), **spec, "when": _when(spec),
             "state": _state(terms, progress, open_misses), "files": progress.files,
-            "expected_names": progress.names or terms.names, "opens": _time(progress.opens_ms),
-            "deadline": _time(deadline_ms), "deadline_local": label, "last_file": progress.last_file,
-            "last_arrival": _time(progress.last_ms), "open_misses": open_misses, "missed": progress.missed,
+            "expected_names": progress.names or terms.names, "opens": iso_or_none(progress.opens_ms),
+            "deadline": iso_or_none(deadline_ms), "deadline_local": label, "last_file": progress.last_file,
+            "last_arrival": iso_or_none(progress.last_ms), "open_misses": open_misses, "missed": progress.missed,
             "problems": problems}
 
 
 def shown_miss(miss: Miss) -> dict[str, Any]:
     """Returns a miss in the form MISS."""
     return {"id": miss.id, "name": miss.name, "user": miss.user, "deadline": iso(miss.deadline_ms), "text": miss.text,
-            "state": miss.state, "resolved": _time(miss.resolved_ms), "resolution": miss.resolution, "file": miss.file}
+            "state": miss.state, "resolved": iso_or_none(miss.resolved_ms), "resolution": miss.resolution,
+            "file": miss.file}
 
 
 def _spec(before: Fields, body: Fields, moment_ms: int) -> Fields:
@@ -239,7 +240,3 @@ def _zone_problems(spec: Fields) -> list[str]:
     except ValueError as error:
         return [str(error)]
     return []
-
-
-def _time(moment_ms: int) -> str | None:
-    return iso(moment_ms) if moment_ms else None

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import Expectation, Terms
 from raftmft.core.expectations.store import expectation_of
-from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.config.view import StateView, plain_part
 from raftmft.text.display import clipped, counted
@@ -18,8 +18,7 @@ from raftmft.text.display import clipped, counted
 
 def references(terms: Terms) -> list[tuple[str, str]]:
     """Returns the kind and name of the expectation's sender, and of the folder or the owner of the home."""
-    tree = terms.folder[1:].partition("/")[0]
-    found = [(USER, terms.user), (FOLDER, tree[1:]) if tree.startswith(":") else (USER, tree)]
+    found = [(USER, terms.user), owner_of(terms.folder)]
     return [(kind, name) for kind, name in dict.fromkeys(found) if name]
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import REFUSED, FileRecord
@@ -35,11 +35,6 @@ FILE = {"id": int, "path": str, "size": int, "modified": (str, None), "state": s
 Document = dict[str, Any]
 
 
-def time_text(moment_ms: int) -> str | None:
-    """Returns None for 0, which stands for no time."""
-    return iso(moment_ms) if moment_ms else None
-
-
 def mtime_text(mtime: int | None) -> str | None:
     """Returns None if a server has reported no modification time, or one that no calendar has."""
     return iso(1000 * mtime) if mtime is not None and 0 <= mtime <= _MAX_MTIME_S else None
@@ -52,8 +47,8 @@ def shown_status(machine: Machine, health: JobHealth, progress: Document | None 
         "state": health.state, "problems": health.problems,
         "running": health.running and shown_run(machine, health.running, progress),
         "last_run": health.last and shown_run(machine, health.last),
-        "next_run": None if machine.settings.is_paused else time_text(next_run(job, now_ms())),
-        "last_success": time_text(job.succeeded_ms), "failed_runs": job.failed_runs, "files": job.taken_files,
+        "next_run": None if machine.settings.is_paused else iso_or_none(next_run(job, now_ms())),
+        "last_success": iso_or_none(job.succeeded_ms), "failed_runs": job.failed_runs, "files": job.taken_files,
         "bytes": job.taken_bytes, "records": job.records}
 
 
@@ -65,7 +60,7 @@ def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> D
         "id": run.id, "state": INCOMPLETE if run.state == DONE and report.failed else run.state,
         "text": _result_text(run) if run.is_over else _progress_text(run, progress), "actor": run.actor,
         "member": member.name if member else run.member, "attempt": run.attempt, "began": iso(run.began_ms),
-        "ended": time_text(run.ended_ms), "error": run.error, "files": run.taken, "bytes": run.taken_bytes,
+        "ended": iso_or_none(run.ended_ms), "error": run.error, "files": run.taken, "bytes": run.taken_bytes,
         "removed": run.removed, "listed": report.listed, "waiting": report.waiting, "skipped": report.skipped,
         "failed": report.failed, "failures": [{"path": path, "reason": reason} for path, reason in report.problems],
         "repeats": run.repeats, "progress": progress or None}

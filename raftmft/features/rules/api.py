@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso_or_none
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.connections import store as connections
 from raftmft.core.identity.access.catalog import missing
@@ -160,7 +160,7 @@ class RulesApi:
         warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
                                                   *specs.warnings_of(draft.spec, sealer)]
         return {"errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
-                "warnings": warnings, "next_run": iso(due) if due else None,
+                "warnings": warnings, "next_run": iso_or_none(due),
                 "command": drafts.command_of(name, draft, is_new=is_new)}
 
     async def _contact(self, call: Call) -> Any:
@@ -235,7 +235,7 @@ class RulesApi:
                 "actions": [action["line"] for action in rule.spec["actions"]],
                 "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
                 "problems": checker.diagnose(rule.spec).problems,
-                "next_run": iso(due) if due else None, "steps": steps.shown(rule.spec), "version": rule.version,
+                "next_run": iso_or_none(due), "steps": steps.shown(rule.spec), "version": rule.version,
                 **self._machine.rules.counts(rule.name)}
 
 

@@ -7,7 +7,6 @@ that is down, or a name that resolves to a refused address, shows in the rule's 
 from __future__ import annotations
 
 import functools
-import ipaddress
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -105,11 +104,7 @@ def _servers(options: Mapping[str, str]) -> Iterator[tuple[str, int]]:
     with suppress(ValueError):
         if "url" in options:
             url = urlsplit(options["url"])
-            yield _spelled(url.hostname or ""), url.port or _URL_PORTS.get(url.scheme, 0)
+            yield allowed_addresses.canonical_host(url.hostname or ""), url.port or _URL_PORTS.get(url.scheme, 0)
         for server in filter(None, options.get("server", "").split(",")):
             host, port = allowed_addresses.server_of(server, 0)
-            yield _spelled(host), port
-
-
-def _spelled(host: str) -> str:
-    return str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
+            yield allowed_addresses.canonical_host(host), port

@@ -17,7 +17,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 
 from raftmft.core.fs.namespace import DIRECTORY, FILE
-from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.identity.access.fields import FOLDER, owner_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
@@ -97,7 +97,7 @@ def disk_limits(volume: Volume) -> list[Limit]:
 def upload_limits(machine: Machine, user: str, source: str, path: str) -> list[Limit]:
     """Returns the maximum upload size of the user who sent `source`, if `path` is in the same home or folder."""
     profile = machine.profiles.get(user)
-    if profile is None or not profile.max_upload_bytes or _tree_of(source) != _tree_of(path):
+    if profile is None or not profile.max_upload_bytes or owner_of(source) != owner_of(path):
         return []
     return [Limit(profile.max_upload_bytes, f"is larger than the maximum upload size of user {user} "
                   f"({profile.max_upload_bytes} bytes); raise it, then retry the event", is_final=True)]
@@ -108,7 +108,7 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
 
     A result that only feeds a later action is not charged, so it is limited by the whole quota and not by the rest.
     """
-    kind, name = _tree_of(path)
+    kind, name = owner_of(path)
     try:
         if is_published:
             machine.catalog.require(kind, name)
@@ -131,14 +131,9 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
     return [whole, rest] if quota else []
 
 
-def _tree_of(path: str) -> tuple[str, str]:
-    name = path.removeprefix("/").partition("/")[0]
-    return (FOLDER, name[1:]) if name.startswith(":") else (USER, name)
-
-
 def _freed_bytes(machine: Machine, path: str, exists: str) -> int | None:
     """Returns the size of the file that the result may replace, if any. Raises Failed if something is in the way."""
-    kind, tree = _tree_of(path)
+    kind, tree = owner_of(path)
     query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
     [(inode,)] = machine.catalog.rows(query, tree)
     found_kind, reached = DIRECTORY, "/" + path.split("/")[1]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.links.commands import ShareLinkRevoke
 from raftmft.core.links.records import ShareLink
@@ -88,6 +88,6 @@ class ShareLinksApi:
                 "type": "file" if link.version else "directory", "created": iso(link.created_ms),
                 "expires": iso(link.expires_ms), "has_password": bool(link.password_hash), "emails": list(link.emails),
                 "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
-                "last_used": iso(link.used_ms) if link.used_ms else None,
+                "last_used": iso_or_none(link.used_ms),
                 "problem": self._machine.share_links.records.status(link, now_ms()) or None,
                 "warnings": warnings_of(self._machine, self._settings, link)}

@@ -20,7 +20,7 @@ from hypercorn.utils import wrap_app
 
 from raftmft.cluster.accepting import Listener
 from raftmft.cluster.limited_log import LimitedLog
-from raftmft.errors import RaftmftError
+from raftmft.errors import RaftmftError, first_exception
 from raftmft.node.api.guard import App
 from raftmft.node.api.tls import AdminTls
 
@@ -104,6 +104,5 @@ class Connection(TCPServer):
 
 
 def _first(error: BaseException) -> str:
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
+    error = first_exception(error)
     return f"{type(error).__name__}: {error}"

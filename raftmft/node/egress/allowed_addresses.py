@@ -74,14 +74,14 @@ async def addresses_of(host: str) -> list[str]:
 
 def is_listed(machine: Machine, host: str, port: int) -> bool:
     """Whether an administrator has allowed this host or port, whatever its addresses are."""
-    name = _spelled(host)
+    name = canonical_host(host)
     return not {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY))
 
 
 async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
     """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
     addresses = await addresses_of(host)
-    name = _spelled(host)
+    name = canonical_host(host)
     if not is_listed(machine, host, port):
         own = await _own(machine, settings, port)
         for address in addresses:
@@ -139,7 +139,8 @@ def reason(error: BaseException) -> str:
     return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
 
 
-def _spelled(host: str) -> str:
+def canonical_host(host: str) -> str:
+    """Returns a host name or address in the form in which it is compared."""
     return str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
 
 

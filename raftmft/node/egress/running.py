@@ -21,6 +21,7 @@ from typing import Any
 import trio
 from trio.lowlevel import FdStream
 
+from raftmft.errors import first_exception
 from raftmft.interpreter import python_command
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
@@ -182,10 +183,7 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
                         await gather(supervisor, end)
                 feeding.cancel_scope.cancel()
         except ExceptionGroup as group:
-            first: Exception = group
-            while isinstance(first, ExceptionGroup):
-                first = first.exceptions[0]
-            raise first from None
+            raise first_exception(group) from None
     try:
         return Ran(int(end), bytes(output), bytes(errors))
     except ValueError:

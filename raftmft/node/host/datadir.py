@@ -29,6 +29,7 @@ from raftmft.core.commands import MemberSpec
 from raftmft.errors import ConfigError
 from raftmft.node.host import jsonfile
 from raftmft.node.host.owner import as_owner, user_text
+from raftmft.store.files import fsync_directory
 
 SEED, SEED_FORMAT = "seed", 2
 CLEAN_MAGIC, CLEAN_FORMAT = b"raftmft clean ", 1
@@ -311,7 +312,7 @@ class DataDir:
     def forget_member(self) -> None:
         """Removes the seed, the Raft log, the state and the markers. Keys, settings and chunks are kept."""
         self.seed.unlink(missing_ok=True)
-        sync_folder(self.path)  # The seed goes first, so that a partly removed member cannot start.
+        fsync_directory(self.path)  # The seed goes first, so that a partly removed member cannot start.
         for path in (self.repair_mark, self.stand_in_mark, self.surplus_mark, self.scrub_mark, self.started_mark):
             path.unlink(missing_ok=True)
         for folder in (self.journal.parent, self.state.parent, self.repair_queue, self.stand_in_queue):
@@ -404,7 +405,7 @@ class DataDir:
         whole = self.was_clean()
         if self.clean_mark.exists():
             self.clean_mark.unlink()
-            sync_folder(self.clean_mark.parent)
+            fsync_directory(self.clean_mark.parent)
         return whole
 
     def was_clean(self) -> bool:
@@ -448,15 +449,6 @@ def _hash_line(path: Path) -> bytes:
         while block := file.read(4 << 20):
             digest.update(block)
     return digest.hexdigest().encode() + b"\n"
-
-
-def sync_folder(path: Path) -> None:
-    """Makes the renames and new entries in a directory durable."""
-    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
 
 
 def _lock_folder(path: Path) -> int:

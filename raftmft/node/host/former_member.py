@@ -12,8 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from raftmft.errors import ConfigError
-from raftmft.node.host.datadir import DataDir, sync_folder
+from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import FILE_NAME
+from raftmft.store.files import fsync_directory
 
 PREFIX = "former-"
 
@@ -42,8 +43,8 @@ def set_aside(data_dir: DataDir) -> Path:
                  data_dir.admin_token):
         with suppress(FileNotFoundError):
             shutil.move(path, folder / path.name)
-    sync_folder(folder)
-    sync_folder(data_dir.path)
+    fsync_directory(folder)
+    fsync_directory(data_dir.path)
     return folder
 
 

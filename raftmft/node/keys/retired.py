@@ -14,8 +14,8 @@ import trio
 
 from raftmft.cluster.keyring import KeyRing, KeysLost, RingKey
 from raftmft.errors import RaftmftError
-from raftmft.node.host.datadir import sync_folder
 from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.store.files import fsync_directory
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -53,7 +53,7 @@ class RetiredKeys:
                 if not self._due.is_set():
                     self._path.unlink(missing_ok=True)
                     self._ring = KeyRing(self._path, ())
-                    await trio.to_thread.run_sync(sync_folder, self._path.parent)
+                    await trio.to_thread.run_sync(fsync_directory, self._path.parent)
             except (RaftmftError, OSError) as error:
                 note_error(error)
                 log.warning("the previous cluster key stays in %s until the state is saved: %s", self._path, error)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS, AdminRow
 from raftmft.core.identity.credentials.saslprep import composed
@@ -64,7 +64,7 @@ class AdminsApi:
         machine = self._state.machine
         return {"admins": [
             {"name": row.name, "role": row.role, "enabled": bool(row.enabled), "signs_in_by": _way(row, machine.now_ms),
-             "last_sign_in": iso(row.seen_ms) if row.seen_ms else None} for row in machine.admins.list()]}
+             "last_sign_in": iso_or_none(row.seen_ms)} for row in machine.admins.list()]}
 
     async def _add(self, call: Call) -> Any:
         return await self._epoch.value(c.AdminAdd(composed(call.body["name"]), call.body["role"], call.actor))

@@ -7,7 +7,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.certificates import expires_at, fingerprint_of_pem
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.commands import AuthorityFinish
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
@@ -53,7 +53,7 @@ class AuthorityApi:
                 "state": "current" if row == rows[0] else "previous" if row.is_trusted or row in bundle else "retired",
                 "expires": iso(int(expires_at(row.certificate.encode()).timestamp() * 1000)),
                 "used_by_members": row.is_trusted, "used_for_clients": row == bundle[-1]} for row in rows],
-            "rotates": iso(due_ms(authority)), "overlap_ends": iso(switch_ms) if switch_ms else None,
+            "rotates": iso(due_ms(authority)), "overlap_ends": iso_or_none(switch_ms),
             "awaited_members": awaited_names(machine),
             "warning": "".join(entry.text for entry in authority_attention(machine, authority, now_ms())),
             "bundle": "".join(row.certificate for row in bundle)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
@@ -41,7 +41,7 @@ class CertsApi:
         await self._epoch.barrier()
         return {"certs": [
             {"fingerprint": row.fingerprint, "member": row.member, "name": row.name, "state": row.state,
-             "not_after": iso(row.not_after_ms) if row.not_after_ms else None, "added": iso(row.added_ms)}
+             "not_after": iso_or_none(row.not_after_ms), "added": iso(row.added_ms)}
             for row in self._state.machine.certificates.list()]}
 
     async def _renew(self, _: Call) -> Any:

@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.credentials.host_keys import ADD, CURRENT, LEAD, MAX_OVERLAP_MS, REMOVE, ROTATE, HostKey
 from raftmft.errors import ConfigError
 from raftmft.node.api.fields import Field
@@ -101,4 +101,4 @@ class HostKeysApi:
 
 def _described(key: HostKey) -> dict[str, Any]:
     return {"type": key.kind, "fingerprint": key.fingerprint, "state": key.state, "since": iso(key.since_ms),
-            "current_from": iso(key.due_ms) if key.due_ms else None, "line": key.line}
+            "current_from": iso_or_none(key.due_ms), "line": key.line}

@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import logging
 import struct
-import time
 import zlib
 from collections.abc import Callable
 from dataclasses import astuple, dataclass, field, replace
@@ -50,11 +49,13 @@ from raftmft.core import levels
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.host.clock import now_ms
 from raftmft.node.host.damaged_files import set_aside
-from raftmft.node.host.datadir import DataDir, sync_folder
+from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.spare import Other, read_spare
 from raftmft.server.offline.joining import seed_of
+from raftmft.store.files import fsync_directory
 from raftmft.text.addresses import address_text
 from raftmft.wire import joining
 from raftmft.wire.frames import FrameError, unpack
@@ -151,7 +152,7 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
         refusals, errors = list[str](), list[str]()
         for address in token.addresses:
             try:
-                status, value, authority = await ask(token, address, request, _now_ms)
+                status, value, authority = await ask(token, address, request, now_ms)
             except Lost:
                 errors.append(f"{address} did not answer the request")
             except (RaftmftError, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
@@ -187,7 +188,7 @@ def _request(record: RejoinRecord, settings: Settings, proof_keys: list[bytes], 
     if asked not in listed and not any(map(proved, proof_keys)):
         raise RaftmftError("that host cannot prove that it is a current member")
     bare = ReturnRequest(record.member, record.certificate, public_key_of(record.new_key), asked, settings.advertise,
-                         settings.peer_port, settings.gossip_port, settings.sftp_port, _now_ms(), __version__,
+                         settings.peer_port, settings.gossip_port, settings.sftp_port, now_ms(), __version__,
                          levels.CURRENT.newest)
     said = joining.return_statement(record.cluster_id, bare)
     return replace(bare, signature=sign(record.key, said), proof=sign(record.new_key, said))
@@ -206,14 +207,10 @@ def _write_new_member(data_dir: DataDir, record: RejoinRecord, answer: Admitted,
 
 def _remove_record(data_dir: DataDir) -> None:
     data_dir.rejoin_record.unlink(missing_ok=True)
-    sync_folder(data_dir.keys)
+    fsync_directory(data_dir.keys)
 
 
 def _worth_keeping(data_dir: DataDir, what: str) -> list[Path]:
     """Returns the journal and snapshot files: first the one that the damage report names, then the newest."""
     files = [path for path in data_dir.journal.parent.iterdir() if path.is_file()]
     return sorted(files, key=lambda path: (str(path) not in what, -path.stat().st_mtime))
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -230,3 +230,9 @@ def _unmet_requirement(name: str, wanted: type, value: Any) -> str:
         fits = fits and len(value) <= MAX_ITEMS[name] and all(type(item) is each for item in value)
         return "" if fits else f"a list of at most {MAX_ITEMS[name]} {'grants' if each is dict else 'texts'}"
     return "" if fits else "true or false"
+
+
+def owner_of(path: str) -> tuple[str, str]:
+    """Returns the kind and name of the user or folder with which a path such as /USER/a or /:FOLDER/a begins."""
+    first = path.removeprefix("/").partition("/")[0]
+    return (FOLDER, first[1:]) if first.startswith(":") else (USER, first)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.commands import BanAdd, BanRemove
 from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_network
 from raftmft.features.accounts.model import Ban
@@ -74,5 +74,5 @@ class BansApi:
 
 
 def _shown(ban: BanRow) -> dict[str, Any]:
-    return {"network": ban.network, "until": iso(ban.until_ms) if ban.until_ms else None, "reason": ban.reason,
+    return {"network": ban.network, "until": iso_or_none(ban.until_ms), "reason": ban.reason,
             "by": ban.actor, "since": iso(ban.since_ms)}

@@ -10,7 +10,7 @@ import trio
 
 from raftmft.cluster.walks import Walk
 from raftmft.core import commands as c
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.access import fields as terms
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.credentials.key_restrictions import with_limits
@@ -244,4 +244,4 @@ def described_key(key: KeyRow) -> dict[str, Any]:
     """Returns a key in the shape KEY."""
     kind, bits, comment = described(key.line)
     return {"fingerprint": key.fingerprint, "key": key.line, "from": list(key.sources),
-            "expires": iso(key.expires_ms) if key.expires_ms else None, "type": kind, "bits": bits, "comment": comment}
+            "expires": iso_or_none(key.expires_ms), "type": kind, "bits": bits, "comment": comment}

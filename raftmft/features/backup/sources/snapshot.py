@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Path
+from raftmft.core.identity.access.fields import owner_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, check_path, path_text, user_name_problem
@@ -16,7 +17,7 @@ from raftmft.core.state import Refuse
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.sources.chunks import Chunks
-from raftmft.features.backup.tasks.saved_account import SavedAccount, owner_of, root_path
+from raftmft.features.backup.tasks.saved_account import SavedAccount, root_path
 from raftmft.node.runtime.errors import Rejected
 
 _TASKS = "raftmft.features.backup.tasks.restore_source"

@@ -11,7 +11,7 @@ from functools import partial
 
 from raftmft.core.command import Path
 from raftmft.core.fs.namespace import FILE
-from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.restored_trees import lineage_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
@@ -21,7 +21,7 @@ from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.sources.chunks import ChunkImport
 from raftmft.features.backup.sources.snapshot import OpenSnapshot, SavedEntry, Selection, names_in_tree, open_snapshot
-from raftmft.features.backup.tasks.saved_account import owner_of, root_path
+from raftmft.features.backup.tasks.saved_account import root_path
 from raftmft.features.retention.file_restore.source import Supply
 from raftmft.node.runtime.errors import Rejected
 

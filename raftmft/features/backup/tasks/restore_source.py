@@ -13,14 +13,14 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.restored_trees import EMPTY, Lineage, lineage_of
 from raftmft.core.levels import CURRENT
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
-from raftmft.features.backup.tasks.saved_account import owner_of, read_account, root_path
+from raftmft.features.backup.tasks.saved_account import read_account, root_path
 from raftmft.features.backup.tasks.task import Task
 from raftmft.repository.errors import BlobUnavailable, NoSnapshot, ObjectDamaged
 from raftmft.repository.snapshots import Snapshot, load_state, select_snapshot, snapshot_ids

@@ -34,12 +34,6 @@ def root_path(kind: str, name: str) -> str:
     return f"/{name}" if kind == USER else f"/:{name}"
 
 
-def owner_of(path: str) -> tuple[str, str]:
-    """Returns the kind and name of the user or folder with which a path begins."""
-    first = path.removeprefix("/").partition("/")[0]
-    return (FOLDER, first[1:]) if first.startswith(":") else (USER, first)
-
-
 def read_account(catalog: Catalog, policies: Policies, kind: str, name: str) -> SavedAccount | None:
     """Returns the user or folder, or None if it does not exist."""
     lineage, fields = lineage_of(catalog, kind, name), catalog.show(kind, name)

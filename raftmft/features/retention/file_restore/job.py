@@ -22,7 +22,7 @@ from raftmft.core.retention.restore.plan import CHANGES, Places, Plan, Step
 from raftmft.core.retention.restore.planner import DELETING, Planner
 from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.core.state import Refuse
-from raftmft.errors import RaftmftError
+from raftmft.errors import RaftmftError, first_exception
 from raftmft.features.retention.file_restore.execution import MAX_BATCH_FILES, Executor, batches
 from raftmft.features.retention.file_restore.source import OpenSource, Source
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
@@ -122,8 +122,7 @@ class RestoreJob:
         return ""
 
     def _reason(self, error: BaseException) -> str:
-        while isinstance(error, BaseExceptionGroup):
-            error = error.exceptions[0]
+        error = first_exception(error)
         if isinstance(error, Refuse | RaftmftError):
             return str(error)
         if isinstance(error, sqlite3.Error):

@@ -7,7 +7,7 @@ from functools import partial
 
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.identity.access.fields import FOLDER, owner_of
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import EXISTS, FAIL, NUMBER, OVERWRITE, WAIT
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, before_placeholders, fill, is_yes
@@ -77,7 +77,7 @@ async def probe_target(options: Options, job: Job) -> str:
     if not fixed.startswith("/") or not steps:
         return f"the target depends on the event, so it was not checked; {job.facts['file']} would become {example}"
     tree, *directories = steps
-    kind, name = (FOLDER, tree[1:]) if tree.startswith(":") else (USER, tree)
+    kind, name = owner_of(tree)
     query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
     if not (rows := job.machine.catalog.rows(query, name)):
         raise Failed(missing(kind, name))

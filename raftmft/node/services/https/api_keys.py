@@ -7,7 +7,7 @@ import hmac
 import secrets
 from collections.abc import Callable
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.command import Command
 from raftmft.core.identity.api_keys import EXPIRED, SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.api_key_format import parse_api_key, render_api_key
@@ -34,13 +34,13 @@ async def create_api_key(epoch: Epoch, name: str, expires_ms: int | None,
     secret = secrets.token_urlsafe(SECRET_BYTES)
     expiry_ms = 0 if expires_ms is None else max(1, expires_ms)  # 0 would mean that it never expires
     value = await epoch.value(command(name, _hash_of(secret), expiry_ms))
-    about = ApiKey(value["id"], name, iso(value["created_ms"]), _time(expiry_ms), None)
+    about = ApiKey(value["id"], name, iso(value["created_ms"]), iso_or_none(expiry_ms), None)
     return NewApiKey(about, render_api_key(value["id"], secret))
 
 
 def described(key: ApiKeyRow) -> ApiKey:
     """Returns what clients see of a key."""
-    return ApiKey(key.id, key.name, iso(key.created_ms), _time(key.expires_ms), _time(key.used_ms))
+    return ApiKey(key.id, key.name, iso(key.created_ms), iso_or_none(key.expires_ms), iso_or_none(key.used_ms))
 
 
 class ApiKeyService:
@@ -82,7 +82,3 @@ class ApiKeyService:
 
 def _hash_of(secret: str) -> str:
     return hashlib.sha256(secret.encode()).hexdigest()
-
-
-def _time(time_ms: int) -> str | None:
-    return iso(time_ms) if time_ms else None
