@@ -1,7 +1,7 @@
 """The exceptions for operational failures.
 
 There are three kinds of error. A Rejection is a value that `apply` returns for a wrong request. A RaftmftError is an
-operational failure, and its class says whether a retry is safe. Any other exception is a bug. It stops the node,
+operational failure, and its docstring says if a retry is safe. Any other exception is a bug. It stops the node,
 unless it occurs in a job or in a task that can be restarted (node/runtime/tasks.py).
 """
 
@@ -9,13 +9,9 @@ unless it occurs in a job or in a task that can be restarted (node/runtime/tasks
 class RaftmftError(Exception):
     """An operational failure. The message is one line that names the cause and the next step."""
 
-    retry_is_safe = False
-
 
 class NotApplied(RaftmftError):
     """The command was certainly not applied and never will be, so it is safe to propose it again."""
-
-    retry_is_safe = True
 
 
 class NoQuorum(NotApplied):
@@ -54,9 +50,7 @@ class MemberRemoved(RaftmftError):
 
 
 class NodeUnreachable(RaftmftError):
-    """The node's admin socket or URL did not answer."""
-
-    retry_is_safe = True
+    """The node's admin socket or URL did not answer. A retry is safe."""
 
 
 def first_exception(error: BaseException) -> BaseException:

@@ -42,8 +42,6 @@ GetMany = Callable[[str, Sequence[bytes]], Awaitable[Sequence[bytes | memoryview
 class ChunkUnavailable(RaftmftError):
     """No reachable member has an intact copy of the chunk. A member that has one may return, so a retry is safe."""
 
-    retry_is_safe = True
-
 
 class Backup(Protocol):
     """The backup from which content is being restored (features/backup/restore/source.py)."""

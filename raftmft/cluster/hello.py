@@ -57,8 +57,6 @@ class PeerRemovedUs(PeerRefused):
 class PeerUnreachable(RaftmftError):
     """The member could not be reached, or the connection to it failed. A retry is safe."""
 
-    retry_is_safe = True
-
 
 @dataclass(slots=True)
 class LocalIdentity:

@@ -40,9 +40,7 @@ class KeysLost(CorruptFile):
 
 
 class KeyMissing(RaftmftError):
-    """This member does not have the current cluster key yet."""
-
-    retry_is_safe = True
+    """This member does not have the current cluster key yet. A retry is safe."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -81,15 +81,14 @@ Chain = Callable[[Sequence[str], bytes, Buffer, OnResult], Awaitable[None]]
 
 
 class NotEnoughHolders(RaftmftError):
-    """Too few other members stored the chunk. The message contains "no quorum" if too few were reachable."""
+    """Too few other members stored the chunk. The message contains "no quorum" if too few were reachable.
 
-    retry_is_safe = True
+    A retry is safe.
+    """
 
 
 class NoSpaceLeft(RaftmftError):
-    """Too few members have space for the chunk."""
-
-    retry_is_safe = True
+    """Too few members have space for the chunk. A retry is safe."""
 
 
 class Source(Protocol):

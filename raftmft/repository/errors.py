@@ -36,9 +36,10 @@ class NoSnapshot(RepositoryError):
 
 
 class ContentLacking(RepositoryError):
-    """A snapshot was not committed because the repository lacks blobs that it needs. `ids` are the first of them."""
+    """A snapshot was not committed because the repository lacks blobs that it needs. `ids` are the first of them.
 
-    retry_is_safe = True
+    A retry is safe.
+    """
 
     def __init__(self, message: str, ids: Sequence[bytes] = ()) -> None:
         super().__init__(message)

@@ -184,11 +184,6 @@ def contents_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[byt
     return read_list(repository, snapshot.content_list)
 
 
-def missing_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[bytes]]:
-    """Yields the ids of the chunks that the cluster could not supply."""
-    return read_list(repository, snapshot.missing_list)
-
-
 def cluster_key_of(repository: Repository, snapshot: Snapshot) -> bytes:
     """Returns the cluster key as of the snapshot. The repository's keys must come from the passphrase."""
     return repository.keys.unseal(SNAPSHOT.prefix + snapshot.id, snapshot.sealed_key)

@@ -8,8 +8,6 @@ from raftmft.errors import RaftmftError
 class StoreFull(RaftmftError):
     """There is no space for the chunk. No part of it is visible, and the append may be retried once there is space."""
 
-    retry_is_safe = True
-
 
 class StoreBroken(RaftmftError):
     """A write or fdatasync failed. The page cache cannot be trusted after that, so the writer refuses all work."""
@@ -28,6 +26,4 @@ class ChunkCorrupt(RaftmftError):
 
 
 class SegmentBusy(RaftmftError):
-    """A running process is still writing the segment."""
-
-    retry_is_safe = True
+    """A running process is still writing the segment. A retry is safe."""

@@ -194,9 +194,8 @@ class TestStore:
         self.fill(store)
         lost = chunk(2, 30_000)
         for _ in range(2):
-            with pytest.raises(StoreFull) as refused:
+            with pytest.raises(StoreFull):
                 store.append(*lost)
-            assert refused.value.retry_is_safe
         assert store.find(lost[0]) is None
         store.sync()
         self.make_room(store)

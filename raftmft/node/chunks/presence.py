@@ -36,9 +36,7 @@ class ContentLost(Rejected):
 
 
 class ContentUnreachable(RaftmftError):
-    """One of the chunks is stored on no reachable member, but an unreachable one may have it."""
-
-    retry_is_safe = True
+    """One of the chunks is stored on no reachable member, but an unreachable one may have it. A retry is safe."""
 
     def __init__(self, what: str, reason: str) -> None:
         super().__init__(f"the content of {what} is currently unavailable: {reason}; see raftmft status and try again")

@@ -6,7 +6,7 @@ import struct
 
 from raftmft.files.attrs import FileAttrs
 
-SIZE, UIDGID, PERMISSIONS, ACMODTIME, EXTENDED = 0x1, 0x2, 0x4, 0x8, 0x80000000
+SIZE, UIDGID, PERMISSIONS, ACMODTIME = 0x1, 0x2, 0x4, 0x8
 _U32, _U64, _PAIR = struct.Struct(">I"), struct.Struct(">Q"), struct.Struct(">II")
 _FULL = struct.Struct(">IQIIIII")
 _ALL = SIZE | UIDGID | PERMISSIONS | ACMODTIME
