@@ -10,7 +10,7 @@ from raftmft.features.accounts import model
 from raftmft.node.auth.directory import model as directory_model
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.keyring import Keyring
-from raftmft.node.config.sections import SECRETS, Export, changed, reference
+from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
 from raftmft.node.config.stored import Stored
 from raftmft.node.config.tenants import MODELS
 from raftmft.text.display import counted
@@ -26,13 +26,14 @@ def export_tenants(kind: str, export: Export) -> Fields:
 
 def export_user_cas(export: Export) -> Fields:
     """Returns the section user_cas."""
-    return {name: changed({"key": row.line, "revoked": list(row.revoked)}, model.UserCa.defaults())
+    return {name: without_defaults({"key": row.line, "revoked": list(row.revoked)}, model.UserCa.defaults())
             for name, row in export.stored.user_cas.items()}
 
 
 def export_bans(export: Export) -> Fields:
     """Returns the section bans, which has only the permanent ones."""
-    return {network: changed({"reason": ban.reason, "force": bool(model.lockout_risk(network))}, model.Ban.defaults())
+    return {network: without_defaults({"reason": ban.reason, "force": bool(model.lockout_risk(network))},
+                                      model.Ban.defaults())
             for network, ban in export.stored.bans.items() if not ban.until_ms}
 
 
@@ -41,7 +42,7 @@ def export_provider(export: Export) -> Fields:
     if (provider := export.stored.provider) is None:
         return {}
     secret = {"client_secret": reference("oidc")} if _has_client_secret(provider, export.keyring) else {}
-    return changed(provider_fields(provider), model.Provider.defaults()) | secret
+    return without_defaults(provider_fields(provider), model.Provider.defaults()) | secret
 
 
 def export_user_provider(export: Export) -> Fields:
@@ -50,7 +51,7 @@ def export_user_provider(export: Export) -> Fields:
         return {}
     has_secret = _has_client_secret(provider, export.keyring, model.USER_CLIENT_SECRET)
     secret = {"client_secret": reference("user_oidc")} if has_secret else {}
-    return changed(user_provider_fields(provider), model.UserProvider.defaults()) | secret
+    return without_defaults(user_provider_fields(provider), model.UserProvider.defaults()) | secret
 
 
 def secrets_of_tenants(export: Export) -> Iterator[str]:
@@ -98,7 +99,7 @@ def _has_client_secret(provider: Provider, keyring: Keyring, name: str = model.C
 def _tenant(stored: Stored, kind: str, name: str, hashes: bool) -> Fields:
     fields = stored.catalog.show(kind, name) or {}
     hidden = (directory_model.SEALED, *(() if hashes else PASSWORD_FIELDS))
-    shown = {field: value for field, value in changed(fields, DEFAULTS[kind]).items() if field not in hidden}
+    shown = {field: value for field, value in without_defaults(fields, DEFAULTS[kind]).items() if field not in hidden}
     if kind == USER and name in stored.seeds:
         shown["totp"] = reference(f"totp/{name}")
     if kind == DIRECTORY and fields.get("bind_dn"):

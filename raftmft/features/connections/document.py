@@ -17,7 +17,7 @@ from raftmft.features.connections import model, specs
 from raftmft.features.connections.impact import of_connection_change
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
-from raftmft.node.config.sections import Export, changed, reference
+from raftmft.node.config.sections import Export, reference, without_defaults
 
 KIND, SECTION = "connection", "connections"
 
@@ -93,6 +93,7 @@ def _text(field: str, value: Any) -> str:
 def export_connections(export: Export) -> Fields:
     """Returns the section."""
     defaults = model.Connection.defaults()
-    return {name: changed({field: one.spec.get(field, default) for field, default in defaults.items()}, defaults)
+    return {name: without_defaults({field: one.spec.get(field, default) for field, default in defaults.items()},
+                                   defaults)
             | {secret: reference(f"connections/{name}.{secret}") for secret in one.spec.get("secrets", ())}
             for name, one in export.stored.connections.items()}

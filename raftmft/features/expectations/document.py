@@ -13,7 +13,7 @@ from raftmft.features.expectations.model import Expectation, changed
 from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
-from raftmft.node.config.sections import Export
+from raftmft.node.config.sections import Export, without_defaults
 from raftmft.node.runtime import schedules
 from raftmft.text.display import counted
 
@@ -65,4 +65,4 @@ def _report_missing(plan: Plan, name: str, terms: Terms, *, is_listed: bool) -> 
 def export_expectations(export: Export) -> Fields:
     """Returns the section."""
     defaults = Expectation.defaults()
-    return {name: changed(defaults | one.spec, defaults) for name, one in export.stored.expectations.items()}
+    return {name: without_defaults(defaults | one.spec, defaults) for name, one in export.stored.expectations.items()}

@@ -15,9 +15,8 @@ from raftmft.features.pulls import impact
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
 from raftmft.features.pulls.warnings import of_home
-from raftmft.node.config import sections
 from raftmft.node.config.plan import Phase, Plan, about, differences
-from raftmft.node.config.sections import Export
+from raftmft.node.config.sections import Export, without_defaults
 from raftmft.text.display import clipped
 
 KIND, SECTION = "job", "jobs"
@@ -125,4 +124,4 @@ def _accounts_afterwards(plan: Plan) -> Lookup:
 def export_jobs(export: Export) -> Fields:
     """Returns the section."""
     defaults = PullJob.defaults()
-    return {job.name: sections.changed(fields_in(job.settings), defaults) for job in export.stored.view.pulls.jobs()}
+    return {job.name: without_defaults(fields_in(job.settings), defaults) for job in export.stored.view.pulls.jobs()}

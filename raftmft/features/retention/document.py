@@ -10,7 +10,7 @@ from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.core.retention.forecast import forecast
 from raftmft.features.retention.model import RetentionPolicy, tree_of
 from raftmft.node.config.plan import Phase, Plan, about, differences
-from raftmft.node.config.sections import Export, changed
+from raftmft.node.config.sections import Export, without_defaults
 from raftmft.text.amounts import duration_text
 
 KIND = "retention of"
@@ -85,4 +85,4 @@ def _text(term: str, value: Any) -> str:
 
 def export_policies(export: Export) -> Fields:
     """Returns the section."""
-    return {path: changed(policy.terms, OFF) for path, policy in export.stored.policies.items()}
+    return {path: without_defaults(policy.terms, OFF) for path, policy in export.stored.policies.items()}

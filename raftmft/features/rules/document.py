@@ -18,7 +18,7 @@ from raftmft.node.config.common.references import in_option, is_escaped
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import Phase, Plan, about, differences
-from raftmft.node.config.sections import SECRETS, Export, changed
+from raftmft.node.config.sections import SECRETS, Export, without_defaults
 
 RULE = "rule"
 
@@ -106,7 +106,7 @@ def _shown(spec: specs.Spec) -> Fields:
 def export_rules(export: Export) -> Fields:
     """Returns the section."""
     defaults = Rule.defaults()
-    return {name: changed(rule.spec, defaults) | {"actions": _action_lines(name, rule.spec)}
+    return {name: without_defaults(rule.spec, defaults) | {"actions": _action_lines(name, rule.spec)}
             for name, rule in export.stored.rules.items()}
 
 

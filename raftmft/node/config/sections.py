@@ -54,6 +54,6 @@ def reference(path: str) -> Fields:
     return {FILE: f"{SECRETS}/{path}"}
 
 
-def changed(fields: Fields, defaults: Fields) -> Fields:
+def without_defaults(fields: Fields, defaults: Fields) -> Fields:
     """Returns the fields that differ from their defaults."""
     return {name: value for name, value in fields.items() if value != defaults.get(name)}

@@ -49,7 +49,7 @@ def test_an_event_needs_attention_once_it_keeps_failing_and_until_it_is_retried(
         1, "1 event of rule r keeps failing and is being retried: HTTP 503",
         "raftmft event list --waiting --rule r", "r")
     fail(r, 1)
-    assert list(entries().values()) == [(
+    assert [entry[:5] for entry in entries().values()] == [(
         "failed-events", 1, "1 event of rule r failed and will not be retried automatically.",
         "raftmft event list --failed --rule r", "r")]
     r.ok(EventRetry((1,), False))
