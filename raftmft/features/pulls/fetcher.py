@@ -15,6 +15,7 @@ from typing import Any
 import trio
 
 from raftmft.core.pulls.files import RemoteFile
+from raftmft.features.pulls.idle import MAX_ENTRIES, FetchProcess, IdleProcesses
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
 from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
@@ -48,24 +49,16 @@ class Progress:
         self.phase, self.file, self.done, self.total = phase, file, 0, total
 
 
-@dataclass(slots=True)
-class _Process:
-    """`for_worker` is the other end of the process's stream, until a worker has it."""
-
-    child: children.Child
-    for_worker: socket.socket | None
-    address: str
-
-
 class Fetcher:
     """Methods raise RemoteError. `close` must follow, even after a cancellation.
 
-    The process holds one of the `slots` while it exists. `endpoint` raises Failed or RaftmftError.
+    The process holds one of the `slots` while it is in use. `endpoint` raises Failed or RaftmftError.
     """
 
-    def __init__(self, endpoint: Callable[[], Awaitable[Endpoint]], slots: trio.Semaphore, progress: Progress) -> None:
-        self._endpoint, self._slots, self._progress = endpoint, slots, progress
-        self._process: _Process | None = None
+    def __init__(self, endpoint: Callable[[], Awaitable[Endpoint]], slots: trio.Semaphore, progress: Progress,
+                 idle: IdleProcesses | None = None) -> None:
+        self._endpoint, self._slots, self._progress, self._idle = endpoint, slots, progress, idle
+        self._process: FetchProcess | None = None
 
     async def entries(self, directory: bytes, limit: int) -> list[Entry]:
         """Returns the entries of a directory. If there are more than `limit`, some may be missing."""
@@ -76,13 +69,16 @@ class Fetcher:
             return len(entries) <= limit
 
         await self._call("entries", directory, on_entries=add)
+        if len(entries) > MAX_ENTRIES and self._process is not None:
+            self._process.is_reusable = False
         return entries
 
     async def fetch(self, file: RemoteFile, offer: Offer, open_session: OpenSession) -> tuple[Result, int]:
         """Stores a file. Returns the worker's result and the offset at which the file was resumed."""
         process = await self._connected()
         if process.for_worker is not None:
-            await open_session(process.for_worker, process.address)
+            process.is_reusable = False
+            await open_session(process.for_worker, address_text(process.endpoint.addresses[0], process.endpoint.port))
             process.for_worker.close()
             process.for_worker = None
         result, offset = await self._call("fetch", file, offer)
@@ -97,10 +93,13 @@ class Fetcher:
         await self._call("remove", file, target, number)
 
     async def log_out(self) -> None:
-        """Ends the connection in an orderly way, if there is one, and then the process. Raises nothing."""
-        if self._process is not None:
+        """Ends the connection in an orderly way, if there is one, and gives up the process. Raises nothing."""
+        if (process := self._process) is not None:
             with trio.move_on_after(MAX_LOGOUT_S), suppress(RemoteError):
                 await self._call("close")
+                if self._idle is not None and self._idle.keep(process):
+                    self._process = None
+                    self._slots.release()
         await self.close()
 
     async def close(self) -> None:
@@ -108,19 +107,18 @@ class Fetcher:
         if (process := self._process) is None:
             return
         self._process = None
-        if process.for_worker is not None:
-            process.for_worker.close()
         self._slots.release()
-        await process.child.aclose()
+        await process.aclose()
 
-    async def _connected(self) -> _Process:
+    async def _connected(self) -> FetchProcess:
         if self._process is None:
             phase, self._progress.phase = self._progress.phase, "queued"
             await self._slots.acquire()
             try:
                 self._progress.phase = "connecting"
                 endpoint = await self._resolved()
-                self._process = await _start(endpoint)
+                reused = None if self._idle is None else await self._idle.take(endpoint)
+                self._process = reused or await _start(endpoint)
             except BaseException:
                 self._slots.release()
                 raise
@@ -143,7 +141,9 @@ class Fetcher:
 
     async def _call(self, *call: Any, on_entries: Callable[[Any], bool] = lambda batch: True) -> Any:
         """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
-        child, reached = (await self._connected()).child, 0
+        process = await self._connected()
+        process.is_reusable &= call[0] in ("connect", "entries", "close")
+        child, reached = process.child, 0
         step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
         error = RemoteError(step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft "
                                   "connection test")
@@ -173,7 +173,7 @@ class Fetcher:
         raise error
 
 
-async def _start(endpoint: Endpoint) -> _Process:
+async def _start(endpoint: Endpoint) -> FetchProcess:
     try:
         with ExitStack() as on_failure:
             for_worker, for_child = socket.socketpair()
@@ -185,4 +185,4 @@ async def _start(endpoint: Endpoint) -> _Process:
         raise RemoteError(Step.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None
     except children.ChildFailed as failure:
         raise RemoteError(Step.CONNECT, str(failure)) from None
-    return _Process(child, for_worker, address_text(endpoint.addresses[0], endpoint.port))
+    return FetchProcess(child, for_worker, endpoint)

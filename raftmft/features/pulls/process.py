@@ -90,12 +90,15 @@ class Calls:
         self._node, self._worker, self._reported_s = node, worker, 0.0
 
     def connect(self, endpoint: dict[str, Any]) -> None:
-        """Logs in. This is the first call."""
+        """Logs in. This is the first call, and the next one after `close` and `check`."""
         self._remote = connect(Endpoint(**endpoint))
 
     def close(self) -> None:
         """Logs out."""
         self._remote.close()
+
+    def check(self) -> None:
+        """Shows that an idle process still answers."""
 
     def entries(self, directory: bytes) -> None:
         """Sends the entries of a directory in batches."""

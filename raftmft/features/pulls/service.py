@@ -24,6 +24,7 @@ from raftmft.features.connections.endpoints import endpoint_of, refusal
 from raftmft.features.pulls.attempt import Attempt, UserProblem
 from raftmft.features.pulls.dry_run import DryRun, dry_run
 from raftmft.features.pulls.fetcher import Fetcher, Progress
+from raftmft.features.pulls.idle import IdleProcesses
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.revocations import revoked_among
@@ -55,6 +56,7 @@ class PullService:
         self._node, self._machine = node, node.state.machine
         self._scheduler = PullScheduler(self._machine, node.epoch, node.driver, node.view)
         self._slots, self._dry_run_slots = trio.Semaphore(MAX_PROCESSES), trio.Semaphore(MAX_DRY_RUNS)
+        self._idle = IdleProcesses()
         self._runs = JobRunner(JobKind(
             name="pull", noun="run", commands=_COMMANDS, new_progress=Progress, begin=self._begin,
             assignments=lambda: map(Assignment._make, self._machine.pulls.assignments()),
@@ -64,7 +66,7 @@ class PullService:
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
-        return [*self._runs.tasks(), *self._scheduler.tasks()]
+        return [*self._runs.tasks(), *self._scheduler.tasks(), Task("pull-idle-processes", self._idle.run)]
 
     # --- for the admin API -----------------------------------------------------------------------
     async def start(self, name: str, actor: str) -> int:
@@ -94,7 +96,7 @@ class PullService:
 
     def _fetcher(self, job: Job, slots: trio.Semaphore, progress: Progress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
-        return Fetcher(endpoint, slots, progress)
+        return Fetcher(endpoint, slots, progress, self._idle)
 
     def _begin(self, one: Assignment, progress: Progress) -> _AssignedRun | None:
         try:
