@@ -14,10 +14,10 @@ from tests.support.source_checks import ROOT, assert_no_violations, modules
 
 MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)
-BASE = {"child", "errors", "text", "interpreter", "memory_file", "__version__"}
+BASE = {"errors", "text", "interpreter", "memory_file", "__version__"}
 """Every package may import these."""
 STORAGE = {"core", "coordination", "wire", "store", "logs"}
-BELOW_NODE = STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository"}
+BELOW_NODE = STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository", "child"}
 NODE_LIBRARIES = {"trio", "starlette", "msgpack", "blake3", "cryptography", "pydantic", "yaml"}
 # package -> (the packages that it may import, the libraries that it may import besides the standard library)
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
@@ -28,7 +28,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "coordination": (set(), set()),
     "wire": ({"core", "coordination"}, {"msgpack", "blake3"}),
     "store": ({"core"}, {"blake3", "cryptography", "msgpack"}),
-    "outbound": ({"core"}, {"asyncssh", "blake3", "botocore", "cryptography", "requests", "urllib3"}),
+    "outbound": ({"core", "child"}, {"asyncssh", "blake3", "botocore", "cryptography", "requests", "urllib3"}),
     "repository": ({"core", "store", "outbound", "wire"},
                    {"blake3", "cryptography", "msgpack", "asyncssh"}),
     "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack", "blake3"}),
