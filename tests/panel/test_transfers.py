@@ -86,7 +86,8 @@ def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, rec
     page.get_by_role("main").get_by_role("link", name="Transfers").click()
     expect(row(page, "orders-31.csv").locator(".delivery")).to_have_text("failed")
     expect(row(page, "setup.exe")).to_contain_text("name not allowed")
-    check_layout(page, row(page, "setup.exe").locator(".result .badge"), row(page, "-31").locator(".delivery .badge"))
+    check_layout(page, row(page, "setup.exe").locator(".result .badge"),
+                 row(page, "orders-31.csv").locator(".delivery .badge"))
     page.get_by_label("File name").fill("SETUP")
     page.get_by_label("Result").select_option("failed")
     page.get_by_label("Time range").select_option("24h")
