@@ -47,7 +47,7 @@ DEFERRED_S = {"put": 2.5, "get": 1.0}
 """How long deferred work is awaited. The repairer checks new files after 2 s, and reads are recorded within 0.5 s."""
 COLUMNS = {"calls": "calls", "c_calls": "C calls", "all_calls": "all calls", "messages": "messages", "sleeps": "sleeps",
            "cpu_ms": "CPU ms"}
-_COUNTED = {"barriers": r"raftmft/node/runtime/epoch\.py:\d+ Epoch\.read_then",
+_COUNTED = {"barriers": r"raftmft/node/(?:runtime/)?epoch\.py:\d+ Epoch\.read_then",
             "requests": r"raftmft/wire/link\.py:\d+ request"}
 _SOCKET_SEND = re.compile(r"<method 'send\w*' of '_socket\.socket' objects>")
 _PATH_PREFIX = re.compile(r"^/.*/(site-packages/|python3\.\d+/|(?=raftmft/))")
