@@ -33,12 +33,14 @@ class Keep:
 
 
 def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str], now_ms: int,
-           order: Callable[[str], Any] | None = None) -> set[str]:
+           order: Callable[[str], Any] | None = None, doubtful: Collection[str] = ()) -> set[str]:
     """Returns the ids of the snapshots to keep, given the time of each. `order` sorts ids by age if those times cannot.
 
     The generations are filled from the good snapshots alone. One that is `not_good` is kept in addition, for as long as
     it would be kept if it were good. A snapshot from the future is kept and fills no generation, because it would
     otherwise displace all that are made until then. The newest good snapshot is therefore always kept.
+
+    The time of a `doubtful` snapshot may be that of a clock that was behind, so it displaces no other in its period.
     """
     if not any(astuple(keep)):
         return set(times_ms)
@@ -46,16 +48,19 @@ def choose(times_ms: Mapping[str, int], keep: Keep, *, not_good: Collection[str]
                   key=lambda one: order(one[1]) if order else one, reverse=True)
     future = times_ms.keys() - {name for _, name in past}
     good = [(time_ms, name) for time_ms, name in past if name not in not_good]
-    return future | _generations(good, keep) | _generations(past, keep).intersection(not_good)
+    return future | _generations(good, keep, doubtful) | _generations(past, keep, doubtful).intersection(not_good)
 
 
-def _generations(newest_first: list[tuple[int, str]], keep: Keep) -> set[str]:
+def _generations(newest_first: list[tuple[int, str]], keep: Keep, doubtful: Collection[str]) -> set[str]:
     kept = {name for _, name in newest_first[:max(1, keep.last)]}
     for field, period_of in _PERIODS.items():
         newest: dict[Hashable, str] = {}
+        newest_certain: dict[Hashable, str] = {}
         for time_ms, name in newest_first:
-            if len(newest) >= getattr(keep, field):
-                break
-            newest.setdefault(period_of(_EPOCH + timedelta(milliseconds=time_ms)), name)
-        kept.update(newest.values())
+            period = period_of(_EPOCH + timedelta(milliseconds=time_ms))
+            if len(newest) < getattr(keep, field):
+                newest.setdefault(period, name)
+            if period in newest and name not in doubtful:
+                newest_certain.setdefault(period, name)
+        kept.update(newest.values(), newest_certain.values())
     return kept

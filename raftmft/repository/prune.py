@@ -172,10 +172,11 @@ class _Prune:
             if not isinstance(found, Snapshot) or found.missing:
                 not_good.add(name)
             self._progress("reading snapshots", done, len(self._ids))
+        doubtful = {name for name, time_ms in times_ms.items() if time_ms != time_of(name)}
         marked: set[str] = set()
         # A kept snapshot may turn out to have lost data, and must then not displace an older one that is intact.
         while True:
-            kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms, order=ranks.get)
+            kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms, order=ranks.get, doubtful=doubtful)
             kept |= times_ms.keys() & protected
             if kept <= marked:
                 break

@@ -78,6 +78,15 @@ def test_the_last_snapshots_are_kept_even_if_the_clock_was_behind(tmp_path: Path
         assert prune(repository, Keep(last=2), now_ms=START_MS + DAY * HOUR_MS).kept == sorted(ids[-2:])
 
 
+def test_a_clock_that_was_behind_does_not_displace_the_snapshot_of_an_earlier_day(tmp_path: Path) -> None:
+    """The last snapshot is made on the third day, while the clock shows the first."""
+    with closing(repository_in(new_storage())) as repository:
+        ids = [back_up(repository, tmp_path, blobs([number]), hour, index=1 + number,
+                       clock_ms=START_MS + clock_hour * HOUR_MS).id
+               for number, (hour, clock_hour) in enumerate([(0, 0), (DAY, DAY), (2 * DAY, 2 * DAY), (2 * DAY, 0)])]
+        assert prune(repository, Keep(daily=3), now_ms=START_MS + 3 * DAY * HOUR_MS).kept == sorted(ids)
+
+
 def history(folder: Path) -> MemoryStorage:
     """Keeping the last two snapshots leaves packs that are unused, mostly unused, and fully used."""
     storage = new_storage()
