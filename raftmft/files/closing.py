@@ -20,8 +20,6 @@ from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.uploads import CurrentBase
 
-LAST_CHECKPOINT_S = 4.0
-"""The time limit for the last checkpoint of an interrupted upload. Earlier checkpoints are kept in any case."""
 MAX_REBASES = 32
 """Each rebase means that another session has published a version, so some session always makes progress."""
 
@@ -118,7 +116,7 @@ async def let_go(session: UserSession, upload: Upload) -> None:
     if (not upload.file or upload.checkpoints.are_made) and not upload.is_removed:
         # Earlier checkpoints are kept in any case, and no client is left to report an error to.
         with suppress(RaftmftError, TimeoutError):
-            async with asyncio.timeout(LAST_CHECKPOINT_S):
+            async with asyncio.timeout(upload.checkpoints.timings.last_s):
                 await upload.checkpoints.now()
     await upload.end(keep=True)
     session.closed(upload)

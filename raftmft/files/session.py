@@ -56,6 +56,7 @@ from raftmft.files.sender_view import Query, SenderView
 from raftmft.files.session_parts import SessionParts
 from raftmft.files.traffic import Traffic
 from raftmft.files.user_session import UserSession
+from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
@@ -85,6 +86,7 @@ class FileServices:
     traffic: Traffic
     window_chunks: int
     inline: InlineRegistry
+    timings: CheckpointTimings
 
 
 class PacedData:
@@ -294,7 +296,8 @@ class FileSession:
     def _new_upload(self, begun: Begun, path: Path, *, is_append: bool = False, is_truncated: bool = False) -> Upload:
         services = self._services
         upload = Upload(services.link, services.writer, services.reader, self.user.budget, self.user.id, begun,
-                        path=path, window=services.window_chunks, is_append=is_append, is_truncated=is_truncated)
+                        services.timings, path=path, window=services.window_chunks, is_append=is_append,
+                        is_truncated=is_truncated)
         if is_truncated and self.user.resumes_overwrites:
             upload.checkpoints.enable()
         if not self.keeps_partials:

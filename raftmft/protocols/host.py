@@ -4,16 +4,36 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, TypeVar
 
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
+from raftmft.files.write.checkpoint import TICK_S, CheckpointTimings
 from raftmft.wire.worker.logins import Proof, Verdict
 from raftmft.wire.worker.message import Request
 
 _Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerTimings:
+    """The intervals and time limits that a worker hands to its parts. Only tests use other values."""
+
+    checkpoints: CheckpointTimings = field(default_factory=CheckpointTimings)
+    tick_s: float = TICK_S
+    load_every_s: float = 1.0
+    kill_limit_s: float = 4.5
+    ssh_offer_wait_s: float = 0.1
+    ssh_nearby_round_trip_s: float = 0.03
+    https_idle_s: float = 30.0
+    ftp_idle_commands_period_s: float = 10.0
+    ftp_reply_limit_s: float = 60.0
+    """How long a client may leave replies unread once the kernel's buffers are full."""
+    ftp_active_s: float = 5.0
+    """A draining worker ends sessions that have no open file and were silent this long."""
 
 
 class Client(NamedTuple):
@@ -53,6 +73,7 @@ class Host(Protocol):
     """Keeps track of connections, and gives them access to files."""
 
     memory: WorkerBudget
+    timings: WorkerTimings
 
     def connected(self, connection: ClientConnection) -> None:
         """Registers a new connection."""

@@ -24,10 +24,9 @@ from raftmft.files.session import FileServices, FileSession
 from raftmft.files.traffic import Traffic
 from raftmft.files.user_session import SessionFields, UserSession
 from raftmft.files.write.buffers import WorkerBudget
-from raftmft.files.write.checkpoint import TICK_S
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Client, ClientConnection
+from raftmft.protocols.host import Client, ClientConnection, WorkerTimings
 from raftmft.wire.worker.logins import ConnectionEnded, EndSession
 from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.uploads import PING_LIMIT_S
@@ -35,8 +34,6 @@ from raftmft.worker.pressure import WorkerPressure
 
 log = logging.getLogger(__name__)
 
-KILL_LIMIT_S = 4.5
-LOAD_EVERY_S = 1.0
 MAX_LOGGING_IN = 1024
 """Limits the connections that have not logged in. Further ones are closed, but the listener normally prevents that."""
 
@@ -46,8 +43,9 @@ _Result = TypeVar("_Result")
 class Connections:
     """The connections of a worker. Implements `Host` of protocols/host.py."""
 
-    def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, window_chunks: int) -> None:
-        self.link = link
+    def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, window_chunks: int,
+                 timings: WorkerTimings) -> None:
+        self.link, self.timings = link, timings
         self._connections: set[ClientConnection] = set()
         self._sessions: dict[int, ClientConnection] = {}
         self._tasks: set[asyncio.Task[object]] = set()
@@ -55,7 +53,7 @@ class Connections:
         self.pacer = Pacer(link.notify)
         self.inline = InlineRegistry(writer.stored_form)
         self._services = FileServices(link, writer, reader, DigestService(link, reader), self.pacer, self.traffic,
-                                      window_chunks, self.inline)
+                                      window_chunks, self.inline, timings.checkpoints)
         self.memory = WorkerBudget()
         self.handed_over = 0
         """The number of connections that the node has handed over. A change triggers a load report."""
@@ -107,13 +105,13 @@ class Connections:
 
     # --- requests of the node --------------------------------------------------------------------
     async def kill(self, number: int, reason: str, *, only_if_idle: bool = False) -> None:
-        """Ends a session and waits for that, for at most KILL_LIMIT_S. Does nothing for an unknown session."""
+        """Ends a session and waits for that, for at most `kill_limit_s`. Does nothing for an unknown session."""
         connection = self._sessions.get(number)
         if connection is None or connection.session is None or (only_if_idle and connection.is_busy()):
             return
         connection.session.end_reason = reason or "killed"
         connection.disconnect(reason or "the session was ended by an administrator")
-        await self._ends([connection.session], KILL_LIMIT_S)
+        await self._ends([connection.session], self.timings.kill_limit_s)
 
     async def ping(self, number: int) -> bool:
         """Returns whether a session's client is connected. If its protocol can ask, it must reply in PING_LIMIT_S."""
@@ -145,9 +143,10 @@ class Connections:
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
-        while any(connection.is_busy() for connection in self._connections) and loop.time() < deadline - KILL_LIMIT_S:
+        busy_until = deadline - self.timings.kill_limit_s
+        while any(connection.is_busy() for connection in self._connections) and loop.time() < busy_until:
             self._dismiss([connection for connection in self._connections if not connection.is_busy()])
-            await asyncio.sleep(TICK_S)
+            await asyncio.sleep(self.timings.tick_s)
         self._dismiss(list(self._connections))
         sessions = [connection.session for connection in self._sessions.values() if connection.session is not None]
         await self._ends(sessions, max(0.0, deadline - loop.time()))
@@ -173,11 +172,11 @@ class Connections:
         pressure, measured = WorkerPressure(reported), reported
         idle = cpu_percent = lag_ms = 0
         while True:
-            due = loop.time() + TICK_S
-            await asyncio.sleep(TICK_S)
+            due = loop.time() + self.timings.tick_s
+            await asyncio.sleep(self.timings.tick_s)
             now = loop.time()
             pressure.note_lag(now - due)
-            if now - measured >= LOAD_EVERY_S:
+            if now - measured >= self.timings.load_every_s:
                 measured = now
                 cpu_percent, lag_ms = pressure.take(now)
                 idle = sum(map(_is_idle, self._connections))
@@ -188,7 +187,7 @@ class Connections:
                         upload.tick()
             load = [len(self._connections) + self.busy_requests(), self.handed_over, traffic.bytes_in,
                     traffic.bytes_out, traffic.operations, traffic.transfers, idle, cpu_percent, lag_ms]
-            if load != last_load and now - reported >= LOAD_EVERY_S:
+            if load != last_load and now - reported >= self.timings.load_every_s:
                 reported, last_load = now, load
                 self.link.notify(traffic.report(load[0], idle, cpu_percent, lag_ms))
 

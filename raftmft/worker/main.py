@@ -40,7 +40,7 @@ from raftmft.files.read.serving import ChunkServer
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import Client, WorkerTimings
 from raftmft.protocols.ssh.options import ServerOptions, server_options
 from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
@@ -93,8 +93,8 @@ EXIT_NODE_GONE, EXIT_REFUSED = 0, 4
 class Worker:
     """Connects the parts of a worker process: the link, the chunk store and the client connections."""
 
-    def __init__(self, link_socket: socket.socket, handover_socket: socket.socket) -> None:
-        self._link_socket, self._handover = link_socket, handover_socket
+    def __init__(self, link_socket: socket.socket, handover_socket: socket.socket, timings: WorkerTimings) -> None:
+        self._link_socket, self._handover, self._timings = link_socket, handover_socket, timings
         self._link = Link(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
         self._link.on_notification = self._notified
         self._peers = Peers()
@@ -139,7 +139,7 @@ class Worker:
             os.close(hello.board_fd)
         reader = ChunkReader(link, hello.store_dir, self._keys, RemoteChunks(self._peers))
         self._chunk_server = ChunkServer(self._peers, self._link, reader.segments, reader.threads)
-        self._connections = Connections(link, writer, reader, hello.window_chunks)
+        self._connections = Connections(link, writer, reader, hello.window_chunks, self._timings)
         self._banner = hello.banner_version
         self._use_settings(hello.settings)
         while self._early_arrivals:
@@ -354,7 +354,7 @@ class Worker:
         loop, options = asyncio.get_running_loop(), self._options
         connection.setblocking(False)
         try:
-            await loop.connect_accepted_socket(lambda: Connection(loop, options, client), connection)
+            await loop.connect_accepted_socket(lambda: Connection(loop, options, client, self._timings), connection)
         except OSError as error:
             log.debug("a connection from %s was lost before it could be served: %s", client.address, error,
                       extra=fields(address=client.address))
@@ -431,7 +431,7 @@ def die_with_parent(link_socket: socket.socket) -> bool:
     return bool(os.getppid() == creator)
 
 
-def main(arguments: list[str] | None = None) -> int:
+def main(arguments: list[str] | None = None, timings: WorkerTimings | None = None) -> int:
     """Runs a worker and returns its exit code."""
     parser = argparse.ArgumentParser(prog="raftmft.worker.main", description="Started by `raftmft node` only.")
     parser.add_argument("--link-fd", type=int, required=True)
@@ -459,7 +459,7 @@ def main(arguments: list[str] | None = None) -> int:
     if not die_with_parent(link):
         return EXIT_NODE_GONE
     gc.freeze()  # the objects that exist now live until the end, so garbage collections can skip them
-    uvloop.run(Worker(link, handover_socket).run())
+    uvloop.run(Worker(link, handover_socket, timings or WorkerTimings()).run())
     return 0
 
 

@@ -19,16 +19,6 @@ _KEYWORD = re.compile(rf"[(,] ?({_TIMING})=")
 EXCEPTIONS = {
     # A rule of the state machine, which must be the same on all members and so cannot be a parameter.
     "features/audit/test_history_removal.py": {"DELAY_MS"},
-    # Code for a worker in another process, which no parameter reaches.
-    "protocols/ftp/test_access.py": {"ACTIVE_S", "IDLE_COMMANDS_PERIOD_S", "REPLY_LIMIT_S"},
-    "protocols/ftp/test_handshakes.py": {"PERIOD_S"},
-    "protocols/ssh/test_cipher_offer.py": {"MAX_ROUND_TRIP_S", "MAX_WAIT_S"},
-    "support/worker/worker_changes.py": {"EVERY_S", "KILL_LIMIT_S", "LAST_CHECKPOINT_S", "LATE_S", "LOAD_EVERY_S"},
-    # Objects that are created for each upload or session, several layers below the test.
-    "protocols/https/test_access.py": {"IDLE_S"},
-    "protocols/ssh/sftp/test_interrupted_uploads.py": {"LAST_CHECKPOINT_S"},
-    "support/session_model/concurrent_sessions.py": {"TICK_S"},
-    "support/session_model/seeds.py": {"EVERY_S", "LAST_CHECKPOINT_S", "LATE_S", "TICK_S"},
     # Clients on real sockets, which are created several layers below the test.
     "features/rules/actions/test_mail.py": {"SAVE_AGAIN_S"},
     "outbound/test_dialer.py": {"CONNECT_LIMIT_S", "NEXT_ADDRESS_S"},

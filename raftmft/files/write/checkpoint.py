@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from dataclasses import dataclass
 from typing import Protocol
 
 from raftmft.core.manifest import CHUNK_SIZE, chunk_count
@@ -44,6 +45,15 @@ MARGIN_BYTES = 2 << 20
 """Subtracted from the interval, which therefore shrinks whenever the client had to stop."""
 LATE_S = 1.7
 """Writes wait if a checkpoint is not complete this long after its first byte, so that delays do not extend the 2 s."""
+
+
+@dataclass(frozen=True, slots=True)
+class CheckpointTimings:
+    """`last_s` limits the last checkpoint of an interrupted upload. Earlier checkpoints are kept in any case."""
+
+    every_s: float = EVERY_S
+    late_s: float = LATE_S
+    last_s: float = 4.0
 
 
 class Checkpointed(Protocol):
@@ -72,8 +82,8 @@ class Checkpointed(Protocol):
 class Checkpoints:
     """Runs the checkpoints of one upload, one at a time. `is_kept` is False if it cannot leave a partial upload."""
 
-    def __init__(self, upload: Checkpointed, *, is_kept: bool) -> None:
-        self._upload = upload
+    def __init__(self, upload: Checkpointed, timings: CheckpointTimings, *, is_kept: bool) -> None:
+        self._upload, self.timings = upload, timings
         self._is_kept = is_kept
         self._done = upload.size
         self._written_at: float | None = None
@@ -129,7 +139,8 @@ class Checkpoints:
 
     def tick(self) -> None:
         """Starts a checkpoint if the oldest uncovered byte is EVERY_S old. Called every TICK_S."""
-        if self._may_run() and self._written_at is not None and time.monotonic() - self._written_at >= EVERY_S:
+        if self._may_run() and self._written_at is not None and (
+                time.monotonic() - self._written_at >= self.timings.every_s):
             self._start(with_tail=True)
 
     def is_behind(self) -> bool:
@@ -191,7 +202,7 @@ class Checkpoints:
 
     def _next_late_at(self) -> float:
         """Returns when the next checkpoint will be late, even if a stalled worker has missed the tick to start it."""
-        return math.inf if self._written_at is None else self._written_at + LATE_S
+        return math.inf if self._written_at is None else self._written_at + self.timings.late_s
 
     def _start(self, *, with_tail: bool, is_asked: bool = False) -> asyncio.Task[None]:
         self._late_at = self._next_late_at()
@@ -211,7 +222,7 @@ class Checkpoints:
                 await self._saved_up_to(end)
             await self._commit(with_tail and self._stored_prefix() < end, is_asked)
             if self._written_at is not None:
-                is_next_late = time.monotonic() >= self._written_at + LATE_S
+                is_next_late = time.monotonic() >= self._written_at + self.timings.late_s
             elif upload.prefix.end > self._done:
                 self._written_at = began
         except RaftmftError as error:
@@ -228,8 +239,8 @@ class Checkpoints:
     def _may_omit_tail(self, now: float) -> bool:
         """Returns whether the only unfinished slot is so new that the next checkpoint is early enough for it."""
         upload, start = self._upload, self._slots_end - CHUNK_SIZE
-        return (now - self._last_slot_at < min(TICK_S, EVERY_S) and self._done < start < upload.prefix.end
-                and upload.slots.keys() == {start // CHUNK_SIZE})
+        return (now - self._last_slot_at < min(TICK_S, self.timings.every_s)
+                and self._done < start < upload.prefix.end and upload.slots.keys() == {start // CHUNK_SIZE})
 
     async def _saved_up_to(self, end: int) -> None:
         """Waits for the saves before an offset, while later ones continue. Raises the upload's failure."""

@@ -32,7 +32,7 @@ from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader, Content, places_of
 from raftmft.files.write.buffers import Budget, Prefix, Slot
-from raftmft.files.write.checkpoint import Checkpoints
+from raftmft.files.write.checkpoint import Checkpoints, CheckpointTimings
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.reservation import Reservation
 from raftmft.files.write.resume_guard import DELIVERED, Intent, OverwriteRecord, ResumeGuard
@@ -50,7 +50,8 @@ class Upload:
     """One upload. One session calls its methods, one at a time. Checkpoints run concurrently with them."""
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
-                 begun: Begun, *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
+                 begun: Begun, timings: CheckpointTimings, *, window: int, is_append: bool, is_truncated: bool,
+                 path: Path = ()) -> None:
         """`begun` is the node's reply to BeginUpload. `path` is only for reports, since the file may be renamed."""
         self.path, self.begun_by = path, operation_ids.present()
         self.id, self.file = begun.upload, begun.file
@@ -93,7 +94,7 @@ class Upload:
         self.published_version = 0
         """The version that a commit has published, or 0 if the file awaits inspection."""
         self.saves = Saves(writer, self.table, budget, self.id, window, self._saved)
-        self.checkpoints = Checkpoints(self, is_kept=not self.file)
+        self.checkpoints = Checkpoints(self, timings, is_kept=not self.file)
         is_resumed_overwrite = is_truncated and self.size > 0
         is_of_file = bool(self.file) and not is_resumed_overwrite
         self.reservation = Reservation(self, is_of_file=is_of_file) if begun.has_quota else None
@@ -332,7 +333,8 @@ class Upload:
         """Returns a copy of this appending upload on another version of its file, with nothing appended yet."""
         begun = Begun(self.id, self.file, self.mode, base)
         fresh = Upload(self.link, self.writer, self._reader, self._budget, self.session, begun,
-                       window=self._window, is_append=True, is_truncated=False, path=self.path)
+                       self.checkpoints.timings, window=self._window, is_append=True, is_truncated=False,
+                       path=self.path)
         fresh.attrs, fresh.is_changed = self.attrs, True
         return fresh
 

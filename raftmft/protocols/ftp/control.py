@@ -15,6 +15,7 @@ from raftmft.protocols.ftp import limits
 from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.parser import Command, CommandParser, LineTooLong
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.host import WorkerTimings
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, NotTls, TlsStream
 
 KEEPALIVE_PROBES = 3
@@ -37,8 +38,9 @@ def keep_alive(connection: socket.socket, period_s: float) -> None:
 class Control:
     """One control connection. Only one task at a time may wait in its methods, and those raise ConnectionLost."""
 
-    def __init__(self, connection: socket.socket, stream: TlsStream, login_limit_s: float) -> None:
-        self._socket, self.stream = connection, stream
+    def __init__(self, connection: socket.socket, stream: TlsStream, login_limit_s: float,
+                 timings: WorkerTimings) -> None:
+        self._socket, self.stream, self._timings = connection, stream, timings
         self._parser = CommandParser()
         self._queued: deque[Command] = deque()
         self._failure: CommandFailed | ConnectionLost | None = None
@@ -50,14 +52,14 @@ class Control:
 
     @classmethod
     async def open(cls, connection: socket.socket, login_limit_s: float, keepalive_s: float,
-                   context: ssl.SSLContext | None) -> Control:
+                   context: ssl.SSLContext | None, timings: WorkerTimings) -> Control:
         """Takes over an accepted socket. With a context, it uses implicit TLS. Raises OSError."""
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is None:  # some clients send ABOR as urgent data
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
         keep_alive(connection, keepalive_s)
         stream = TlsStream(context, max_unsent_bytes=0)
-        control = cls(connection, stream, login_limit_s)
+        control = cls(connection, stream, login_limit_s, timings)
         await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, connection)
         return control
 
@@ -127,7 +129,7 @@ class Control:
         """Like `reply`, for a part of one."""
         self.active_s = time.monotonic()
         self.stream.write(data)
-        await self.stream.drain(min(limits.REPLY_LIMIT_S, self.deadline - time.monotonic()), len(data))
+        await self.stream.drain(min(self._timings.ftp_reply_limit_s, self.deadline - time.monotonic()), len(data))
 
     def reply_now(self, reply: Reply) -> None:
         """Sends a reply without waiting, if the connection is still open."""
@@ -156,7 +158,7 @@ class Control:
 
     def _count_command(self) -> None:
         now = self.active_s = time.monotonic()
-        if not self._idle_commands or now - self._idle_since_s > limits.IDLE_COMMANDS_PERIOD_S:
+        if not self._idle_commands or now - self._idle_since_s > self._timings.ftp_idle_commands_period_s:
             self._idle_commands, self._idle_since_s = 0, now
         self._idle_commands += 1
         if self._idle_commands > limits.MAX_IDLE_COMMANDS:

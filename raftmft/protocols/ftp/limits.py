@@ -4,8 +4,8 @@ MAX_LINE_BYTES = 4096 + 256
 """A command with the longest path."""
 MAX_COMMANDS_BEFORE_LOGIN = 32
 MAX_PASSWORDS = 3
-MAX_IDLE_COMMANDS, IDLE_COMMANDS_PERIOD_S = 1000, 10.0
-"""Limits the consecutive commands that concern no file, such as NOOP, in one period."""
+MAX_IDLE_COMMANDS = 1000
+"""Limits consecutive commands that concern no file, such as NOOP, per `WorkerTimings.ftp_idle_commands_period_s`."""
 MAX_QUEUED_COMMANDS = 64
 """Limits the commands that wait for the end of a transfer."""
 MAX_CLOSING = 8
@@ -21,11 +21,7 @@ HEALTH_CHECK_S = 10.0
 """A connection that ends without having sent anything is logged only if it has lasted this long."""
 TLS_SESSION_S = 7 * 86400
 """How long data connections can resume a TLS session. It is the most that TLS 1.3 allows for a ticket."""
-REPLY_LIMIT_S = 60.0
-"""How long a client may leave replies unread once the kernel's buffers are full."""
 STALL_LIMIT_S = 300.0
 """How long a data connection may make no progress. It is the same as vsftpd's."""
 LINGER_S = 2.0
 """How long input is discarded before a connection is closed, so that a client that is still sending gets the reply."""
-ACTIVE_S = 5.0
-"""A draining worker ends sessions that have no open file and were silent this long."""

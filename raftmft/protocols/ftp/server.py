@@ -36,7 +36,7 @@ class FtpServer:
         """Serves a connection until it ends. `tls` must be its own, since it ties data connections to the login."""
         try:
             control = await Control.open(accepted, client.limit_s, settings.keepalive_s,
-                                         tls.context if is_implicit else None)
+                                         tls.context if is_implicit else None, self._host.timings)
         except OSError as error:
             log.debug("a connection from %s was lost before it could be served: %s", client.address, error,
                       extra=fields(address=client.address))
@@ -63,7 +63,7 @@ class Connection:
     def is_busy(self) -> bool:
         """Returns whether the client has a file open, or is probably between two files of a batch."""
         has_files = self.session is not None and self.session.handle_count > 0
-        return has_files or self._control.active_s > time.monotonic() - limits.ACTIVE_S
+        return has_files or self._control.active_s > time.monotonic() - self._host.timings.ftp_active_s
 
     def disconnect(self, reason: str) -> None:
         """Tells the client why, and ends the connection and its transfer."""

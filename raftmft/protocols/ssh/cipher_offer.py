@@ -3,7 +3,7 @@
 The client's order of preference decides (RFC 4253, section 7.1), and OpenSSH 9 lists AES-CTR first. The server can only
 omit AES-CTR from its offer, and must know for that whether the client accepts AES-GCM. OpenSSH sends its KEXINIT
 without waiting for the server's, so the server waits for it. That costs one round trip, and is done only for nearby
-clients, since the network limits the others. A client that sends nothing gets the full offer after MAX_WAIT_S.
+clients, since the network limits the others. A client that sends nothing gets the full offer after a short wait.
 """
 
 from __future__ import annotations
@@ -17,11 +17,10 @@ from collections.abc import Sequence
 import asyncssh
 from asyncssh.packet import SSHPacket
 
+from raftmft.protocols.host import WorkerTimings
 from raftmft.protocols.ssh.negotiation import NegotiatingConnection
 from raftmft.protocols.ssh.options import ServerOptions
 
-MAX_WAIT_S = 0.1
-MAX_ROUND_TRIP_S = 0.03
 _OPENSSH = b"SSH-2.0-OpenSSH_"
 """ssh-keyscan has a hyphen in place of the underscore."""
 _ROUND_TRIP_US = struct.Struct("=68xI")
@@ -52,9 +51,9 @@ def _key_bits(cipher: bytes) -> int:
 class GcmPreferringConnection(NegotiatingConnection):
     """A connection that offers only AES-GCM to an OpenSSH client that lists it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, timings: WorkerTimings) -> None:
         super().__init__(loop, options)
-        self._allowed_ciphers = self._enc_algs
+        self._allowed_ciphers, self._timings = self._enc_algs, timings
         self._offer_timer: asyncio.TimerHandle | None = None
 
     def _recv_version(self) -> bool:
@@ -71,7 +70,7 @@ class GcmPreferringConnection(NegotiatingConnection):
                 _, _, incoming, outgoing = (packet.get_namelist() for _ in range(4))
                 self._enc_algs = ciphers_to_offer(self._allowed_ciphers, incoming, outgoing)
             elif self._is_nearby():
-                self._offer_timer = self._loop.call_later(MAX_WAIT_S, self._send_full_offer)
+                self._offer_timer = self._loop.call_later(self._timings.ssh_offer_wait_s, self._send_full_offer)
                 return
         if self._offer_timer is not None:
             self._offer_timer.cancel()
@@ -83,7 +82,7 @@ class GcmPreferringConnection(NegotiatingConnection):
             self._kexinit_sent = True
 
     def _is_nearby(self) -> bool:
-        """Returns whether the TCP peer is nearby. Behind a relay or proxy, only MAX_WAIT_S limits the delay."""
+        """Returns whether the TCP peer is nearby. Behind a relay or proxy, only `ssh_offer_wait_s` limits the delay."""
         if self._transport is None:
             return False
         try:
@@ -91,4 +90,5 @@ class GcmPreferringConnection(NegotiatingConnection):
                 socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP_US.size)
         except OSError:
             return False
-        return len(info) < _ROUND_TRIP_US.size or int(_ROUND_TRIP_US.unpack(info)[0]) < MAX_ROUND_TRIP_S * 1e6
+        limit_us = self._timings.ssh_nearby_round_trip_s * 1e6
+        return len(info) < _ROUND_TRIP_US.size or int(_ROUND_TRIP_US.unpack(info)[0]) < limit_us

@@ -97,9 +97,9 @@ def test_a_long_line_ends_the_connection(ftp):
 
 
 def test_floods_and_clients_that_never_read_or_log_in_are_disconnected(tmp_path):
-    changes = ("from raftmft.protocols.ftp import limits\n"
-               "limits.REPLY_LIMIT_S, limits.IDLE_COMMANDS_PERIOD_S, limits.MAX_IDLE_COMMANDS = 0.1, 1e9, 50")
-    with FakeNode(tmp_path, ftp=True, changes=changes) as node:
+    changes = "from raftmft.protocols.ftp import limits; limits.MAX_IDLE_COMMANDS = 50"
+    timings = {"ftp_reply_limit_s": 0.1, "ftp_idle_commands_period_s": 1e9}
+    with FakeNode(tmp_path, ftp=True, changes=changes, timings=timings) as node:
         with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as ftp:
             ftp.tell("SIZE a", *["NOOP"] * 100)
             assert [reply[:3] for reply in ftp.rest()] == ["550", *["200"] * 50, "421"]
@@ -156,8 +156,7 @@ def test_a_killed_session_gets_the_reason_and_keeps_its_partial_upload(node, ftp
 
 
 def test_a_drain_ends_idle_sessions_and_waits_for_a_transfer(tmp_path):
-    changes = "from raftmft.protocols.ftp import limits\nlimits.ACTIVE_S = 0"
-    with FakeNode(tmp_path, ftp=True, changes=changes) as node, ThreadPoolExecutor(1) as pool:
+    with FakeNode(tmp_path, ftp=True, timings={"ftp_active_s": 0}) as node, ThreadPoolExecutor(1) as pool:
         idle, busy = (connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") for _ in range(2))
         with idle, busy, busy.transfercmd("STOR late") as data:
             drained = pool.submit(node.ask, Drain(600))

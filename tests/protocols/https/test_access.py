@@ -11,7 +11,7 @@ from raftmft.core.identity.credentials.api_key_format import render_api_key
 from raftmft.core.outcome import Code
 from raftmft.files.errors import FileError, Refused
 from raftmft.node.runtime.errors import Rejected
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import Client, WorkerTimings
 from raftmft.protocols.https.access import Access, Credential, pool
 from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.http.messages import HttpError
@@ -151,7 +151,7 @@ async def test_an_idle_or_old_session_ends_after_its_requests(site, limit):
     site.valid_s = 0.0
     task, finish = await site.upload(b"/a", b"data")
     old = site.live()[0]
-    limit("IDLE_S", 0.01)
+    site.node.connections.timings = WorkerTimings(https_idle_s=0.01)
     assert await site.session() != old
     while site.live() != [old]:
         await asyncio.sleep(0.01)

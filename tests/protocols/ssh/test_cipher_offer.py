@@ -16,7 +16,7 @@ from raftmft.protocols.ssh.options import PROFILES
 from tests.support.worker.fake_node import FakeNode, random_file
 
 GCM128, GCM256 = b"aes128-gcm@openssh.com", b"aes256-gcm@openssh.com"
-PATIENT = "from raftmft.protocols.ssh import cipher_offer as c; c.MAX_WAIT_S = c.MAX_ROUND_TRIP_S = 3600\n"
+PATIENT = {"ssh_offer_wait_s": 3600, "ssh_nearby_round_trip_s": 3600}
 EARLY_REKEY = "import asyncssh.connection as c; c._DEFAULT_REKEY_BYTES = 1 << 19\n"
 
 
@@ -41,7 +41,7 @@ def test_the_offer_is_narrowed_only_to_listed_ciphers_that_are_as_strong(profile
 
 def test_openssh_keeps_gcm_whoever_rekeys_and_no_other_client_is_waited_for(tmp_path: Path) -> None:
     data = random_file(tmp_path / "sent", 3_000_000)
-    with FakeNode(tmp_path, changes=PATIENT + EARLY_REKEY) as node:
+    with FakeNode(tmp_path, changes=EARLY_REKEY, timings=PATIENT) as node:
         for batch, limit in ((f"put {tmp_path}/sent f\n", "700K"), (f"get f {tmp_path}/back\n", "1G")):
             log = node.sftp(batch, "-v", "-c", f"aes128-ctr,{GCM128.decode()}", "-o", f"RekeyLimit={limit}").stderr
             assert log.count(b"client->server cipher: ") == log.count(b"client->server cipher: " + GCM128) > 1

@@ -101,6 +101,8 @@ def _check(path: str) -> None:
     at_run_time |= {default for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
                     and name.lower() in [one.arg for one in node.args.args + node.args.kwonlyargs]
                     for default in node.args.defaults + node.args.kw_defaults}
+    at_run_time |= {node.value for node in ast.walk(tree)  # the default of a dataclass's field
+                    if isinstance(node, ast.AnnAssign) and getattr(node.target, "id", "") == name.lower()}
     at_import = [node.lineno for node in ast.walk(tree) if isinstance(node, ast.Name) and node.id == name
                  and isinstance(node.ctx, ast.Load) and node not in at_run_time]
     assert not at_import, f"{path} is read at import (line {at_import[0]}); read it where it is used"

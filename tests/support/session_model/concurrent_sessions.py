@@ -20,8 +20,7 @@ from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.write import checkpoint
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.worker import connections
-from tests.support.session_model.seeds import EAGER, Report
+from tests.support.session_model.seeds import EAGER, EAGER_TIMINGS, Report
 from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import Status, s
 
@@ -38,7 +37,7 @@ SAYS_NO_MORE = ("internal", "malformed", "damaged", "wrong length", "cannot be f
 def run_storm(seed: int, operations: int) -> Report:
     """So many operations of each session."""
     folder = Path(tempfile.mkdtemp(prefix="table"))
-    with mock.patch.multiple(checkpoint, **EAGER), mock.patch.object(connections, "TICK_S", 0.002):
+    with mock.patch.multiple(checkpoint, **EAGER):
         try:
             return asyncio.run(_run(seed, operations, folder))
         finally:
@@ -46,7 +45,7 @@ def run_storm(seed: int, operations: int) -> Report:
 
 
 async def _run(seed: int, operations: int, folder: Path) -> Report:
-    cluster, report = TwoNodes(folder, ["ann"]), Report(seed)
+    cluster, report = TwoNodes(folder, ["ann"], timings=EAGER_TIMINGS), Report(seed)
     cluster.delays = random.Random(seed)
     ticks = [asyncio.create_task(node.connections.tick()) for node in cluster.nodes]
     try:

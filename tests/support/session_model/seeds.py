@@ -11,21 +11,23 @@ from pathlib import Path
 from unittest import mock
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.files import closing
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
-from raftmft.worker import connections
+from raftmft.files.write.checkpoint import CheckpointTimings
+from raftmft.protocols.host import WorkerTimings
 from tests.support.session_model.entities import Handle, Session
 from tests.support.session_model.model import Model
 from tests.support.session_model.play import Actor, Play, Synced
 from tests.support.session_model.world import Client, TwoNodes
+from tests.support.worker.worker_changes import HANG_LIMIT_S
 
 WHO = (("w", "ann", 0), ("o", "ann", 1), ("u", "bob", 1))
 """The three sessions: name, user, node. w and o are of one user."""
 
-NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62, "EVERY_S": 1e9, "LATE_S": 1e9}
-EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MAX_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA, "EVERY_S": 0.004,
-         "LATE_S": 0.007}
+NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62}
+EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MAX_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA}
+NEVER_TIMINGS = WorkerTimings(CheckpointTimings(every_s=1e9, late_s=1e9, last_s=HANG_LIMIT_S))
+EAGER_TIMINGS = WorkerTimings(CheckpointTimings(every_s=0.004, late_s=0.007, last_s=HANG_LIMIT_S), tick_s=0.002)
 
 
 @dataclass
@@ -43,17 +45,17 @@ def run_seed(seed: int, steps: int) -> Report:
     inline uploads.
     """
     folder = Path(tempfile.mkdtemp(prefix="table"))
-    pace = EAGER if seed % 2 else NEVER
-    with (mock.patch.multiple(checkpoint, **pace), mock.patch.object(connections, "TICK_S", 0.002),
-          mock.patch.object(closing, "LAST_CHECKPOINT_S", 120.0)):  # a slow disk must not change any answer
+    sizes, timings = (EAGER, EAGER_TIMINGS) if seed % 2 else (NEVER, NEVER_TIMINGS)
+    with mock.patch.multiple(checkpoint, **sizes):
         try:
-            return asyncio.run(_run(seed, steps, folder))
+            return asyncio.run(_run(seed, steps, folder, timings))
         finally:
             shutil.rmtree(folder)
 
 
-async def _run(seed: int, steps: int, folder: Path) -> Report:
-    cluster, model = TwoNodes(folder, ["ann", "bob"], is_inline=seed % 3 != 2), Model(["ann", "bob"])
+async def _run(seed: int, steps: int, folder: Path, timings: WorkerTimings) -> Report:
+    cluster = TwoNodes(folder, ["ann", "bob"], is_inline=seed % 3 != 2, timings=timings)
+    model = Model(["ann", "bob"])
     actors: list[Actor] = []
     for name, user, node in WHO:
         actors.append(_Actor(name, Session(user), cluster, node, await cluster.login(user, node)))

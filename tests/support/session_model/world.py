@@ -20,11 +20,13 @@ from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.user_session import UserSession
+from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
+from raftmft.protocols.host import WorkerTimings
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
@@ -44,17 +46,21 @@ from raftmft.worker.connections import Connections
 from tests.support.core.machine_world import World
 from tests.support.node.serving import CallbackEpoch, served
 from tests.support.worker.raw_client import RawSftp, Status
+from tests.support.worker.worker_changes import HANG_LIMIT_S
 
 SEGMENT_BYTES = 64 << 20
+PATIENT = WorkerTimings(CheckpointTimings(last_s=HANG_LIMIT_S))
+"""A slow disk does not cost an upload its last checkpoint."""
 
 
 class TwoNodes:
     """A cluster of two nodes in `folder`. `login` gives sessions; `close` ends it."""
 
-    def __init__(self, folder: Path, users: list[str], *, is_inline: bool = False) -> None:
+    def __init__(self, folder: Path, users: list[str], *, is_inline: bool = False,
+                 timings: WorkerTimings = PATIENT) -> None:
         self.world = World(folder / "state.db")
         self.world.rise()
-        self.is_inline = is_inline
+        self.is_inline, self.timings = is_inline, timings
         for user in users:
             self.world.user(user)
         self.delays: random.Random | None = None
@@ -117,7 +123,7 @@ class Node:
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
         self.writer = ChunkWriter(link, str(self.store), "w0", SEGMENT_BYTES, _broken, keys)
         self.reader = ChunkReader(link, str(self.store), keys)
-        self.connections = Connections(link, self.writer, self.reader, 8)
+        self.connections = Connections(link, self.writer, self.reader, 8, cluster.timings)
         self.connections.inline.is_on = cluster.is_inline
 
     async def login(self, user: str, number: int = 0) -> Client:

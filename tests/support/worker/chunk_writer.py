@@ -12,6 +12,7 @@ from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.buffers import Budget
+from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.upload import Upload
 from raftmft.store.errors import StoreBroken, StoreFull
@@ -118,5 +119,5 @@ def make(account: Account, folder: Path, broken: list[str], *, window: int = 4) 
     writer = ChunkWriter(link, str(folder), "other", 64 << 20, broken.append)
     writer._segments = account  # type: ignore[assignment]
     begun = Begun(1, 0, 0o100644, Base(0, EMPTY, []))
-    return Upload(link, writer, ChunkReader(link, str(folder)), Budget(3), 1, begun, window=window,
+    return Upload(link, writer, ChunkReader(link, str(folder)), Budget(3), 1, begun, CheckpointTimings(), window=window,
                   is_append=False, is_truncated=True)

@@ -95,7 +95,7 @@ class File:
 
 class FakeNode:
     """Starts a worker in `folder`; `close` ends it. Users: anna and bert, each with a password and a key. `changes` is
-    Python that the worker's process does first: to make its constants smaller.
+    Python that the worker's process does first: to make its limits smaller. `timings` has fields of WorkerTimings.
 
     Time alone makes a checkpoint due only with `timed_checkpoints`. With `manual_clock`, keepalives and idle times
     follow `advance`. With `new_interpreter` the worker is not a fork, so that its memory can be measured. With `ftp`,
@@ -104,7 +104,8 @@ class FakeNode:
 
     def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 120, keepalive_s: float = 0,
                  changes: str = "", timed_checkpoints: bool = False, manual_clock: bool = False,
-                 new_interpreter: bool = False, ftp: bool | dict[str, Any] = False) -> None:
+                 new_interpreter: bool = False, ftp: bool | dict[str, Any] = False,
+                 timings: dict[str, float] | None = None) -> None:
         self.keepalive_s = keepalive_s
         self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
         self.log: list[tuple[str, Any]] = []
@@ -156,10 +157,10 @@ class FakeNode:
         self.clock_s = 0.0
         self.advance(0)
         prelude = "\n".join([
-            "from tests.support.worker.worker_changes import *", "lengthen_deadlines()", "report_load_at_each_tick()",
-            f"record_disconnects({str(self._disconnects)!r})",
-            "" if timed_checkpoints else "disable_timed_checkpoints()",
-            f"use_manual_clock({str(self._clock)!r})" if manual_clock else "", changes])
+            "from tests.support.worker.worker_changes import *", f"record_disconnects({str(self._disconnects)!r})",
+            f"use_manual_clock({str(self._clock)!r})" if manual_clock else "", changes,
+            f"from {forked.WORKER_MODULE} import main",
+            f"raise SystemExit(main(timings=timings_for_tests({timed_checkpoints=}, **{timings or {}})))"])
         self._is_new_interpreter = new_interpreter
         self.process = self._start_worker(prelude, link_there.fileno(), handover_there.fileno())
         link_there.close()
@@ -173,8 +174,7 @@ class FakeNode:
         arguments = ["--link-fd", str(link_fd), "--handover-fd", str(handover_fd)]
         options: dict[str, Any] = {"pass_fds": (link_fd, handover_fd), "stdin": subprocess.DEVNULL}
         if self._is_new_interpreter:
-            program = f"{prelude}\nfrom {forked.WORKER_MODULE} import main\nraise SystemExit(main())"
-            return subprocess.Popen([sys.executable, "-c", program, *arguments], **options)
+            return subprocess.Popen([sys.executable, "-c", prelude, *arguments], **options)
         return forked.popen([sys.executable, "-m", forked.WORKER_MODULE, *arguments], prelude=prelude, **options)
 
     def __enter__(self) -> FakeNode:

@@ -2,36 +2,43 @@
 
 from __future__ import annotations
 
+import itertools
+import logging
 import math
 import time
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from asyncssh.connection import SSHConnection
 
-from raftmft.files import closing
-from raftmft.files.write import checkpoint
+from raftmft.files.write.checkpoint import CheckpointTimings
+from raftmft.logs.rate_limit import PERIOD_S, LimitedLog
+from raftmft.protocols import tls_failures
+from raftmft.protocols.host import WorkerTimings
 from raftmft.protocols.ssh import server
 from raftmft.protocols.ssh.sftp import engine
-from raftmft.worker import connections
 
 HANG_LIMIT_S = 120.0
 CLOCK_POLL_S = 0.005
 
 
-def lengthen_deadlines() -> None:
-    """A slow disk does not cost a session its last checkpoint."""
-    closing.LAST_CHECKPOINT_S = connections.KILL_LIMIT_S = HANG_LIMIT_S
+def timings_for_tests(*, timed_checkpoints: bool, **fields: float) -> WorkerTimings:
+    """A slow disk does not cost a session its last checkpoint, and the load is reported at each tick.
+
+    With `timed_checkpoints`, an upload that happens to last a second stores its tail once more, and leaves a partial.
+    """
+    checkpoints = CheckpointTimings(last_s=HANG_LIMIT_S)
+    if not timed_checkpoints:
+        checkpoints = replace(checkpoints, every_s=math.inf, late_s=math.inf)
+    return replace(WorkerTimings(checkpoints, kill_limit_s=HANG_LIMIT_S, load_every_s=0), **fields)
 
 
-def report_load_at_each_tick() -> None:
-    connections.LOAD_EVERY_S = 0.0
-
-
-def disable_timed_checkpoints() -> None:
-    """Otherwise an upload that happens to last a second would store its tail once more, and leave a partial."""
-    checkpoint.EVERY_S = checkpoint.LATE_S = math.inf
+def log_each_tls_failure() -> None:
+    """Gives the rate limiters a clock on which a whole period passes between two failures."""
+    log = logging.getLogger(tls_failures.__name__)
+    tls_failures._logs.default_factory = lambda: LimitedLog(log, clock=itertools.count(0, PERIOD_S).__next__)
 
 
 def record_disconnects(path: str) -> None:

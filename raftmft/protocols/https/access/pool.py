@@ -27,7 +27,6 @@ from raftmft.protocols.host import Client, Host
 from raftmft.protocols.https.access.credentials import Credential
 from raftmft.wire.worker.https_logins import UNAVAILABLE, ConfirmLogin, HttpsLogin, LogInByCredential
 
-IDLE_S = 30.0
 GRACE_S = 2.0
 """How long a request without an open file may continue after its session was disconnected. It may be the one that has
 revoked its own credential, and is about to report that.
@@ -53,7 +52,7 @@ class PooledSession:
         """Whether the session accepts new requests."""
         self._running: dict[FileSession, Callable[[], None]] = {}
         self._used_s = time.monotonic()
-        self._timer = asyncio.get_running_loop().call_later(IDLE_S, self._retire_if_idle)
+        self._timer = asyncio.get_running_loop().call_later(host.timings.https_idle_s, self._retire_if_idle)
         self._is_disconnected = False
         host.connected(self)
         host.logged_in(self)
@@ -105,7 +104,7 @@ class PooledSession:
             self._running[files]()
 
     def _retire_if_idle(self) -> None:
-        left_s = IDLE_S if self._running else self._used_s + IDLE_S - time.monotonic()
+        left_s = self._host.timings.https_idle_s - (0 if self._running else time.monotonic() - self._used_s)
         if left_s > 0:
             self._timer = asyncio.get_running_loop().call_later(left_s, self._retire_if_idle)
         else:

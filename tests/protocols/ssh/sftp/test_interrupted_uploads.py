@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.files import closing
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.attrs import encode_attrs
@@ -25,9 +24,7 @@ PACKETS = PIECES + 3
 
 @pytest.mark.parametrize("is_answered", [True, False])
 @pytest.mark.parametrize("old", [OLD, None])
-def test_each_packet(tmp_path: Path, old: bytes | None, is_answered: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(closing, "LAST_CHECKPOINT_S", 120.0)  # a slow disk must not cost the last checkpoint
-
+def test_each_packet(tmp_path: Path, old: bytes | None, is_answered: bool) -> None:
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["anna"])
         other = await cluster.login("anna", 1)
