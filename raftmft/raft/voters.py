@@ -72,7 +72,9 @@ class _Cost(NamedTuple):
 class VoterPolicy:
     """Observes the members on the leader, and plans promotions and demotions. Call `plan` several times per FRESH_S."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, replace_after_s: float = REPLACE_AFTER_S, stable_s: float = STABLE_S,
+                 probation_s: float = PROBATION_S) -> None:
+        self._replace_after_s, self._stable_s, self._probation_s = replace_after_s, stable_s, probation_s
         self._term, self._leads_since_s = 0, 0.0
         self._commits: deque[tuple[float, int]] = deque()
         self._caught_up_since_s: dict[str, float] = {}
@@ -90,9 +92,9 @@ class VoterPolicy:
         everyone = tuple(members)
         voters = frozenset(member.id for member in members).intersection(status.configuration.voters)
         ready = frozenset(self._caught_up_since_s).intersection(status.configuration.learners)
-        failed = frozenset(m for m, since_s in self._behind_since_s.items() if now_s - since_s >= REPLACE_AFTER_S)
+        failed = frozenset(m for m, since_s in self._behind_since_s.items() if now_s - since_s >= self._replace_after_s)
         stable = frozenset(m for m, since_s in self._caught_up_since_s.items()
-                           if now_s - since_s >= (PROBATION_S if m in self._on_probation else STABLE_S))
+                           if now_s - since_s >= (self._probation_s if m in self._on_probation else self._stable_s))
         self._on_probation = (self._on_probation | failed) - stable
         nominee = self._nominee if now_s < self._nominated_until_s else ""
         replaceable = voters - {status.member, nominee}

@@ -23,9 +23,7 @@ SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
 MAX_SECONDS = 240.0
 SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
          (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10,
-         (voters, "CAUGHT_UP_ENTRIES"): 5, (voters, "REPLACE_AFTER_S"): 1.0, (voters, "STABLE_S"): 0.5,
-         (voters, "PROBATION_S"): 3.0,
-         (stamped, "ROUTINE"): stamped.prefixes([NoOp, UserSet])}
+         (voters, "CAUGHT_UP_ENTRIES"): 5, (stamped, "ROUTINE"): stamped.prefixes([NoOp, UserSet])}
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
 between snapshots, bytes of log that are kept though a snapshot has them. The clients' writes count as file traffic.
 """

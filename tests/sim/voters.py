@@ -47,7 +47,7 @@ class VoterDuties:
 
     def __init__(self, cluster: Cluster, voting: Voting, replica: Replica) -> None:
         self._cluster, self._voting, self._replica = cluster, voting, replica
-        self._policy, self._plan_at = VoterPolicy(), 0.0
+        self._policy, self._plan_at = VoterPolicy(replace_after_s=1.0, stable_s=0.5, probation_s=3.0), 0.0
         self._commits: deque[tuple[float, int]] = deque()
         self._old_commit = self._checked_commit = 0
 
