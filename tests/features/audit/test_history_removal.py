@@ -36,7 +36,7 @@ from tests.support.node.api_world import NOW_MS, Client
 from tests.support.node.indexed_node import LIST, Node
 
 KEEPERS = ("admin token one", "admin token two")
-HOUR_S, YEAR_MS = 3600, 365 * 86_400_000
+DAY_S, YEAR_MS = 86_400, 365 * 86_400_000
 
 
 class Site(Node):
@@ -86,13 +86,13 @@ class Site(Node):
         opened = self.ok(c.OpenRead(self.ann, (name.encode(),)))
         self.ok(c.ReadReport(((self.ann, opened["open"], 1, 1, CLOSED, ((0, 1),)),)))
 
-    def approve(self, hours=2):
+    def approve(self, days=2):
         for keeper in KEEPERS:
-            self.ok(c.ConfigSet(DELETE_AFTER_KEY, str(hours * HOUR_S), keeper))
+            self.ok(c.ConfigSet(DELETE_AFTER_KEY, str(days * DAY_S), keeper))
 
-    def wait(self, hours):
+    def wait(self, days):
         self.ok(c.AuditTick())
-        for _ in range(round(6 * hours)):
+        for _ in range(round(144 * days)):
             self.now_ms += 600_000
             self.ok(c.AuditTick())
 
@@ -119,7 +119,6 @@ class Site(Node):
 @pytest.fixture
 def site(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(audit_expiry, "DELAY_MS", 1000 * HOUR_S)
     monkeypatch.setattr(blocks, "BLOCK_RECORDS", 8)
     monkeypatch.setattr(terms, "MAX_RECORDS", 16)
     return Site(tmp_path / "node").serve_commands(monkeypatch)
@@ -146,8 +145,8 @@ async def test_only_two_keepers_set_or_shorten_the_period_and_anyone_extends_it(
     assert not site.tries_removal()
     site.approve()
     assert "two keepers" in (await site.api.refused("POST", "/api/v1/apply", document("1h")))[1]
-    assert str((await site.api.get("/api/v1/export"))["options"][DELETE_AFTER_KEY]) == "7200"
-    for period, seconds in (("2h", 7200), ("1d", 86_400), ("off", 0)):
+    assert str((await site.api.get("/api/v1/export"))["options"][DELETE_AFTER_KEY]) == "172800"
+    for period, seconds in (("2d", 172_800), ("3d", 259_200), ("off", 0)):
         await site.api.do("POST", "/api/v1/apply", document(period))
         assert site.machine.audit_expiry.period_s == seconds
 
@@ -197,7 +196,7 @@ def test_the_rest_verifies_and_a_further_truncation_does_not(site, monkeypatch):
     run("checkpoint", "before")
     removed = trio.run(site.expire)
     assert removed.records.bit_count() > 1 and not site.machine.audit.packs()
-    assert run("query --kind retention").stdout.count("older than 2h, approved by token:one and token:two") > 1
+    assert run("query --kind retention").stdout.count("older than 2d, approved by token:one and token:two") > 1
     run("checkpoint", "after")
     assert removed.notice in run("export --file all").stderr and removed.notice in run("query").stderr
     assert not run(f"query --after {removed.last}").stderr

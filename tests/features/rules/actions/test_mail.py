@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from raftmft.core.names import text_of
 from raftmft.features.rules.actions import mail
@@ -98,10 +99,18 @@ async def test_progress_has_space_for_the_longest_addresses_and_replies(listen: 
     assert post.asked == ["450@b"]
 
 
-async def test_saving_progress_is_retried_and_its_failure_reported(listen: Any,
-                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mail, "SAVE_AGAIN_S", 0)
+async def test_saving_progress_is_retried_and_its_failure_reported(listen: Any, nursery: trio.Nursery,
+                                                                   mock_clock: trio.testing.MockClock) -> None:
+    async def end_the_pause() -> None:
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(mail.SAVE_AGAIN_S)
+
+    async def save(progress: str) -> None:
+        nursery.start_soon(end_the_pause)
+        await Post.save(post, progress)
+
     post = Post(listen)
+    post.save = save
     post.failing_saves = mail.MAX_SAVE_ATTEMPTS + 1
     failure = await post.failure(to="250@b, 550@b")
     assert failure.final and "may send duplicates" in str(failure)
