@@ -23,10 +23,8 @@ Resolve = Callable[[str, int], list[str]]
 """Returns the IP addresses that may be dialed for a host and port. Raises RaftmftError to refuse the host."""
 
 MAX_ADDRESSES = 8
-NEXT_ADDRESS_S = 3.0
-"""The time for an address if the host has another one."""
-CONNECT_LIMIT_S = 10.0
-"""The time for the last address."""
+LIMITS_S = (3.0, 10.0)
+"""The time for an address if the host has another one, and the time for the last address."""
 KEEPALIVE_S = 30
 """Firewalls forget idle connections, such as FTP's control connection during a long transfer."""
 
@@ -49,10 +47,10 @@ def addresses_of(host: str, port: int, resolve: Resolve | None) -> list[str]:
     return found
 
 
-def attempts(addresses: Sequence[str]) -> list[tuple[str, float]]:
+def attempts(addresses: Sequence[str], limits_s: tuple[float, float] = LIMITS_S) -> list[tuple[str, float]]:
     """Returns the addresses to try in turn, each with its time limit. There must be at least one."""
     *others, last = addresses[:MAX_ADDRESSES]
-    return [*((address, NEXT_ADDRESS_S) for address in others), (last, CONNECT_LIMIT_S)]
+    return [*((address, limits_s[0]) for address in others), (last, limits_s[1])]
 
 
 def new_socket(address: str, kind: type[S]) -> S:
@@ -68,7 +66,8 @@ def new_socket(address: str, kind: type[S]) -> S:
 
 
 def connect(addresses: Sequence[str], port: int,
-            finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock) -> socket.socket:
+            finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock, *,
+            limits_s: tuple[float, float] = LIMITS_S) -> socket.socket:
     """Connects to the first address that answers. Raises the OSError of the last one.
 
     `finish` gets the connection and its address, and may add TLS. If it raises OSError, the next address is tried.
@@ -78,12 +77,12 @@ def connect(addresses: Sequence[str], port: int,
             sock = on_failure.enter_context(new_socket(address, socket.socket))
             sock.settimeout(limit_s)
             sock.connect((address, port))
-            sock.settimeout(CONNECT_LIMIT_S)
+            sock.settimeout(limits_s[1])
             finished = finish(sock, address)
             on_failure.pop_all()
         return finished
 
-    *others, last = attempts(addresses)
+    *others, last = attempts(addresses, limits_s)
     for other in others:
         with suppress(OSError):
             return attempt(*other)

@@ -16,7 +16,8 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from dataclasses import asdict, dataclass, replace
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 
 from blake3 import blake3
@@ -30,8 +31,6 @@ READ_BACK_SHARE = 1 / 6
 """The share of the action's timeout after which the saved progress replaces reading back."""
 FIRST_CHECKPOINT_BYTES = 1 << 20
 CHECKPOINT_EVERY_S = 60
-RENAME_PAUSES_S = (0.3, 1.5)
-"""A rename that fails without a specific status is repeated after these pauses: a virus scanner may lock the file."""
 MAX_PATH_CHARACTERS = 60
 EMPTY_DIGEST = blake3().hexdigest()
 
@@ -60,6 +59,8 @@ class Task:
     scope: str
     progress: str
     timeout_s: float
+    rename_pauses_s: Sequence[float] = field(default=(0.3, 1.5), kw_only=True)
+    """A rename that fails without a specific status is repeated after these pauses: a scanner may lock the file."""
 
 
 class Stage(StrEnum):

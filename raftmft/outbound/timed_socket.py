@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from raftmft.outbound import network
 from raftmft.outbound.network import Buffer
 
 MIN_BYTES_PER_S = 4 << 10
@@ -21,15 +20,15 @@ MIN_BYTES_PER_S = 4 << 10
 class TimedSocket(io.RawIOBase):
     """Has the methods that http.client and ftplib use. They raise OSError, which includes TimeoutError."""
 
-    def __init__(self, sock: socket.socket) -> None:
-        self.socket = sock
+    def __init__(self, sock: socket.socket, stall_limit_s: float) -> None:
+        self.socket, self._stall_limit_s = sock, stall_limit_s
         self._stall_s = 0.0
         self._budget_s = 0.0
         self._allowed_bytes = 0.0
 
     def begin(self, max_received_bytes: float, stall_s: float | None = None) -> None:
-        """Starts new budgets. The time budget never exceeds `stall_s`, which is STALL_LIMIT_S by default."""
-        self._stall_s = self._budget_s = stall_s or network.STALL_LIMIT_S
+        """Starts new budgets. The time budget never exceeds `stall_s`, which is `stall_limit_s` by default."""
+        self._stall_s = self._budget_s = stall_s or self._stall_limit_s
         self._allowed_bytes = max_received_bytes
 
     def sendall(self, data: Buffer) -> None:

@@ -18,9 +18,8 @@ OPEN, CLOSED, SILENT = "127.0.0.1", "127.0.0.2", "127.0.0.3"
 
 
 @pytest.fixture
-def port(monkeypatch):
+def port():
     """A port that accepts connections at OPEN, refuses them at CLOSED, and ignores them at SILENT."""
-    monkeypatch.setattr(dialer, "NEXT_ADDRESS_S", 0.05)
     with ExitStack() as stack:
         number = stack.enter_context(socket.create_server((OPEN, 0))).getsockname()[1]
         stack.enter_context(socket.socket()).bind((CLOSED, number))
@@ -29,15 +28,19 @@ def port(monkeypatch):
         yield number
 
 
+def limits_for(addresses):
+    return 0.05, 0.05 if addresses[-1] == SILENT else 60
+
+
 async def blocking(addresses, port):
     try:
-        return dialer.connect(addresses, port)
+        return dialer.connect(addresses, port, limits_s=limits_for(addresses))
     except OSError as error:
         raise Failed(dialer.why_unreachable(f"host:{port}", error)) from None
 
 
 async def in_the_node(addresses, port):
-    return (await allowed_addresses.dial("host", port, addresses)).socket
+    return (await allowed_addresses.dial("host", port, addresses, limits_s=limits_for(addresses))).socket
 
 
 @pytest.mark.parametrize("dial", [blocking, in_the_node])
@@ -51,8 +54,7 @@ async def test_the_first_address_that_answers_is_used_with_keepalive(dial, port)
 @pytest.mark.parametrize("addresses, cause", [
     ([SILENT, CLOSED], "refuses the connection"), ([CLOSED, SILENT], "does not answer"),
     ([CLOSED] * dialer.MAX_ADDRESSES + [OPEN], "refuses the connection")])
-async def test_the_failure_of_the_last_address_is_reported(dial, addresses, cause, port, monkeypatch):
-    monkeypatch.setattr(dialer, "CONNECT_LIMIT_S", 0.05 if addresses[-1] == SILENT else 60)
+async def test_the_failure_of_the_last_address_is_reported(dial, addresses, cause, port):
     with pytest.raises(Failed, match=f"^host:{port} {cause}; check"):
         await dial(addresses, port)
 

@@ -10,7 +10,6 @@ from dataclasses import replace
 
 import pytest
 
-from raftmft.outbound import network
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, Remote, RemoteError, Step
 from raftmft.outbound.remote.clients import connect
@@ -213,7 +212,7 @@ def test_an_endless_or_dripping_listing_is_cut_off(server: ScriptedServer, remot
     server.script["MLSD"] = endless
     monkeypatch.setattr(checks, "MAX_LISTING_BYTES", 1 << 20)
     if pause_s:
-        monkeypatch.setattr(network, "STALL_LIMIT_S", 0.3)
+        remote._control._endpoint = replace(server.endpoint, stall_limit_s=0.3)  # only for data connections
     with pytest.raises(RemoteError, match=cause) as failure:
         list(remote.entries(b""))
     assert failure.value.step == Step.LIST

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from raftmft.features.connections.probe import probe
-from raftmft.outbound.remote import ftps_control
 from raftmft.outbound.remote import probe as probing
 from raftmft.outbound.remote.endpoint import Endpoint
 from tests.support.partners.directories import BucketPartner, DirectoryPartner, Partner, on_minio
@@ -66,19 +65,17 @@ def test_a_closed_port(each_partner: Partner, closed_port: int) -> None:
 
 
 def test_a_port_of_another_protocol(sftp_partner: Partner, ftps_partner: Partner, implicit_ftps_partner: Partner,
-                                    s3_partner: Partner, monkeypatch: pytest.MonkeyPatch) -> None:
-    sftp, explicit, implicit, s3 = (partner.endpoint for partner in (sftp_partner, ftps_partner, implicit_ftps_partner,
-                                                                     s3_partner))
-    monkeypatch.setattr("raftmft.outbound.remote.dialing.MAX_PEEK_S", 60)
+                                    s3_partner: Partner) -> None:
+    sftp, explicit, implicit, s3 = (replace(partner.endpoint, peek_limit_s=60)
+                                    for partner in (sftp_partner, ftps_partner, implicit_ftps_partner, s3_partner))
     for endpoint in (explicit, implicit, s3):
         fails(endpoint, "handshake", "is an SSH server; use sftp://", port=sftp.port)
     fails(sftp, "handshake", "is an FTP server; use ftps://", port=explicit.port)
     fails(implicit, "handshake", "use explicit TLS", port=explicit.port)
-    monkeypatch.setattr("raftmft.outbound.remote.dialing.MAX_PEEK_S", 0.01)
-    monkeypatch.setattr(ftps_control, "MAX_GREETING_S", 0.01)
-    fails(explicit, "handshake", "whether the server uses implicit TLS", port=implicit.port)
-    fails(s3, "handshake", "does not use TLS; check the port, or write http://", uses_tls=True, ca=CA_PEM)
-    fails(sftp, "handshake", "check that this is an SFTP server", port=s3.port)
+    fails(explicit, "handshake", "whether the server uses implicit TLS", port=implicit.port, greeting_limit_s=0.01)
+    fails(s3, "handshake", "does not use TLS; check the port, or write http://", uses_tls=True, ca=CA_PEM,
+          peek_limit_s=0.01)
+    fails(sftp, "handshake", "check that this is an SFTP server", port=s3.port, peek_limit_s=0.01)
 
 
 def test_an_unknown_host_key_is_shown_and_gets_no_login(sftp_partner: Partner, backup_sshd: Sshd) -> None:

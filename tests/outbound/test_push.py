@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from raftmft.outbound import network, push_link
+from raftmft.outbound import network
 from raftmft.outbound.push import s3
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.remote.base import RemoteError
@@ -33,7 +33,6 @@ TARGET = "/in/a.csv"
 @pytest.fixture(autouse=True)
 def small_parts_and_no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3, "MIN_PART_BYTES", PART_BYTES)
-    monkeypatch.setattr(push_link, "RENAME_PAUSES_S", (0,))
     monkeypatch.setattr(network, "sleep", lambda seconds: None)
 
 

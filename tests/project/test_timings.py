@@ -16,21 +16,6 @@ _TIMING = r"_?[A-Z][A-Z0-9_]*_M?S"
 _BY_NAME = re.compile(rf"""["'](?:raftmft[\w.]*\.)?({_TIMING})["']""")
 _ASSIGNED = re.compile(rf"\b[a-z_]\w*\.({_TIMING})(?=(?:, [\w.]+)* [-+*/]?= )")
 _KEYWORD = re.compile(rf"[(,] ?({_TIMING})=")
-EXCEPTIONS = {
-    # A rule of the state machine, which must be the same on all members and so cannot be a parameter.
-    "features/audit/test_history_removal.py": {"DELAY_MS"},
-    # Clients on real sockets, which are created several layers below the test.
-    "features/rules/actions/test_mail.py": {"SAVE_AGAIN_S"},
-    "outbound/test_dialer.py": {"CONNECT_LIMIT_S", "NEXT_ADDRESS_S"},
-    "outbound/test_ftps.py": {"STALL_LIMIT_S"},
-    "outbound/test_probe.py": {"MAX_GREETING_S", "MAX_PEEK_S"},
-    "outbound/test_push.py": {"RENAME_PAUSES_S"},
-    "repository/storage/test_s3.py": {"STALL_LIMIT_S"},
-    "repository/storage/test_sftp.py": {"STALL_LIMIT_S"},
-    # The simulation scales these together with the other bounds of Raft.
-    "sim/seeds.py": {"PROBATION_S", "REPLACE_AFTER_S", "STABLE_S"},
-}
-"""The patches that are still allowed, by file. Do not add to them."""
 
 
 def patched_in(source: str) -> set[str]:
@@ -52,4 +37,4 @@ def test_no_test_patches_a_timing_constant() -> None:
                  for name in re.findall(rf"\b{_TIMING}\b", path.read_text())}
     found = {str(path.relative_to(TESTS)): names for path in TESTS.rglob("*.py")
              if path != Path(__file__) and (names := patched_in(path.read_text()) & constants)}
-    assert found == EXCEPTIONS
+    assert not found

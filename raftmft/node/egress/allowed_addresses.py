@@ -96,10 +96,11 @@ async def connect(machine: Machine, settings: Settings, host: str, port: int) ->
     return await dial(host, port, await resolve(machine, settings, host, port))
 
 
-async def dial(host: str, port: int, addresses: Sequence[str]) -> trio.SocketStream:
+async def dial(host: str, port: int, addresses: Sequence[str], *,
+               limits_s: tuple[float, float] = dialer.LIMITS_S) -> trio.SocketStream:
     """Like `connect`, for addresses that have been checked or need no check."""
     failure: OSError = TimeoutError()
-    for address, limit_s in dialer.attempts(addresses):
+    for address, limit_s in dialer.attempts(addresses, limits_s):
         try:
             with ExitStack() as on_failure, trio.fail_after(limit_s):
                 sock = on_failure.enter_context(

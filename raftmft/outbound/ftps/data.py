@@ -26,11 +26,12 @@ class DataConnection:
     cannot take an interrupted upload for a complete one.
     """
 
-    def __init__(self, sock: socket.socket, context: ssl.SSLContext, host: str, session: ssl.SSLSession | None) -> None:
+    def __init__(self, sock: socket.socket, context: ssl.SSLContext, host: str, session: ssl.SSLSession | None,
+                 stall_limit_s: float) -> None:
         self.has_close_notify = False
         """Whether the server has ended its data with close_notify."""
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-        self._socket = TimedSocket(sock)
+        self._socket = TimedSocket(sock, stall_limit_s)
         self._socket.begin(math.inf)
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host, session=session)

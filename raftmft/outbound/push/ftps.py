@@ -211,7 +211,7 @@ class FtpsDelivery:
             raise
 
     async def _rename(self, temporary: bytes) -> None:
-        pauses = list(push_link.RENAME_PAUSES_S)
+        pauses = list(self._task.rename_pauses_s)
         while True:
             if not self._task.overwrite and (target := self._look_up_target()).entry:
                 return await self._accept_if_equal(target.entry, temporary)

@@ -14,7 +14,6 @@ from raftmft.outbound.remote.endpoint import S3, Endpoint
 from raftmft.text.addresses import address_text
 
 MAX_HANDSHAKE_S = 20.0
-MAX_PEEK_S = 2.0
 SSH_GREETING, FTP_GREETING = b"SSH-", b"220"
 _NOT_YET_VALID, _EXPIRED, _WRONG_NAME, _WRONG_ADDRESS = 9, 10, 62, 64  # OpenSSL's X509_V_ERR codes
 
@@ -38,9 +37,9 @@ def dial(endpoint: Endpoint, on_passed: OnPassed) -> socket.socket:
         raise RemoteError(Step.CONNECT, dialer.why_unreachable(server_of(endpoint), error)) from None
 
 
-def peek_greeting(sock: socket.socket) -> bytes:
+def peek_greeting(endpoint: Endpoint, sock: socket.socket) -> bytes:
     """Returns the first bytes that the server sends by itself, or b"". They remain unread."""
-    sock.settimeout(MAX_PEEK_S)
+    sock.settimeout(endpoint.peek_limit_s)
     with suppress(OSError):
         return sock.recv(len(SSH_GREETING), socket.MSG_PEEK)
     return b""
@@ -60,7 +59,7 @@ def other_protocol(endpoint: Endpoint, greeting: bytes, otherwise: str) -> Remot
 def greeting_of(endpoint: Endpoint) -> bytes:
     """Opens another connection to learn which protocol the server speaks. Returns b"" if that is not possible."""
     with suppress(RemoteError), dial(endpoint, lambda step, detail: None) as sock:
-        return peek_greeting(sock)
+        return peek_greeting(endpoint, sock)
     return b""
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.outbound.network import STALL_LIMIT_S
+
 SFTP, FTPS, S3 = "sftp", "ftps", "s3"
 KINDS = (SFTP, FTPS, S3)
 
@@ -46,6 +48,12 @@ class Endpoint:
     is_path_style: bool = True
     uses_tls: bool = True
     """S3: False for an http:// endpoint."""
+
+    stall_limit_s: float = STALL_LIMIT_S
+    peek_limit_s: float = 2.0
+    """How long to wait for the first bytes of a server that may speak another protocol."""
+    greeting_limit_s: float = 20.0
+    """FTPS: some servers first look up the client's name in DNS."""
 
     @property
     def client_modules(self) -> list[str]:

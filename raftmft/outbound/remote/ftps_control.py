@@ -28,8 +28,6 @@ from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.timed_socket import TimedSocket
 from raftmft.text.display import clipped
 
-MAX_GREETING_S = 20.0
-"""Some servers first look up the client's name in DNS."""
 MAX_REPLY_BYTES = 256 << 10
 MAX_COMMAND_BYTES = 4000
 MAX_PRELIMINARY_REPLIES = 16
@@ -68,9 +66,9 @@ class Refused(Exception):
 class _Framing(ftplib.FTP):
     """Reads lines that end only at LF, and never returns a part of one."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket, stall_limit_s: float) -> None:
         super().__init__(encoding="latin-1")
-        self.timed = TimedSocket(sock)
+        self.timed = TimedSocket(sock, stall_limit_s)
         self.sock = self.timed  # type: ignore[assignment]
         self.reader = io.BufferedReader(self.timed)
 
@@ -96,7 +94,7 @@ class Control:
         self._has_epsv = True
         self._used_s = time.monotonic()
         sock = dialing.dial(endpoint, on_passed)
-        self._framing = _Framing(sock)
+        self._framing = _Framing(sock, endpoint.stall_limit_s)
         try:
             with self._guarded():
                 self._address: str = sock.getpeername()[0]
@@ -194,7 +192,7 @@ class Control:
         """Ends the session without waiting for the server."""
         if not self.is_closed:
             with suppress(OSError):
-                self._framing.timed.begin(0, dialing.MAX_PEEK_S)
+                self._framing.timed.begin(0, self._endpoint.peek_limit_s)
                 self._framing.putcmd("QUIT")
         self.close()
 
@@ -235,14 +233,15 @@ class Control:
                 raise self.failure(f"the server does not offer TLS ({self.shown(reply)}), and plain FTP is never used; "
                                    "ask its operator to enable FTPS")
         # A new reader discards any plaintext that followed the reply.
-        self._framing = _Framing(self._trust.secure(self._framing.timed.socket, on_passed))
+        self._framing = _Framing(self._trust.secure(self._framing.timed.socket, on_passed),
+                                 self._endpoint.stall_limit_s)
         if self._endpoint.is_implicit_tls:
             self.step = Step.LOGIN
             self._read_greeting()
 
     def _read_greeting(self) -> None:
         endpoint = self._endpoint
-        self._framing.timed.begin(MAX_REPLY_BYTES, MAX_GREETING_S)
+        self._framing.timed.begin(MAX_REPLY_BYTES, endpoint.greeting_limit_s)
         with self._guarded():
             try:
                 first_bytes = self._framing.reader.peek()
@@ -300,7 +299,8 @@ class Control:
                                "server's range of passive ports in the firewalls") from None
         control = self._framing.timed.socket
         assert isinstance(control, ssl.SSLSocket)
-        return DataConnection(sock, self._trust.context, self._endpoint.host, control.session)
+        return DataConnection(sock, self._trust.context, self._endpoint.host, control.session,
+                              self._endpoint.stall_limit_s)
 
     def _secure(self, data: DataConnection) -> bool:
         """Returns False if the server closed the data connection first, as some do if they have nothing to send."""

@@ -55,7 +55,7 @@ class Objects:
             raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
         retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
         self._service = Service(bucket, Credentials(endpoint.user, endpoint.password), self._dial, retrier, _ADVICE,
-                                not_http=self._other_protocol)
+                                stall_limit_s=endpoint.stall_limit_s, not_http=self._other_protocol)
         self._service.needs_md5 = True  # a refusal could look like a request that got no answer
 
     def key_of(self, path: bytes) -> str:

@@ -37,7 +37,7 @@ class SftpRemote:
         self._on_passed = on_passed
         self._step = Step.CONNECT
         try:
-            self._session = session.Session(dialing.server_of(endpoint), self._log_in)
+            self._session = session.Session(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
             advice = "that this is an SFTP server" if self._step == Step.HANDSHAKE else "the server's log"
             raise RemoteError(self._step, f"{network.reason_of(error)}; check {advice}") from None
@@ -153,7 +153,7 @@ class SftpRemote:
     def _dial(self, login: Login) -> socket.socket:
         sock = dialing.dial(self._endpoint, self._on_passed)
         self._step = Step.HANDSHAKE
-        if dialing.peek_greeting(sock) in (dialing.FTP_GREETING + b" ", dialing.FTP_GREETING + b"-"):
+        if dialing.peek_greeting(self._endpoint, sock) in (dialing.FTP_GREETING + b" ", dialing.FTP_GREETING + b"-"):
             sock.close()  # SSH allows any lines before the version, so the client would wait for its timeout
             raise dialing.other_protocol(self._endpoint, dialing.FTP_GREETING, "")
         return sock

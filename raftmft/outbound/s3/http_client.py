@@ -58,10 +58,11 @@ class Response:
 class HttpClient:
     """A thread-safe client. `dial` returns a new connection, after the TLS handshake if there is one."""
 
-    def __init__(self, host: str, port: int, dial: Callable[[], socket.socket], pace: Pace) -> None:
+    def __init__(self, host: str, port: int, dial: Callable[[], socket.socket], pace: Pace,
+                 stall_limit_s: float) -> None:
         self._server = address_text(host, port)
         self._dial = dial
-        self._pace = pace
+        self._pace, self._stall_limit_s = pace, stall_limit_s
         self._lock = threading.Lock()
         self._idle: list[tuple[TimedSocket, float]] = []
 
@@ -74,7 +75,7 @@ class HttpClient:
         lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
         server = self._server
         try:
-            connection = self._take() or TimedSocket(self._dial())
+            connection = self._take() or TimedSocket(self._dial(), self._stall_limit_s)
             is_reusable = False
             try:
                 connection.begin(limits.body_bytes + MAX_FRAMING_BYTES, limits.stall_s)

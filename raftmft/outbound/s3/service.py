@@ -19,7 +19,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 
 from raftmft import __version__
-from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier, TransientError, unpaced
+from raftmft.outbound.network import STALL_LIMIT_S, Buffer, Pace, PermanentError, Retrier, TransientError, unpaced
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import Bucket
 from raftmft.outbound.s3.http_client import HttpClient, Limits, NotHttp, Response
@@ -57,7 +57,7 @@ class Service:
     """
 
     def __init__(self, bucket: Bucket, credentials: Credentials, dial: Callable[[], socket.socket], retrier: Retrier,
-                 advice: responses.Advice, *, pace: Pace = unpaced,
+                 advice: responses.Advice, *, pace: Pace = unpaced, stall_limit_s: float = STALL_LIMIT_S,
                  not_http: Callable[[], Exception] | None = None) -> None:
         self.needs_md5 = False
         self._retrier, self._not_http = retrier, not_http
@@ -65,7 +65,7 @@ class Service:
         self._advice = advice
         self._secrets = (credentials.token, credentials.secret_key, credentials.access_key)
         self._signer = S3SigV4Auth(credentials, "s3", bucket.region)
-        self._http = HttpClient(bucket.host, bucket.port, dial, pace)
+        self._http = HttpClient(bucket.host, bucket.port, dial, pace, stall_limit_s)
 
     def request(self, action: str, method: str, key: str, read: Callable[[Response], T], *,
                 query: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None, body: Buffer = b"",

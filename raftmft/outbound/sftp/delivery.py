@@ -188,7 +188,7 @@ class Delivery:
             await self._journal.save(replace(progress, stage=Stage.WRITING, offset=0, digest=""))
 
     async def _rename(self, temporary: bytes) -> None:
-        pauses = list(push_link.RENAME_PAUSES_S)
+        pauses = list(self._order.rename_pauses_s)
         while error := await self._try_rename(temporary):
             leftover = await look_up(self._sftp, temporary, strict=True)
             target = await look_up(self._sftp, self._target, strict=True)

@@ -44,8 +44,8 @@ class Session:
 
     sftp: asyncssh.SFTPClient
 
-    def __init__(self, server: str, log_in: LogIn) -> None:
-        self.is_closed = False
+    def __init__(self, server: str, log_in: LogIn, stall_limit_s: float = network.STALL_LIMIT_S) -> None:
+        self.is_closed, self.stall_limit_s = False, stall_limit_s
         self._server = server
         self._reason = _LOST
         self._connection: asyncssh.SSHClientConnection | None = None
@@ -82,7 +82,7 @@ class Session:
         began_s = time.monotonic()
         try:
             while not future.done():
-                deadline_s = min(max(began_s, self._progress_s) + network.STALL_LIMIT_S, began_s + MAX_REQUEST_S)
+                deadline_s = min(max(began_s, self._progress_s) + self.stall_limit_s, began_s + MAX_REQUEST_S)
                 if (left_s := deadline_s - time.monotonic()) <= 0:
                     raise TimeoutError
                 try:

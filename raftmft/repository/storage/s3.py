@@ -28,12 +28,13 @@ class S3Storage:
     """A Storage below a prefix of a bucket. `url` names it in errors. Without `ca`, the system's CAs are trusted."""
 
     def __init__(self, url: str, bucket: Bucket, credentials: Credentials, *, ca: str | None = None,
-                 resolve: Resolve | None = None, pace: Pace = network.unpaced) -> None:
+                 resolve: Resolve | None = None, pace: Pace = network.unpaced,
+                 stall_limit_s: float = network.STALL_LIMIT_S) -> None:
         self._url = url
         self._bucket = bucket
         context = tls.client_context(ca) if bucket.is_tls else None
         self._service = Service(bucket, credentials, partial(_dial, bucket, context, resolve),
-                                Retrier(url, base.StorageError), _ADVICE, pace=pace)
+                                Retrier(url, base.StorageError), _ADVICE, pace=pace, stall_limit_s=stall_limit_s)
 
     def __str__(self) -> str:
         return self._url

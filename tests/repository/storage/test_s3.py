@@ -18,8 +18,10 @@ import pytest
 import trustme
 
 from raftmft.outbound import network
+from raftmft.outbound.s3.service import Credentials
 from raftmft.repository.storage.base import Storage
 from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.s3 import S3Storage
 from tests.support.repository import proxy
 from tests.support.repository.proxy import Answer, FaultyProxy, s3_error
 from tests.support.repository.refusals import failure, failures
@@ -75,12 +77,15 @@ def test_retries_back_off_follow_retry_after_and_end(s3_proxy: FaultyProxy, stor
 
 
 @pytest.mark.parametrize("fault", [proxy.STALL, proxy.TRICKLE])
-def test_a_stalled_or_trickling_response_times_out(s3_proxy: FaultyProxy, storage: Storage, fault: str,
+def test_a_stalled_or_trickling_response_times_out(s3_proxy: FaultyProxy, opened: Open, fault: str,
                                                    monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(network, "STALL_LIMIT_S", 5 * proxy.TRICKLE_EVERY_S)
+    location = s3_proxy.target().location
+    opened(location).put("config", DATA)
     monkeypatch.setattr(network, "MAX_ATTEMPTS", 1)
     s3_proxy.inject(fault)
-    assert "does not answer, or is too slow" in failure(storage, lambda: storage.get("config"))
+    with closing(S3Storage(location.url, location.bucket(), Credentials(ACCESS_KEY, SECRET_KEY),
+                           stall_limit_s=5 * proxy.TRICKLE_EVERY_S)) as storage:
+        assert "does not answer, or is too slow" in failure(storage, lambda: storage.get("config"))
 
 
 def test_a_listing_in_pages_is_complete_or_fails(s3_proxy: FaultyProxy, storage: Storage) -> None:

@@ -72,8 +72,8 @@ def test_a_server_that_hangs_and_then_is_gone(tmp_path: Path, monkeypatch: pytes
         storage = open_storage(sshd.target().location)
         storage.put("config", b"x")
         sshd.signal_sessions(signal.SIGSTOP)
+        storage._session.stall_limit_s = 0.1  # the logins before and after it need more
         with monkeypatch.context() as patch:
-            patch.setattr(network, "STALL_LIMIT_S", 0.1)
             patch.setattr(network, "MAX_ATTEMPTS", 1)
             assert "does not answer, or is too slow" in failure(storage, lambda: storage.get("config"))
         assert storage.get("config") == b"x"

@@ -54,7 +54,7 @@ class Event:
                 self.position += len(replies[-1])
 
         task = Task(self.target.hex(), f".{self._attempts}.part" * self.is_temporary, ".old.part", self.overwrite,
-                    "scope", self.committed, 600)
+                    "scope", self.committed, 600, rename_pauses_s=(0,))
         node: Any = SimpleNamespace(send=send, receive=lambda: [replies.pop()])
         try:
             asyncio.run(main.push(node, self.endpoint, task, len(self.content)))
