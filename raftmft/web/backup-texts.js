@@ -1,7 +1,7 @@
 // The text about backups and restores. texts.js merges each part into the part of T that has the same name.
 
-import { number, size, time } from "./format.js";
-import { action, counted, edit, sentence } from "./phrases.js";
+import { number, size, time } from "./shared/format.js";
+import { action, counted, edit, sentence } from "./shared/phrases.js";
 
 const UNITS = [[86_400, "day"], [3600, "hour"], [60, "minute"]];
 const JOBS = { run: "Backup", prune: "Prune", verify: "Verification" };

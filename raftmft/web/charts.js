@@ -1,8 +1,8 @@
 // Charts of the last hour, with one line per member. For accessibility, the lines also differ in their dash patterns,
 // and the legend shows the current values as text.
 
-import { number, size, time } from "./format.js";
 import { html, useEffect, useRef } from "./preact.js";
+import { number, size, time } from "./shared/format.js";
 import { T } from "./texts.js";
 
 const COLOURS = ["#2b7de0", "#d9730d", "#1a9c6b", "#b05cc9", "#d84a62", "#8a8f23"];

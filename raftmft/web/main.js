@@ -5,7 +5,7 @@ import { ask } from "./api.js";
 import { HeaderStatus } from "./attention.js";
 import { Dialog } from "./dialog.js";
 import { FEATURES } from "./features/pages.js";
-import { time } from "./format.js";
+import { time } from "./shared/format.js";
 import { useLive } from "./live.js";
 import { Admins, Tokens } from "./pages/access.js";
 import { Audit } from "./pages/audit.js";
@@ -181,7 +181,7 @@ function Frame({ me, page, query, onOut }) {
     <${Panel.Provider} value=${{ me, role, live, version, reload, begin, say }}>
       <header>
         <button class="skip" onClick=${() => heading.current.focus()}>${T.skip}</button>
-        <img src="/static/icon.svg" alt="raftmft" />
+        <img src="/static/shared/icon.svg" alt="raftmft" />
         <strong>${text(me.cluster)}</strong>
         <span role="status" id="verdict"><${HeaderStatus} live=${live} /></span>
         <span class="person">${text(me.name)} (${word(role)})</span>

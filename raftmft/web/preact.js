@@ -1,8 +1,8 @@
-// The vendored libraries, as a module.
+// The vendored libraries, and the panel's context.
 
-export const { createContext, render } = globalThis.preact;
-export const { useContext, useEffect, useId, useLayoutEffect, useRef, useState } = globalThis.preactHooks;
-export const html = globalThis.htm.bind(globalThis.preact.h);
+import { createContext } from "./shared/preact.js";
+
+export * from "./shared/preact.js";
 
 /** The context of all pages: `me`, `role`, `live` (live.js), `version` (incremented to reload), `reload`, `begin`. */
 export const Panel = createContext();

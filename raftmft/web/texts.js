@@ -3,8 +3,8 @@
 
 import * as ofBackups from "./backup-texts.js";
 import { FEATURES } from "./features/texts.js";
-import { number, size, time } from "./format.js";
-import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
+import { number, size, time } from "./shared/format.js";
+import { action, counted, edit, listed, merged, sentence } from "./shared/phrases.js";
 import { AUTHORITY } from "./texts/authority.js";
 import { FORMS } from "./texts/forms.js";
 import { OVERVIEW } from "./texts/overview.js";

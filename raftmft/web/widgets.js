@@ -3,7 +3,7 @@
 export { Input, valuesOf } from "./forms/input.js";
 export { buttons, pageActions } from "./widgets/buttons.js";
 export { Filter, TimeRange, timeRange } from "./widgets/filter.js";
-export { icon } from "./widgets/icons.js";
+export { icon } from "./shared/icons.js";
 export { List, Loaded } from "./widgets/lists.js";
 export { href, oneOrAll, place } from "./widgets/place.js";
 export { PAGE_ROWS, PagedTable, pager, Table } from "./widgets/table.js";

@@ -1,7 +1,7 @@
 // Requests to the server, and a hook that loads data for a page.
 
 import { messageOf } from "./messages.js";
-import { useEffect, useState } from "./preact.js";
+import { useEffect, useState } from "./shared/preact.js";
 
 const READ_LIMIT_MS = 30_000;
 const NO_ANSWER = "The server cannot be reached. Check your connection, and try again.";

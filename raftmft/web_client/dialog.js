@@ -1,7 +1,7 @@
 // Modal dialogs and menus. A page shows one by rendering it, and stops rendering it in `onClose`.
 
 import { useAttempt } from "./fields.js";
-import { html, useId, useLayoutEffect, useRef } from "./preact.js";
+import { html, useId, useLayoutEffect, useRef } from "./shared/preact.js";
 import { errorNotice, icon, text } from "./widgets.js";
 
 const MENU_MARGIN_PX = 8;

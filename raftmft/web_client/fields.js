@@ -1,6 +1,6 @@
 // Form fields.
 
-import { html, useId, useRef, useState } from "./preact.js";
+import { html, useId, useRef, useState } from "./shared/preact.js";
 
 /** An input with its label and an optional hint. `options`, a list of `[value, label]`, makes it a select. */
 export function Field({ label, hint, type = "text", options, value, checked, ...rest }) {

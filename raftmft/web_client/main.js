@@ -4,7 +4,7 @@ import { api, useEvent } from "./api.js";
 import { FormDialog } from "./dialog.js";
 import { useAttempt } from "./fields.js";
 import { FilesPage } from "./files/page.js";
-import { html, render, useEffect, useRef, useState } from "./preact.js";
+import { html, render, useEffect, useRef, useState } from "./shared/preact.js";
 import { Card, Frame } from "./site.js";
 import { UploadNotice, UploadPanel } from "./uploads/panel.js";
 import { uploads } from "./uploads/queue.js";

@@ -1,7 +1,7 @@
 // Puts the server's errors into plain words. Its own messages are written for programs and administrators.
 
-import { size } from "./format.js";
-import { sentence } from "./phrases.js";
+import { size } from "./shared/format.js";
+import { sentence } from "./shared/phrases.js";
 
 const UNAVAILABLE = "The server is temporarily unavailable.";
 

@@ -1,11 +1,11 @@
 // The operator's name and logo, and the two layouts that show them.
 
 import { api } from "./api.js";
-import { plain } from "./format.js";
-import { html, useEffect, useState } from "./preact.js";
+import { plain } from "./shared/format.js";
+import { html, useEffect, useState } from "./shared/preact.js";
 import { text } from "./widgets.js";
 
-const DEFAULT_LOGO = "/static/icon.svg";
+const DEFAULT_LOGO = "/static/shared/icon.svg";
 let site = { name: "", logo: null };
 const loaded = api("GET", "/api/site").catch(() => ({ name: "File transfer" })).then((answer) => {
   site = { name: answer.name, logo: answer.logo ?? DEFAULT_LOGO };

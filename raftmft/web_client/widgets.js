@@ -1,9 +1,9 @@
 // Small parts that all pages use.
 
 import { useEvent } from "./api.js";
-import { plain } from "./format.js";
-import { html, useEffect, useState } from "./preact.js";
+import { plain } from "./shared/format.js";
 import { icon as sharedIcon } from "./shared/icons.js";
+import { html, useEffect, useState } from "./shared/preact.js";
 
 const TOAST_MS = 8000;
 const DATES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });

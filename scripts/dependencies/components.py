@@ -72,7 +72,7 @@ def _python_package(name: str, package: Distribution) -> Component:
 
 
 def _javascript_libraries() -> Iterator[Component]:
-    for listing in sorted(CHECKOUT.glob("raftmft/*/vendor/libraries.toml")):
+    for listing in sorted(CHECKOUT.glob("raftmft/**/vendor/libraries.toml")):
         for name, library in tomllib.loads(listing.read_text()).items():
             texts = {file.name: file.read_text("utf-8") for file in listing.parent.glob(f"{name}-*LICENSE*")}
             parts = tuple(Component(part, license, purl=f"pkg:npm/{part}")

@@ -1,7 +1,7 @@
 // Turns an action and the values of its form into a request, a preview and the equivalent command.
 
 import { ask } from "../api.js";
-import { exactSize, localTime, quoted } from "../format.js";
+import { exactSize, localTime, quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 
 /** Formats an API value as it would be typed into the field. */

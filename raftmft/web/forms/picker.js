@@ -3,8 +3,8 @@
 // A name that is typed in full counts even if it is not chosen from the list. The node decides whether it exists.
 
 import { ask } from "../api.js";
-import { plain } from "../format.js";
 import { html, useEffect, useId, useLayoutEffect, useRef, useState } from "../preact.js";
+import { plain } from "../shared/format.js";
 import { T } from "../texts.js";
 import { announce, attributesOf, hintOf, itemsOf, Value } from "./input.js";
 

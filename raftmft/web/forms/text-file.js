@@ -1,7 +1,7 @@
 // A text that is pasted, or read from a file in the browser.
 
-import { size } from "../format.js";
 import { html, useId, useRef, useState } from "../preact.js";
+import { size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { announce, attributesOf, hintOf } from "./input.js";
 

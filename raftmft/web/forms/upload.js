@@ -1,7 +1,7 @@
 // A file that is sent to the node as it is, so that the node detects its format and encoding.
 
-import { size } from "../format.js";
 import { html, useId, useState } from "../preact.js";
+import { size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { attributesOf, hintOf, Value } from "./input.js";
 import { base64Of } from "./text-file.js";

@@ -1,9 +1,9 @@
 // The Audit log page. A search reads the log backward in steps and shows its results as they arrive.
 
 import { ask, queryText, useLoaded } from "../api.js";
-import { quoted, size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   buttons, command, emptyState, Filter, Input, Loaded, PAGE_ROWS, pageActions, pager, Table, text, TimeRange,

@@ -3,8 +3,8 @@
 // Health and progress come from the live status. Polling the API instead would keep an idle sign-in from expiring.
 
 import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import {
   badge, buttons, code, command, emptyState, errorNotice, facts, href, icon, link, Loaded, pageActions, PagedTable,

@@ -3,8 +3,8 @@
 import { useAnswer } from "../api.js";
 import { healthOf, Problems } from "../attention.js";
 import { Charts } from "../charts.js";
-import { number, size, time } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
+import { number, size, time } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import {
   badge, buttons, command, errorNotice, facts, link, Loaded, pageActions, Table, text, when, word,

@@ -1,8 +1,8 @@
 // The pages for LDAP and Active Directory servers that authenticate users.
 
 import { useAnswer } from "../api.js";
-import { quoted } from "../format.js";
 import { html } from "../preact.js";
+import { quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 import { buttons, emptyState, facts, lines, link, List, Loaded, pageActions, word } from "../widgets.js";
 

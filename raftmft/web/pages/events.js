@@ -3,9 +3,9 @@
 import { mayDo } from "../actions.js";
 import { ask, useAnswer, useLoaded } from "../api.js";
 import { useFollowing } from "../following.js";
-import { quoted, size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { Timeline } from "../timeline.js";
 import {

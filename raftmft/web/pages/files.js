@@ -1,8 +1,8 @@
 // The Files and File pages. They show metadata, versions, trash and chunk locations, never file content.
 
 import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
 import { html } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   badge, buttons, code, emptyState, facts, Filter, href, icon, Input, link, List, Loaded, PAGE_ROWS, pageActions,

@@ -1,8 +1,8 @@
 // The Pending files page, which lists the uploads that are awaiting inspection, and the page of one such file.
 
 import { useAnswer } from "../api.js";
-import { size } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
+import { size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { badge, buttons, emptyState, facts, href, link, Loaded, pageActions, Table, text, when } from "../widgets.js";
 

@@ -1,8 +1,8 @@
 // The lists of deleted files and previous versions, from which files are restored.
 
 import { useAnswer } from "../api.js";
-import { quoted, size } from "../format.js";
 import { html } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { badge, buttons, emptyState, href, List, when } from "../widgets.js";
 

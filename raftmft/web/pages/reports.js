@@ -2,9 +2,9 @@
 
 import { mayDo } from "../actions.js";
 import { ask, queryText, useLoaded } from "../api.js";
-import { quoted, size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext, useState } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   badge, download, emptyState, errorNotice, Filter, href, Input, Loaded, PagedTable, pageActions, Table, when,

@@ -1,9 +1,9 @@
 // The Retention page: policies, versions and trash, legal holds, keepers and their requests.
 
 import { useAnswer } from "../api.js";
-import { size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html } from "../preact.js";
+import { size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { buttons, emptyState, Filter, href, List, Loaded, pageActions, section, when } from "../widgets.js";
 import { Trash, Versions } from "./kept.js";

@@ -2,8 +2,8 @@
 
 import { mayDo } from "../actions.js";
 import { ask, useAnswer, useLoaded } from "../api.js";
-import { exactSize, quoted } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
+import { exactSize, quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   buttons, emptyState, facts, href, lines, link, Loaded, pageActions, PagedTable, text, tonedBadge, when, word,

@@ -1,8 +1,8 @@
 // The Groups and Shared folders pages.
 
 import { useAnswer } from "../api.js";
-import { quoted } from "../format.js";
 import { html } from "../preact.js";
+import { quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   buttons, emptyState, facts, Filter, href, Input, link, Loaded, pageActions, PagedTable, section, word,

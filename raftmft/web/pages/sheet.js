@@ -1,8 +1,8 @@
 // A user's connection sheet. The node writes its text, which is also what `raftmft user sheet` prints.
 
 import { ask, useAnswer } from "../api.js";
-import { quoted } from "../format.js";
 import { html, Panel, useContext, useRef, useState } from "../preact.js";
+import { quoted } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import { download, errorNotice, Input, Loaded, text, valuesOf } from "../widgets.js";
 

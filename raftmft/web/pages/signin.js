@@ -22,7 +22,7 @@ function useAttempt() {
 }
 
 const card = (title, content) => html`
-  <main class="sign-in"><img src="/static/icon.svg" alt="raftmft" /><h1>${text(title)}</h1>${content}</main>`;
+  <main class="sign-in"><img src="/static/shared/icon.svg" alt="raftmft" /><h1>${text(title)}</h1>${content}</main>`;
 
 export function SignIn({ me, refused, onIn }) {
   const [error, attempt] = useAttempt();

@@ -1,9 +1,9 @@
 // The Active uploads and Storage health pages.
 
 import { useLoaded } from "../api.js";
-import { size } from "../format.js";
 import { survey } from "../jobs.js";
 import { html } from "../preact.js";
+import { size } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   badge, buttons, emptyState, facts, href, link, List, Loaded, pageActions, PagedTable, when,

@@ -1,8 +1,8 @@
 // Limits and grants, shared by the pages for users, groups and folders.
 
 import { MANAGER } from "../actions.js";
-import { size } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
+import { size } from "../shared/format.js";
 import { T } from "../texts.js";
 import { buttons, emptyState, link, PagedTable, section, text, when } from "../widgets.js";
 

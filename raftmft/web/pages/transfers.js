@@ -4,9 +4,9 @@ import { mayDo } from "../actions.js";
 import { ask, useAnswer, useLoaded } from "../api.js";
 import { Summary } from "../attention.js";
 import { useFollowing } from "../following.js";
-import { quoted, size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext } from "../preact.js";
+import { quoted, size } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import { eventsOf, lacksSteps, Timeline } from "../timeline.js";
 import {

@@ -2,8 +2,8 @@
 
 import { MANAGER, mayDo } from "../actions.js";
 import { useAnswer } from "../api.js";
-import { quoted } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
+import { quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   badge, buttons, code, emptyState, facts, Filter, href, Input, link, List, Loaded, pageActions, PagedTable, section,

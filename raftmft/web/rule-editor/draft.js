@@ -7,7 +7,7 @@
 
 import { fieldsOf as definedFields } from "../actions/fields.js";
 import { ask } from "../api.js";
-import { exactSize } from "../format.js";
+import { exactSize } from "../shared/format.js";
 
 export const INSPECT = "inspect";
 export const SCHEDULE = "schedule";

@@ -1,6 +1,6 @@
 // The text about the cluster's certificate authority, on the Certificates page.
 
-import { action } from "../phrases.js";
+import { action } from "../shared/phrases.js";
 
 export const AUTHORITY = {
   authority: {

@@ -1,6 +1,6 @@
 // The text of the controls in forms/.
 
-import { listed } from "../phrases.js";
+import { listed } from "../shared/phrases.js";
 
 export const FORMS = {
   hints: {

@@ -1,7 +1,7 @@
 // The text of the Links page.
 
-import { number } from "../format.js";
-import { action, counted } from "../phrases.js";
+import { number } from "../shared/format.js";
+import { action, counted } from "../shared/phrases.js";
 
 export const LINK_TEXTS = {
   pages: { links: "Links" },

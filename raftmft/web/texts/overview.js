@@ -1,7 +1,7 @@
 // The text of the pages for daily work: Transfers, Events and Pending files, and of what needs attention.
 
-import { number, time } from "../format.js";
-import { action, counted } from "../phrases.js";
+import { number, time } from "../shared/format.js";
+import { action, counted } from "../shared/phrases.js";
 
 const CURRENT_ACTIONS = "Completed actions are not repeated, and the rule's current actions are used.";
 

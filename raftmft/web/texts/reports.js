@@ -1,6 +1,6 @@
 // The text of receipts and of the Reports page.
 
-import { counted } from "../phrases.js";
+import { counted } from "../shared/phrases.js";
 
 export const REPORTS = {
   pages: { reports: "Reports" },

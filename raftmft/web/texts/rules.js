@@ -1,6 +1,6 @@
 // The text of the Rules pages and the rule editor. The node describes the triggers, actions and placeholders.
 
-import { action, listed, sentence } from "../phrases.js";
+import { action, listed, sentence } from "../shared/phrases.js";
 
 const zone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 

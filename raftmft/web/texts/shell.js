@@ -1,7 +1,7 @@
 // The text of the frame and of lists.
 
-import { number } from "../format.js";
-import { counted } from "../phrases.js";
+import { number } from "../shared/format.js";
+import { counted } from "../shared/phrases.js";
 
 export const SHELL = {
   sections: {

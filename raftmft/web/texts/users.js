@@ -1,6 +1,6 @@
 // The text of onboarding, connection sheets and imports.
 
-import { action, counted, listed } from "../phrases.js";
+import { action, counted, listed } from "../shared/phrases.js";
 
 export const USERS = {
   pages: { onboard: "Onboard a partner", sheet: "Connection sheet" },

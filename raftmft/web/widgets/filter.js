@@ -1,8 +1,8 @@
 // The search form above a list, and its field for a time range.
 
-import { localTime, offset } from "../format.js";
 import { Input, valuesOf } from "../forms/input.js";
 import { html, Panel, useContext, useId, useLayoutEffect, useRef, useState } from "../preact.js";
+import { localTime, offset } from "../shared/format.js";
 import { T } from "../texts.js";
 import { here, place } from "./place.js";
 

@@ -1,8 +1,8 @@
 // The table that all lists use: sorting, a quick filter, rows that open a page, selection, and pagination.
 
 import { html, useRef, useState } from "../preact.js";
+import { icon } from "../shared/icons.js";
 import { T } from "../texts.js";
-import { icon } from "./icons.js";
 import { here, place } from "./place.js";
 import { elementIn, filtered, sorted, sortValue, textIn } from "./rows.js";
 import { useSelection } from "./selection.js";

@@ -1,9 +1,9 @@
 // How single values are shown: text, links, times, states, commands, and description lists.
 
-import { number, plain, time } from "../format.js";
 import { html } from "../preact.js";
+import { number, plain, time } from "../shared/format.js";
+import { icon } from "../shared/icons.js";
 import { T } from "../texts.js";
-import { icon } from "./icons.js";
 import { href } from "./place.js";
 
 /** The states of each tone. A tone has its own colour and its own symbol. All other states are "idle". */

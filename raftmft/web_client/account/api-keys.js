@@ -3,8 +3,8 @@
 import { api, useAnswer } from "../api.js";
 import { Dialog, FormDialog } from "../dialog.js";
 import { Field, useAttempt } from "../fields.js";
-import { plain } from "../format.js";
-import { html, useState } from "../preact.js";
+import { plain } from "../shared/format.js";
+import { html, useState } from "../shared/preact.js";
 import { errorNotice, text, toast, when } from "../widgets.js";
 import { Rows, Section } from "./section.js";
 

@@ -3,7 +3,7 @@
 import { api } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { Field } from "../fields.js";
-import { html, useState } from "../preact.js";
+import { html, useState } from "../shared/preact.js";
 import { startSingleSignOn } from "./forms.js";
 
 /**

@@ -3,7 +3,7 @@
 import { api } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { Field, useAttempt } from "../fields.js";
-import { html, useState } from "../preact.js";
+import { html, useState } from "../shared/preact.js";
 import { errorNotice, toast } from "../widgets.js";
 import { checkRepeated, codeField, newPasswordFields } from "./forms.js";
 import { Section } from "./section.js";

@@ -2,7 +2,7 @@
 
 import { api } from "../api.js";
 import { Field } from "../fields.js";
-import { html } from "../preact.js";
+import { html } from "../shared/preact.js";
 
 export const codeField = (props) => html`
   <${Field} label="One-time code" name="code" inputmode="numeric" autocomplete="one-time-code" ...${props} />`;

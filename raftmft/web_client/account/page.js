@@ -1,6 +1,6 @@
 // The account page: the user's password, second factor, SSH keys and API keys.
 
-import { html } from "../preact.js";
+import { html } from "../shared/preact.js";
 import { ApiKeys } from "./api-keys.js";
 import { useConfirmation } from "./confirmation.js";
 import { Password, SecondFactor } from "./credentials.js";

@@ -1,6 +1,6 @@
 // The layout of one part of the account page.
 
-import { html, useId } from "../preact.js";
+import { html, useId } from "../shared/preact.js";
 import { errorNotice, loading } from "../widgets.js";
 
 export function Section({ title, about, buttons, children }) {

@@ -2,7 +2,7 @@
 
 import { api, useAnswer } from "../api.js";
 import { Field, useAttempt } from "../fields.js";
-import { html, useEffect, useLayoutEffect, useRef, useState } from "../preact.js";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "../shared/preact.js";
 import { Card } from "../site.js";
 import { errorNotice } from "../widgets.js";
 import { checkRepeated, codeField, newPasswordFields, startSingleSignOn } from "./forms.js";

@@ -3,8 +3,8 @@
 import { useAnswer } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { Field } from "../fields.js";
-import { plain } from "../format.js";
-import { html, useState } from "../preact.js";
+import { plain } from "../shared/format.js";
+import { html, useState } from "../shared/preact.js";
 import { text, toast, when } from "../widgets.js";
 import { Rows, Section } from "./section.js";
 

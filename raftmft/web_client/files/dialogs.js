@@ -3,10 +3,10 @@
 import { api, useLoaded } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { Field } from "../fields.js";
-import { number } from "../format.js";
 import { child, lastSegment, nameOf, parentOf, segmentFor } from "../paths.js";
-import { counted } from "../phrases.js";
-import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../preact.js";
+import { number } from "../shared/format.js";
+import { counted } from "../shared/phrases.js";
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../shared/preact.js";
 import { errorNotice, icon, iconButton, loading, text, toast } from "../widgets.js";
 import { fileUrl, filtered, loadFolder, sorted } from "./listing.js";
 

@@ -2,10 +2,10 @@
 
 import { useEvent, useLoaded } from "../api.js";
 import { Menu } from "../dialog.js";
-import { number } from "../format.js";
 import { nameOf, normalized, pathFrom, segmentsOf } from "../paths.js";
-import { counted } from "../phrases.js";
-import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../preact.js";
+import { number } from "../shared/format.js";
+import { counted } from "../shared/phrases.js";
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../shared/preact.js";
 import { emptyState, errorNotice, icon, iconButton, loading, text } from "../widgets.js";
 import { downloadEntries } from "./download.js";
 import { fileUrl, filtered, loadFolder, sorted, stat } from "./listing.js";

@@ -2,7 +2,7 @@
 
 import { useEvent } from "../api.js";
 import { isWithin, nameOf } from "../paths.js";
-import { html, useEffect, useRef, useState } from "../preact.js";
+import { html, useEffect, useRef, useState } from "../shared/preact.js";
 import { useTitle } from "../site.js";
 import { DropOverlay, UploadArea, UploadButtons } from "../uploads/area.js";
 import { emptyState, icon, lazy } from "../widgets.js";

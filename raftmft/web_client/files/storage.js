@@ -2,8 +2,8 @@
 
 import { api, useLoaded } from "../api.js";
 import { FormDialog } from "../dialog.js";
-import { number, plain, size } from "../format.js";
-import { html, useState } from "../preact.js";
+import { number, plain, size } from "../shared/format.js";
+import { html, useState } from "../shared/preact.js";
 import { emptyState, errorNotice, loading, text, toast, when } from "../widgets.js";
 
 const STATES = { uploading: "In progress", interrupted: "Interrupted", pending: "Being checked" };

@@ -5,8 +5,8 @@
 // cursor, scrolls the page, which renders further rows; `aria-rowindex` tells the reader where it is.
 
 import { useEvent } from "../api.js";
-import { plain, size } from "../format.js";
-import { html, useLayoutEffect, useRef, useState } from "../preact.js";
+import { plain, size } from "../shared/format.js";
+import { html, useLayoutEffect, useRef, useState } from "../shared/preact.js";
 import { icon, iconButton, text, when } from "../widgets.js";
 
 /** A table of up to this many rows is rendered whole, so that the browser can search and print it. */

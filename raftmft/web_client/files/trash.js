@@ -3,9 +3,9 @@
 import { api, useAnswer, useLoaded } from "../api.js";
 import { Dialog } from "../dialog.js";
 import { useAttempt } from "../fields.js";
-import { number, plain, size } from "../format.js";
 import { nameOf, withSuffix } from "../paths.js";
-import { html, useMemo, useState } from "../preact.js";
+import { number, plain, size } from "../shared/format.js";
+import { html, useMemo, useState } from "../shared/preact.js";
 import { emptyState, errorNotice, icon, loading, text, toast, when } from "../widgets.js";
 import { fileUrl, filtered } from "./listing.js";
 

@@ -3,8 +3,8 @@
 import { api, useAnswer } from "../api.js";
 import { Dialog, FormDialog } from "../dialog.js";
 import { Field, useAttempt } from "../fields.js";
-import { counted, sentence } from "../phrases.js";
-import { html, useEffect, useRef, useState } from "../preact.js";
+import { counted, sentence } from "../shared/phrases.js";
+import { html, useEffect, useRef, useState } from "../shared/preact.js";
 import { errorNotice, loading, text, when } from "../widgets.js";
 
 const DAYS = [1, 3, 7, 14, 30, 90, 180, 365];

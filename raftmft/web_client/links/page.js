@@ -3,10 +3,10 @@
 import { api, useAnswer } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { folderHref } from "../files/list.js";
-import { number, plain } from "../format.js";
 import { normalized, parentOf } from "../paths.js";
-import { counted, sentence } from "../phrases.js";
-import { html, useState } from "../preact.js";
+import { number, plain } from "../shared/format.js";
+import { counted, sentence } from "../shared/phrases.js";
+import { html, useState } from "../shared/preact.js";
 import { emptyState, errorNotice, loading, text, toast, when } from "../widgets.js";
 import { warningNotice } from "./dialog.js";
 

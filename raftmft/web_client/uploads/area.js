@@ -3,7 +3,7 @@
 // A `target` is `{base, directory, mayReplace, mayCreateFolders}`, with a percent-encoded directory.
 
 import { useEvent } from "../api.js";
-import { html, useEffect, useRef, useState } from "../preact.js";
+import { html, useEffect, useRef, useState } from "../shared/preact.js";
 import { icon, text } from "../widgets.js";
 import { UNREADABLE } from "./content.js";
 import { UploadList } from "./panel.js";

@@ -1,10 +1,10 @@
 // Shows the upload queue: below an upload area, or in a panel in the corner of every page.
 
 import { useEvent } from "../api.js";
-import { number, size } from "../format.js";
 import { shownPath } from "../paths.js";
-import { counted } from "../phrases.js";
-import { html, useLayoutEffect, useRef, useState } from "../preact.js";
+import { number, size } from "../shared/format.js";
+import { counted } from "../shared/phrases.js";
+import { html, useLayoutEffect, useRef, useState } from "../shared/preact.js";
 import { icon, iconButton, text, when } from "../widgets.js";
 import { relativePath, uploads, useUploads } from "./queue.js";
 

@@ -12,8 +12,8 @@
 //   done
 
 import { child, encodedPath, parentOf, pathFrom, segmentsOf, withSuffix } from "../paths.js";
-import { counted } from "../phrases.js";
-import { useEffect, useState } from "../preact.js";
+import { counted } from "../shared/phrases.js";
+import { useEffect, useState } from "../shared/preact.js";
 import { toast } from "../widgets.js";
 import { checkReadable, EMPTY_PREFIX, extended, haveSameContent } from "./content.js";
 import { claim, forget, forgetAll, keyOf, recall, recallUnsent, remember, rememberUnsent } from "./resume.js";

@@ -1,7 +1,7 @@
 """Serves the web client: its one page, and its static files. None of this needs authentication.
 
 The files are read into a table once, and a request only looks its path up there. Of the control panel's files, only
-those in SHARED are in the table.
+those in web/shared are in the table.
 """
 
 from __future__ import annotations
@@ -14,13 +14,9 @@ from raftmft.protocols.https.http.messages import HttpError, Request, Response
 from raftmft.protocols.https.http.routing import Route
 
 PACKAGE = Path(__file__).parents[3]
-CLIENT, PANEL = PACKAGE / "web_client", PACKAGE / "web"
+CLIENT, SHARED = PACKAGE / "web_client", PACKAGE / "web" / "shared"
 MEDIA_TYPES = {".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
                ".txt": "text/plain; charset=utf-8"}
-SHARED = {"shared/design.css": "panel.css", "shared/icons.js": "widgets/icons.js", **{name: name for name in (
-    "format.js", "phrases.js", "icon.svg", "vendor/preact.umd.js", "vendor/hooks.umd.js", "vendor/htm.umd.js",
-    "vendor/preact-LICENSE.txt", "vendor/htm-LICENSE.txt")}}
-"""The path below /static/ of each file that comes from the control panel's directory, and its path there."""
 
 
 def routes() -> list[Route]:
@@ -55,9 +51,9 @@ def _index() -> Response:
 @cache
 def static_files() -> dict[bytes, Response]:
     """Returns the response for each path below /static."""
-    paths = {path.relative_to(CLIENT).as_posix(): path for path in CLIENT.rglob("*") if path.suffix in MEDIA_TYPES}
-    paths |= {name: PANEL / source for name, source in SHARED.items()}
-    return {f"/{name}".encode(): _response(path) for name, path in paths.items()}
+    return {f"{prefix}/{path.relative_to(folder).as_posix()}".encode(): _response(path)
+            for prefix, folder in (("", CLIENT), ("/shared", SHARED))
+            for path in folder.rglob("*") if path.suffix in MEDIA_TYPES}
 
 
 def _response(path: Path) -> Response:

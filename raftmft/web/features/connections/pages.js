@@ -1,8 +1,8 @@
 // The pages for connections to partners' servers: all of them, and one.
 
 import { useAnswer } from "../../api.js";
-import { quoted } from "../../format.js";
 import { html } from "../../preact.js";
+import { quoted } from "../../shared/format.js";
 import { T } from "../../texts.js";
 import {
   badge, buttons, code, emptyState, errorNotice, facts, link, Loaded, pageActions, Table, text, when,

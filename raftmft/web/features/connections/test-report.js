@@ -1,8 +1,8 @@
 // The steps of a connection's test, and what to do about the one that failed.
 
 import { announce } from "../../forms/input.js";
-import { sentence } from "../../phrases.js";
 import { html } from "../../preact.js";
+import { sentence } from "../../shared/phrases.js";
 import { T } from "../../texts.js";
 import { badge, code, text } from "../../widgets/values.js";
 

@@ -1,6 +1,6 @@
 // The text of the pages for connections.
 
-import { action, edit } from "../../phrases.js";
+import { action, edit } from "../../shared/phrases.js";
 
 const PATHS = "Without a path, or after /~/, the directory is relative to the login directory.";
 const TRUST = {

@@ -2,7 +2,7 @@
 
 import { DAYS } from "./actions.js";
 import { useAnswer } from "../../api.js";
-import { quoted, size } from "../../format.js";
+import { quoted, size } from "../../shared/format.js";
 import { html } from "../../preact.js";
 import { T } from "../../texts.js";
 import {

@@ -1,7 +1,7 @@
 // The text of the pages for expected files.
 
-import { number } from "../../format.js";
-import { action, edit } from "../../phrases.js";
+import { number } from "../../shared/format.js";
+import { action, edit } from "../../shared/phrases.js";
 
 const EDIT = "Only the fields that you change are saved. The history of misses is kept.";
 const WHICH = "Give a folder, a sender, or both.";

@@ -5,7 +5,7 @@
 import { mayDo } from "../../actions.js";
 import { subjectOf } from "./actions.js";
 import { useAnswer } from "../../api.js";
-import { quoted, size } from "../../format.js";
+import { quoted, size } from "../../shared/format.js";
 import { html, Panel, useContext, useRef } from "../../preact.js";
 import { T } from "../../texts.js";
 import {

@@ -1,7 +1,7 @@
 // The text of the pages for pull jobs.
 
-import { number, size, time } from "../../format.js";
-import { action, counted, edit, sentence } from "../../phrases.js";
+import { number, size, time } from "../../shared/format.js";
+import { action, counted, edit, sentence } from "../../shared/phrases.js";
 
 const PLANNED = {
   wait: "not ready yet", remove: "to remove from the server", done: "taken earlier", skip: "to skip",

@@ -1,4 +1,4 @@
-// The building blocks of the panel's text, for texts.js and backup-texts.js.
+// The building blocks of the text of the control panel and the web client.
 
 import { number } from "./format.js";
 

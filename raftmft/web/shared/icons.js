@@ -1,6 +1,6 @@
 // Line icons on a grid of 16 by 16. They are decorative: the text next to an icon always says the same.
 
-import { html } from "../preact.js";
+import { html } from "./preact.js";
 
 const circle = (x, y, r) => `M${x - r} ${y}a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0`;
 const RING = circle(8, 8, 6);
