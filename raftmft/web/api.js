@@ -1,10 +1,12 @@
 // Requests to the node, and hooks that load data for pages.
 
 import { afterClick } from "./clicks.js";
-import { Panel, useContext, useEffect, useState } from "./preact.js";
+import { Panel, useContext } from "./preact.js";
+import * as requests from "./shared/requests.js";
 import { T } from "./texts.js";
 
 const READ_LIMIT_MS = 15_000;
+const HEADERS = { "content-type": "application/json", "x-raftmft-panel": "1" };
 
 /** Returns a query string such as "?a=1&b=2", omitting empty values. */
 export function queryText(query = {}) {
@@ -14,38 +16,17 @@ export function queryText(query = {}) {
 
 /** Returns the response of the admin API or of a route below /panel/. Throws an Error with a one-line message. */
 export async function ask(method, path, { query, body, signal } = {}) {
-  let response, value;
-  try {
-    response = await fetch((path.startsWith("/panel/") ? "" : "/api/v1") + path + queryText(query), {
-      method,
-      headers: { "content-type": "application/json", "x-raftmft-panel": "1" },
-      body: body && JSON.stringify(body),
-      signal: signal ?? (method === "GET" ? AbortSignal.timeout(READ_LIMIT_MS) : null),
-    });
-    value = await response.json();
-  } catch {
-    throw new Error(method === "GET" ? T.noAnswer : T.outcomeUnknown);
-  }
-  if (response.status === 401) dispatchEvent(new Event("signedout"));
-  if (!response.ok) throw Object.assign(new Error(value.error), { status: response.status });
+  const url = (path.startsWith("/panel/") ? "" : "/api/v1") + path + queryText(query);
+  const { ok, status, value } =
+    await requests.request(method, url, { headers: HEADERS, body, signal, readLimitMs: READ_LIMIT_MS });
+  if (value === undefined) throw new Error(method === "GET" ? T.noAnswer : T.outcomeUnknown);
+  if (status === 401) dispatchEvent(new Event("signedout"));
+  if (!ok) throw Object.assign(new Error(value.error), { status });
   return value;
 }
 
-/**
- * Returns `{value, error, time}` for `load(tell, signal)`, which can report intermediate values by calling `tell`.
- * A result that was loaded for a different key is never returned.
- */
-export function useLoaded(key, load) {
-  const { version } = useContext(Panel);
-  const [state, setState] = useState({});
-  useEffect(() => {
-    const end = new AbortController();
-    const set = (news) => afterClick(() => end.signal.aborted || setState({ key, time: Date.now(), ...news }));
-    const tell = (value) => set({ value });
-    load(tell, end.signal).then(tell, (error) => set({ error: error.message }));
-    return () => end.abort();
-  }, [key, version]);
-  return state.key === key ? state : {};
-}
+/** The `useLoaded` of shared/requests.js. It reloads with the whole panel, and shows no result during a click. */
+export const useLoaded = (key, load) =>
+  requests.useLoaded(key, load, { version: useContext(Panel).version, reportsReload: true, schedule: afterClick });
 
 export const useAnswer = (path, query) => useLoaded(path + queryText(query), () => ask("GET", path, { query }));

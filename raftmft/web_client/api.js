@@ -1,7 +1,8 @@
-// Requests to the server, and a hook that loads data for a page.
+// Requests to the server, and hooks for data and events.
 
 import { messageOf } from "./messages.js";
 import { useEffect, useState } from "./shared/preact.js";
+import { request, useLoaded } from "./shared/requests.js";
 
 const READ_LIMIT_MS = 30_000;
 const NO_ANSWER = "The server cannot be reached. Check your connection, and try again.";
@@ -10,17 +11,9 @@ const OUTCOME_UNKNOWN = "The connection was lost. Check whether the change was m
 /** Every request has this header. Another site cannot set it, which protects against request forgery. */
 export const CLIENT_HEADER = { "X-Raftmft-Client": "1" };
 
-function parsed(body) {
-  try {
-    return JSON.parse(body);
-  } catch {
-    return null;
-  }
-}
-
 /** Returns an Error for a failed response, with `status`, `code`, and `details` (the JSON of the response). */
-export function errorOf(status, body) {
-  const details = parsed(body) ?? {};
+export function errorOf(status, value) {
+  const details = value ?? {};
   return Object.assign(new Error(messageOf(status, details)), { status, code: details.code, details });
 }
 
@@ -30,40 +23,12 @@ export function errorOf(status, body) {
  * The status 401 also sends the event "unauthorized" to the window.
  */
 export async function api(method, url, body) {
-  let response, content;
-  try {
-    response = await fetch(url, {
-      method,
-      headers: body === undefined ? CLIENT_HEADER : { ...CLIENT_HEADER, "Content-Type": "application/json" },
-      body: body === undefined ? null : JSON.stringify(body),
-      signal: method === "GET" ? AbortSignal.timeout(READ_LIMIT_MS) : null,
-    });
-    content = await response.text();
-  } catch {
-    throw Object.assign(new Error(method === "GET" ? NO_ANSWER : OUTCOME_UNKNOWN), { status: 0 });
-  }
-  if (response.status === 401 && url !== "/api/me") dispatchEvent(new Event("unauthorized"));
-  if (!response.ok) throw errorOf(response.status, content);
-  return parsed(content);
-}
-
-/**
- * Returns `{value, error, reload}` for `load(report, signal)`, which may call `report` with intermediate values.
- * During a reload the previous value stays, and intermediate values are ignored. A value that was loaded for another
- * `key` is never returned.
- */
-export function useLoaded(key, load) {
-  const [state, setState] = useState({});
-  const [version, setVersion] = useState(0);
-  useEffect(() => {
-    const end = new AbortController();
-    const set = (result) => end.signal.aborted || setState({ key, ...result });
-    const isReload = state.key === key && state.value;
-    const report = (value) => isReload || set({ value });
-    load(report, end.signal).then((value) => set({ value }), (error) => set({ error }));
-    return () => end.abort();
-  }, [key, version]);
-  return { ...(state.key === key && state), reload: () => setVersion((last) => last + 1) };
+  const { ok, status, value } =
+    await request(method, url, { headers: CLIENT_HEADER, body, readLimitMs: READ_LIMIT_MS });
+  if (status === 0) throw Object.assign(new Error(method === "GET" ? NO_ANSWER : OUTCOME_UNKNOWN), { status });
+  if (status === 401 && url !== "/api/me") dispatchEvent(new Event("unauthorized"));
+  if (!ok) throw errorOf(status, value);
+  return value ?? null;
 }
 
 export const useAnswer = (url) => useLoaded(url, () => api("GET", url));

@@ -149,7 +149,7 @@ function History({ name }) {
 
 export function BackupTarget({ query: { name = "" } }) {
   const { value, error } = useAnswer("/backup-targets");
-  if (!value) return errorNotice(error) || html`<p class="empty" aria-busy="true">${T.loading}</p>`;
+  if (!value) return errorNotice(error?.message) || html`<p class="empty" aria-busy="true">${T.loading}</p>`;
   const target = value.targets.find((one) => one.name === name);
   return target ? html`<${Target} target=${target} /><${History} name=${name} />` : errorNotice(B.noSuchTarget);
 }

@@ -14,7 +14,7 @@ export function Loaded({ state, show, words }) {
   const { reload } = useContext(Panel);
   if (!state.time) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
   return html`
-    ${state.error ? errorNotice(state.error) : show(state.value)}
+    ${state.error ? errorNotice(state.error.message) : show(state.value)}
     <div class="below">
       ${command(words)}
       <p>${T.asOf} ${when(state.time)} <button onClick=${reload}>${T.refresh}</button></p>

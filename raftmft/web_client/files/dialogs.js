@@ -1,12 +1,13 @@
 // The dialogs that change a folder. Each gets the `useFolder`, and reloads it.
 
-import { api, useLoaded } from "../api.js";
+import { api } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { Field } from "../fields.js";
 import { child, lastSegment, nameOf, parentOf, segmentFor } from "../paths.js";
 import { number } from "../shared/format.js";
 import { counted } from "../shared/phrases.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../shared/preact.js";
+import { useLoaded } from "../shared/requests.js";
 import { errorNotice, icon, iconButton, loading, text, toast } from "../widgets.js";
 import { fileUrl, filtered, loadFolder, sorted } from "./listing.js";
 

@@ -1,11 +1,12 @@
 // A folder: its breadcrumbs, filter, entries and selection. The users' Files page and shared links both show it.
 
-import { useEvent, useLoaded } from "../api.js";
+import { useEvent } from "../api.js";
 import { Menu } from "../dialog.js";
 import { nameOf, normalized, pathFrom, segmentsOf } from "../paths.js";
 import { number } from "../shared/format.js";
 import { counted } from "../shared/phrases.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../shared/preact.js";
+import { useLoaded } from "../shared/requests.js";
 import { emptyState, errorNotice, icon, iconButton, loading, text } from "../widgets.js";
 import { downloadEntries } from "./download.js";
 import { fileUrl, filtered, loadFolder, sorted, stat } from "./listing.js";

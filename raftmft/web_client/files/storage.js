@@ -1,9 +1,10 @@
 // The Storage page: the free space, and the unfinished uploads that use the quota without appearing in any folder.
 
-import { api, useLoaded } from "../api.js";
+import { api } from "../api.js";
 import { FormDialog } from "../dialog.js";
 import { number, plain, size } from "../shared/format.js";
 import { html, useState } from "../shared/preact.js";
+import { useLoaded } from "../shared/requests.js";
 import { emptyState, errorNotice, loading, text, toast, when } from "../widgets.js";
 
 const STATES = { uploading: "In progress", interrupted: "Interrupted", pending: "Being checked" };

@@ -1,11 +1,12 @@
 // Restoring files: the Trash page, and the dialog with the earlier versions of a file.
 
-import { api, useAnswer, useLoaded } from "../api.js";
+import { api, useAnswer } from "../api.js";
 import { Dialog } from "../dialog.js";
 import { useAttempt } from "../fields.js";
 import { nameOf, withSuffix } from "../paths.js";
 import { number, plain, size } from "../shared/format.js";
 import { html, useMemo, useState } from "../shared/preact.js";
+import { useLoaded } from "../shared/requests.js";
 import { emptyState, errorNotice, icon, loading, text, toast, when } from "../widgets.js";
 import { fileUrl, filtered } from "./listing.js";
 

@@ -5,6 +5,7 @@
 
 import { api, CLIENT_HEADER, errorOf } from "../api.js";
 import { bytesOf, lastSegment } from "../paths.js";
+import { parsed } from "../shared/requests.js";
 import { fileReader } from "./content.js";
 
 /** Some CDNs reject a request body of 100 MB. */
@@ -88,7 +89,7 @@ export function transfer(item, { signal, onCreated, beforeSending, onProgress })
       },
       onSuccess: () => end(),
       onError({ originalRequest: request, originalResponse: response }) {
-        const error = response ? errorOf(response.getStatus(), response.getBody()) : noConnection();
+        const error = response ? errorOf(response.getStatus(), parsed(response.getBody())) : noConnection();
         error.method = request?.getMethod();
         if (error.method === "HEAD") error.message = HEAD_MESSAGES[error.status] ?? error.message;
         end(error);

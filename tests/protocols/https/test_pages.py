@@ -62,7 +62,8 @@ def test_static_files_are_revalidated_and_nothing_else_is_served():
         assert get("/static/main.js", if_none_match=f'"x", W/{script.headers["etag"]}').status == 304
         assert get("/static/api.js", if_none_match=script.headers["etag"]).status == 200
         for path in ("", "/", "/README.md", "/actions.js", "/texts.js", "/pages/users.js", "/../web/texts.js",
-                     "/%2e%2e/web/texts.js", "/..%2fweb/texts.js", "//etc/passwd"):
+                     "/%2e%2e/web/texts.js", "/..%2fweb/texts.js", "/shared/../texts.js", "/shared/%2e%2e/texts.js",
+                     "/shared/texts.js", "/vendor/uPlot.iife.min.js", "//etc/passwd"):
             assert get(f"/static{path}").status in (400, 404), path
 
 
