@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import LAST_SECOND, Moment
 from raftmft.cli.common.output import print_json, print_list
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, route
 from raftmft.core.identity.access.fields import USER
 
 
-@click.group("api-key", cls=CommandGroup, epilog="Example: raftmft user api-key create acme nightly-export")
+@click.group("api-key", cls=NodeGroup, epilog="Example: raftmft user api-key create acme nightly-export")
 def api_key() -> None:
     """Manage a user's API keys.
 
@@ -26,7 +25,6 @@ def api_key() -> None:
 @click.argument("key_name")
 @click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
               help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.")
-@node_options
 def create(client: Client, output: str, name: str, key_name: str, expires: str | None) -> None:
     """Create an API key and print it.
 
@@ -39,7 +37,6 @@ def create(client: Client, output: str, name: str, key_name: str, expires: str |
 
 @api_key.command("list", epilog="Example: raftmft user api-key list acme")
 @click.argument("name")
-@node_options
 def list_keys(client: Client, output: str, name: str) -> None:
     """List a user's API keys, without their secrets.
 
@@ -50,11 +47,9 @@ def list_keys(client: Client, output: str, name: str) -> None:
         key["id"], key["name"], key["created"], key["by"], key["expires"] or "never", key["last_used"] or "never"))
 
 
-@api_key.command(epilog="Example: raftmft user api-key revoke acme 1042")
+@api_key.command(cls=PreviewedCommand, epilog="Example: raftmft user api-key revoke acme 1042")
 @click.argument("name")
 @click.argument("key_id", metavar="ID", type=click.IntRange(min=0))
-@node_options
-@previewed
 def revoke(client: Client, output: str, preview: Preview, name: str, key_id: int) -> None:
     """Revoke an API key, and end its sessions.
 

@@ -7,15 +7,14 @@ from urllib.parse import urlencode
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import NETWORK, Duration
 from raftmft.cli.common.output import print_json, print_list
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
+@click.group(cls=NodeGroup, epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
 def ban() -> None:
     """Block client addresses and networks.
 
@@ -24,7 +23,6 @@ def ban() -> None:
 
 
 @ban.command(epilog="Example: raftmft ban attempts")
-@node_options
 def attempts(client: Client, output: str) -> None:
     """List the failed logins that count toward a ban.
 
@@ -36,7 +34,6 @@ def attempts(client: Client, output: str) -> None:
 
 
 @ban.command("list", epilog="Example: raftmft ban list -o json")
-@node_options
 def list_bans(client: Client, output: str) -> None:
     """List the active bans."""
     bans = client.get("/api/v1/bans")["bans"]
@@ -44,14 +41,12 @@ def list_bans(client: Client, output: str) -> None:
         b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]))
 
 
-@ban.command(epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")
+@ban.command(cls=PreviewedCommand, epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")
 @click.argument("network", type=NETWORK)
 @click.option("--ttl", type=Duration(),
               help="How long the ban lasts, such as 90s, 30m, 12h or 7d.  [default: permanent]")
 @click.option("--reason", default="", help="The reason for the ban, shown by 'raftmft ban list'.")
 @click.option("--force", is_flag=True, help="Allow a NETWORK that includes loopback or all addresses.")
-@node_options
-@previewed
 def add(client: Client, output: str, preview: Preview, network: str, ttl: int | None, reason: str,
         force: bool) -> None:
     """Ban an address or network, and end its sessions.
@@ -69,7 +64,6 @@ def add(client: Client, output: str, preview: Preview, network: str, ttl: int | 
 
 @ban.command(epilog="Example: raftmft ban remove 192.0.2.0/24")
 @click.argument("network", type=NETWORK)
-@node_options
 def remove(client: Client, output: str, network: str) -> None:
     """Lift a ban.
 

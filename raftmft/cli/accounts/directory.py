@@ -8,12 +8,11 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, combined, new_password, read_text
 from raftmft.cli.common.output import print_list, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted
 
 PATH = "/api/v1/directories"
@@ -55,7 +54,7 @@ _with_fields = combined(
 _EXAMPLE = "Example: raftmft directory add corp --server ldaps://ldap.example.com --base dc=example,dc=com"
 
 
-@click.group(cls=CommandGroup, epilog=_EXAMPLE)
+@click.group(cls=NodeGroup, epilog=_EXAMPLE)
 def directory() -> None:
     """Authenticate users with LDAP or Active Directory.
 
@@ -66,7 +65,6 @@ def directory() -> None:
 @directory.command(epilog=_EXAMPLE)
 @click.argument("name")
 @_with_fields
-@node_options
 def add(client: Client, output: str, name: str, **given: Any) -> None:
     """Add an LDAP directory.
 
@@ -77,7 +75,6 @@ def add(client: Client, output: str, name: str, **given: Any) -> None:
 
 
 @directory.command("list", epilog="Example: raftmft directory list -o json")
-@node_options
 def list_directories(client: Client, output: str) -> None:
     """List the LDAP directories in the order they are queried."""
     rows = client.get(PATH)["directories"]
@@ -87,7 +84,6 @@ def list_directories(client: Client, output: str) -> None:
 
 @directory.command(epilog="Example: raftmft directory show corp")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show the settings of an LDAP directory.
 
@@ -104,7 +100,6 @@ def show(client: Client, output: str, name: str) -> None:
 @directory.command("set", epilog="Example: raftmft directory set corp --cache 5m")
 @click.argument("name")
 @_with_fields
-@node_options
 def set_directory(client: Client, output: str, name: str, **given: Any) -> None:
     """Change the settings of an LDAP directory.
 
@@ -116,10 +111,8 @@ def set_directory(client: Client, output: str, name: str, **given: Any) -> None:
     say(output, client.call("PATCH", _path(name), body), f"directory {name} changed")
 
 
-@directory.command(epilog="Example: raftmft directory remove corp")
+@directory.command(cls=PreviewedCommand, epilog="Example: raftmft directory remove corp")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove an LDAP directory.
 
@@ -133,7 +126,6 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 @click.argument("name")
 @click.option("--user", metavar="NAME", help="Also look up this user.")
 @click.option("--password-stdin", is_flag=True, help="Also check the user's password, read from standard input.")
-@node_options
 def try_directory(client: Client, output: str, name: str, user: str | None, password_stdin: bool) -> None:
     """Test the servers of an LDAP directory.
 

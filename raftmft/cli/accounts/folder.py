@@ -7,10 +7,9 @@ from urllib.parse import urlencode
 
 import click
 
-from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_list, print_table, progress, say, usage_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
 from raftmft.core.identity.access.rights import SETS, WORDS
@@ -19,7 +18,7 @@ _user = click.option("--user", metavar="NAME", help="The user that the grant app
 _group = click.option("--group", metavar="NAME", help="The group that the grant applies to.")
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
+@click.group(cls=NodeGroup, epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
 def folder() -> None:
     """Manage shared folders and the rights in them.
 
@@ -32,7 +31,6 @@ def folder() -> None:
 @folder.command(epilog="Example: raftmft folder add inbox --quota 500GiB")
 @click.argument("name")
 @term_options(FOLDER)
-@node_options
 def add(client: Client, output: str, name: str, **terms: Any) -> None:
     """Create an empty shared folder.
 
@@ -43,7 +41,6 @@ def add(client: Client, output: str, name: str, **terms: Any) -> None:
 
 
 @folder.command("list", epilog="Example: raftmft folder list")
-@node_options
 def list_folders(client: Client, output: str) -> None:
     """List the shared folders."""
     folders = client.get("/api/v1/folders")["folders"]
@@ -53,7 +50,6 @@ def list_folders(client: Client, output: str) -> None:
 
 @folder.command(epilog="Example: raftmft folder show inbox")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show a shared folder and its grants.
 
@@ -74,7 +70,6 @@ def show(client: Client, output: str, name: str) -> None:
 @folder.command("set", epilog="Example: raftmft folder set inbox --max-files 100000")
 @click.argument("name")
 @term_options(FOLDER)
-@node_options
 def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
     """Change the settings of a shared folder.
 
@@ -83,11 +78,9 @@ def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
     say(output, client.call("PATCH", route(FOLDER, name), given(terms, needed=True)), f"folder {name} changed")
 
 
-@folder.command(epilog="Example: raftmft folder remove inbox")
+@folder.command(cls=PreviewedCommand, epilog="Example: raftmft folder remove inbox")
 @click.argument("name")
 @click.option("--force", is_flag=True, help="Also delete its files, versions and trash.")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str, force: bool) -> None:
     """Remove a shared folder and its grants.
 
@@ -114,7 +107,6 @@ def remove(client: Client, output: str, preview: Preview, name: str, force: bool
 @click.option("--subdirectory", metavar="TEXT",
               help="Mount only this directory of the folder, and create it if needed. {user} is replaced by the user's "
                    "name.  [default: the current setting, or the whole folder]")
-@node_options
 def grant(client: Client, output: str, name: str, **which: Any) -> None:
     """Give a user or group access to a shared folder.
 
@@ -125,14 +117,12 @@ def grant(client: Client, output: str, name: str, **which: Any) -> None:
     say(output, value, f"{who} has {grant_text(value)}")
 
 
-@folder.command(epilog="Example: raftmft folder revoke reports --user acme")
+@folder.command(cls=PreviewedCommand, epilog="Example: raftmft folder revoke reports --user acme")
 @click.argument("name")
 @_user
 @_group
 @click.option("--at", metavar="PATH", help="Revoke only the grants at this mount point.")
 @click.option("--path", metavar="PATH", help="Revoke only the grant for this path inside the folder.")
-@node_options
-@previewed
 def revoke(client: Client, output: str, preview: Preview, name: str, **which: Any) -> None:
     """Revoke a user's or group's access to a shared folder.
 

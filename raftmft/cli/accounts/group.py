@@ -7,15 +7,14 @@ from urllib.parse import urlencode
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_list, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import GROUP
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft group add partners --max-sessions 50")
+@click.group(cls=NodeGroup, epilog="Example: raftmft group add partners --max-sessions 50")
 def group() -> None:
     """Manage groups of users and their limits.
 
@@ -27,7 +26,6 @@ def group() -> None:
 @group.command(epilog="Example: raftmft group add partners --names '*.csv,*.pgp' --upload-rate 20MB")
 @click.argument("name")
 @term_options(GROUP)
-@node_options
 def add(client: Client, output: str, name: str, **terms: Any) -> None:
     """Add a group.
 
@@ -37,7 +35,6 @@ def add(client: Client, output: str, name: str, **terms: Any) -> None:
 
 
 @group.command("list", epilog="Example: raftmft group list")
-@node_options
 def list_groups(client: Client, output: str) -> None:
     """List the groups."""
     groups = client.get("/api/v1/groups")["groups"]
@@ -47,7 +44,6 @@ def list_groups(client: Client, output: str) -> None:
 
 @group.command(epilog="Example: raftmft group show partners")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show a group's limits, grants and members.
 
@@ -59,7 +55,6 @@ def show(client: Client, output: str, name: str) -> None:
 @group.command("set", epilog="Example: raftmft group set partners --hours 'Mon-Fri 06:00-20:00 Europe/Berlin'")
 @click.argument("name")
 @term_options(GROUP)
-@node_options
 def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
     """Change the settings of a group.
 
@@ -68,10 +63,8 @@ def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
     say(output, client.call("PATCH", route(GROUP, name), given(terms, needed=True)), f"group {name} changed")
 
 
-@group.command(epilog="Example: raftmft group remove partners")
+@group.command(cls=PreviewedCommand, epilog="Example: raftmft group remove partners")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove a group with its grants and limits.
 
@@ -93,7 +86,6 @@ def member() -> None:
 @member.command("add", epilog="Example: raftmft group member add partners acme globex")
 @click.argument("name", metavar="GROUP")
 @click.argument("users", metavar="USER...", nargs=-1, required=True)
-@node_options
 def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -> None:
     """Add users to a group.
 
@@ -103,11 +95,9 @@ def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -
         f"{', '.join(users)} added to {name}")
 
 
-@member.command("remove", epilog="Example: raftmft group member remove partners acme")
+@member.command("remove", cls=PreviewedCommand, epilog="Example: raftmft group member remove partners acme")
 @click.argument("name", metavar="GROUP")
 @click.argument("user")
-@node_options
-@previewed
 def remove_member(client: Client, output: str, preview: Preview, name: str, user: str) -> None:
     """Remove a user from a group.
 

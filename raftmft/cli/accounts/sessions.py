@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.output import print_json, print_table
-from raftmft.cli.common.suggestions import CommandGroup
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft sessions list")
+@click.group(cls=NodeGroup, epilog="Example: raftmft sessions list")
 def sessions() -> None:
     """List and end client sessions.
 
@@ -19,7 +18,6 @@ def sessions() -> None:
 
 @sessions.command("list", epilog="Example: raftmft sessions list --user acme -o json")
 @click.option("--user", help="Only this user's sessions.")
-@node_options
 def list_sessions(client: Client, output: str, user: str | None) -> None:
     """List the open sessions of all members, oldest first."""
     found = client.get("/api/v1/sessions", user=user)["sessions"]
@@ -32,7 +30,6 @@ def list_sessions(client: Client, output: str, user: str | None) -> None:
 
 @sessions.command(epilog="Example: raftmft sessions kill 4711")
 @click.argument("session", metavar="ID", type=click.IntRange(min=1))
-@node_options
 def kill(client: Client, output: str, session: int) -> None:
     """End a session.
 

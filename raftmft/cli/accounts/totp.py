@@ -7,13 +7,12 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.output import print_json
-from raftmft.cli.common.suggestions import CommandGroup
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft user totp enable acme")
+@click.group(cls=NodeGroup, epilog="Example: raftmft user totp enable acme")
 def totp() -> None:
     """Manage a user's one-time codes (TOTP).
 
@@ -26,7 +25,6 @@ def totp() -> None:
 @click.option("--seed-file", type=click.Path(exists=True, dir_okay=False),
               help="Use the existing seed in this file, given in base32 or as an otpauth:// URI.  [default: generate a "
                    "seed]")
-@node_options
 def enable(client: Client, output: str, name: str, seed_file: str | None) -> None:
     """Require one-time codes from a user.
 
@@ -47,7 +45,6 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
 
 @totp.command(epilog="Example: raftmft user totp disable acme")
 @click.argument("name")
-@node_options
 def disable(client: Client, output: str, name: str) -> None:
     """Stop requiring one-time codes from a user.
 

@@ -12,11 +12,10 @@ from raftmft.cli.accounts.importing.command import import_users
 from raftmft.cli.accounts.totp import totp
 from raftmft.cli.accounts.user_oidc import oidc
 from raftmft.cli.backup.recreation import restore_user
-from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
 from raftmft.cli.common.output import print_json, print_list, print_table, progress, usage_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.core.identity.access.fields import DEFAULTS, USER
 from raftmft.core.identity.access.rights import WORDS
@@ -25,7 +24,7 @@ from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.state import Refuse
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
+@click.group(cls=NodeGroup, epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
 def user() -> None:
     """Manage SFTP users and their keys.
 
@@ -58,7 +57,6 @@ _must_change = click.option("--must-change-password/--may-keep-password", defaul
 @click.option("--read-only", is_flag=True, help="Allow the user to list and download, but not to change anything.")
 @_must_change
 @term_options(USER)
-@node_options
 def add(client: Client, output: str, name: str, password_stdin: bool, keys: tuple[str, ...], **terms: Any) -> None:
     """Add a user with its own home directory.
 
@@ -79,7 +77,6 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
 
 
 @user.command("list", epilog="Example: raftmft user list -o json")
-@node_options
 def list_users(client: Client, output: str) -> None:
     """List the users."""
     users = client.get("/api/v1/users")["users"]
@@ -109,7 +106,6 @@ def _row(u: dict[str, Any]) -> tuple[Any, ...]:
 @click.argument("path", required=False)
 @click.option("--effective", is_flag=True,
               help="Show the rights and limits that apply, including those from groups, and where each comes from.")
-@node_options
 def show(client: Client, output: str, name: str, path: str | None, effective: bool) -> None:
     """Show a user's settings or effective rights.
 
@@ -135,7 +131,6 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
 @click.option("--address", metavar="HOST[:PORT]",
               help="The address that the partner connects to, such as that of a load balancer.  [default: the option "
                    "sftp.public_address, or the members' addresses]")
-@node_options
 def sheet(client: Client, output: str, name: str, address: str | None) -> None:
     """Print a connection sheet to send to a partner.
 
@@ -179,7 +174,6 @@ def _limits_text(key: dict[str, Any]) -> str:
 @click.option("--read-only/--read-write", default=None, help="Whether the user is limited to listing and downloading.")
 @_must_change
 @term_options(USER)
-@node_options
 def set_user(client: Client, output: str, name: str, password_stdin: bool, **terms: Any) -> None:
     """Change the settings of a user.
 
@@ -193,10 +187,8 @@ def set_user(client: Client, output: str, name: str, password_stdin: bool, **ter
     _change(client, output, name, body, "changed")
 
 
-@user.command(epilog="Example: raftmft user disable acme")
+@user.command(cls=PreviewedCommand, epilog="Example: raftmft user disable acme")
 @click.argument("name")
-@node_options
-@previewed
 def disable(client: Client, output: str, preview: Preview, name: str) -> None:
     """Disable a user and end its sessions.
 
@@ -208,7 +200,6 @@ def disable(client: Client, output: str, preview: Preview, name: str) -> None:
 
 @user.command(epilog="Example: raftmft user enable acme")
 @click.argument("name")
-@node_options
 def enable(client: Client, output: str, name: str) -> None:
     """Enable a disabled user.
 
@@ -222,10 +213,8 @@ def _change(client: Client, output: str, name: str, body: dict[str, Any], done: 
     print_json(value) if output == "json" else click.echo(f"user {name} {done}")
 
 
-@user.command(epilog="Example: raftmft user remove acme --yes")
+@user.command(cls=PreviewedCommand, epilog="Example: raftmft user remove acme --yes")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove a user, its home and all files in it.
 
@@ -249,7 +238,6 @@ def key() -> None:
               help="Accept the key only from these networks, such as 192.0.2.0/24,!192.0.2.7.")
 @click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
               help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.")
-@node_options
 def add_key(client: Client, output: str, name: str, file: str, source: str | None, expires: str | None) -> None:
     """Add public keys to a user.
 
@@ -282,7 +270,6 @@ def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
 
 @key.command("list", epilog="Example: raftmft user key list acme")
 @click.argument("name")
-@node_options
 def list_keys(client: Client, output: str, name: str) -> None:
     """List a user's public keys.
 
@@ -299,11 +286,9 @@ def list_keys(client: Client, output: str, name: str) -> None:
     print_table(("type", "bits", "fingerprint", "comment", "limits")[:count], [row[:count] for row in rows])
 
 
-@key.command("remove", epilog="Example: raftmft user key remove acme SHA256:...")
+@key.command("remove", cls=PreviewedCommand, epilog="Example: raftmft user key remove acme SHA256:...")
 @click.argument("name")
 @click.argument("fingerprint")
-@node_options
-@previewed
 def remove_key(client: Client, output: str, preview: Preview, name: str, fingerprint: str) -> None:
     """Remove a public key from a user.
 

@@ -8,16 +8,15 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import public_key
 from raftmft.cli.common.output import print_json, print_list
-from raftmft.cli.common.suggestions import CommandGroup
 
 PATH = "/api/v1/user-cas"
 
 
-@click.group("user-ca", cls=CommandGroup, epilog="Example: raftmft user-ca add users_ca.pub")
+@click.group("user-ca", cls=NodeGroup, epilog="Example: raftmft user-ca add users_ca.pub")
 def user_ca() -> None:
     """Authenticate users with OpenSSH certificates.
 
@@ -29,7 +28,6 @@ def user_ca() -> None:
 @user_ca.command(epilog="Example: raftmft user-ca add users_ca.pub --name staff")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False))
 @click.option("--name", help="A name for the CA.  [default: the name of FILE without its extension]")
-@node_options
 def add(client: Client, output: str, file: str, name: str | None) -> None:
     """Trust a certificate authority.
 
@@ -41,7 +39,6 @@ def add(client: Client, output: str, file: str, name: str | None) -> None:
 
 
 @user_ca.command("list", epilog="Example: raftmft user-ca list -o json")
-@node_options
 def list_cas(client: Client, output: str) -> None:
     """List the certificate authorities and their revocations."""
     rows = client.get(PATH)["user_cas"]
@@ -49,10 +46,8 @@ def list_cas(client: Client, output: str) -> None:
         r["name"], r["fingerprint"], r["since"], r["by"], ", ".join(r["revoked"])))
 
 
-@user_ca.command(epilog="Example: raftmft user-ca remove staff")
+@user_ca.command(cls=PreviewedCommand, epilog="Example: raftmft user-ca remove staff")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Stop trusting a certificate authority.
 
@@ -70,7 +65,6 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 @click.option("--key-id", metavar="TEXT", help="Revoke the certificates with this key ID (ssh-keygen -I).")
 @click.option("--key", metavar="FINGERPRINT", help="Revoke the certificates for the key with this SHA256 fingerprint.")
 @click.option("--lift", is_flag=True, help="Undo the revocation.")
-@node_options
 def revoke(client: Client, output: str, name: str, serial: int | None, key_id: str | None, key: str | None,
            lift: bool) -> None:
     """Revoke user certificates.

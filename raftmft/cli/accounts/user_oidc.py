@@ -7,15 +7,14 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.output import print_list, say
-from raftmft.cli.common.suggestions import CommandGroup
 
 _PATH = "/api/v1/user-oidc"
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft user oidc show")
+@click.group(cls=NodeGroup, epilog="Example: raftmft user oidc show")
 def oidc() -> None:
     """Manage users' single sign-on to the web client.
 
@@ -35,7 +34,6 @@ def oidc() -> None:
                    "one that people cannot change themselves.")
 @click.option("--scope", default="openid profile email", show_default=True,
               help="The scopes to request from the provider.")
-@node_options
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
     """Set the users' OpenID Connect provider.
 
@@ -46,14 +44,12 @@ def set_provider(client: Client, output: str, secret_file: str | None, **provide
 
 
 @oidc.command(epilog="Example: raftmft user oidc show")
-@node_options
 def show(client: Client, output: str) -> None:
     """Show the provider and the redirect URI that it must allow."""
     _print_provider(output, client.get(_PATH))
 
 
 @oidc.command(epilog="Example: raftmft user oidc remove")
-@node_options
 def remove(client: Client, output: str) -> None:
     """Remove the users' OpenID Connect provider.
 
@@ -63,7 +59,6 @@ def remove(client: Client, output: str) -> None:
 
 
 @oidc.command(epilog="Example: raftmft user oidc bindings")
-@node_options
 def bindings(client: Client, output: str) -> None:
     """List the identities that are bound to users."""
     found = client.get(f"{_PATH}/bindings")["bindings"]
@@ -73,7 +68,6 @@ def bindings(client: Client, output: str) -> None:
 
 @oidc.command(epilog="Example: raftmft user oidc unbind acme")
 @click.argument("name")
-@node_options
 def unbind(client: Client, output: str, name: str) -> None:
     """Unbind a user from its identity at the provider.
 

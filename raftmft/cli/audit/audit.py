@@ -11,10 +11,9 @@ import click
 from raftmft.cli.audit.export import FORMATS, ask, export_to
 from raftmft.cli.audit.proofs import checkpoint, key, prove, verify
 from raftmft.cli.audit.syslog import syslog
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment
 from raftmft.cli.common.output import note_removed, print_json, print_table, progress, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, KINDS, MAX_QUERY_RECORDS, stored_kind
 from raftmft.errors import NoQuorum
 from raftmft.text.amounts import duration_text
@@ -36,7 +35,7 @@ class _Kind(click.Choice):
         return stored_kind(word if word in KIND_CHOICES else super().convert(value, param, ctx))
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft audit query --user acme --kind upload")
+@click.group(cls=NodeGroup, epilog="Example: raftmft audit query --user acme --kind upload")
 def audit() -> None:
     """Search, export and verify the audit log."""
 
@@ -76,7 +75,6 @@ def _rooted(path: str | None) -> str | None:
 @click.option("--before", type=click.IntRange(min=0), help="Only records before this index.")
 @click.option("--limit", type=click.IntRange(1, MAX_QUERY_RECORDS), default=1000, show_default=True,
               help="Maximum number of records to print.")
-@node_options
 def query(
     client: Client,
     output: str,
@@ -127,7 +125,6 @@ def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, An
 @click.option("-n", "--lines", type=click.IntRange(0, MAX_QUERY_RECORDS), default=10, show_default=True,
               help="Number of recent records to print first.")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
-@node_options
 def tail(
     client: Client, output: str, user: str | None, kind: str | None, path: str | None, lines: int, follow: bool
 ) -> None:
@@ -176,7 +173,6 @@ def _print_line(record: dict[str, Any], output: str) -> None:
 @click.option("--format", "form", type=click.Choice(list(FORMATS)), default="jsonl", show_default=True,
               help="jsonl: one JSON record per line, and the only format that can be verified. csv: safe to open in a "
                    "spreadsheet. cef: for a SIEM.")
-@node_options
 def export(client: Client, output: str, target: str | None, after: int, since: str | None, until: str | None,
            form: str, user: str | None, kind: str | None, path: str | None) -> None:
     """Export the audit log.
@@ -197,7 +193,6 @@ def export(client: Client, output: str, target: str | None, after: int, since: s
 @audit.command(epilog="Example: raftmft audit access inbox --since 90d")
 @click.argument("folder")
 @_times
-@node_options
 def access(client: Client, output: str, folder: str, since: str | None, until: str | None) -> None:
     """Show who can read a shared folder, and who did.
 
@@ -216,7 +211,6 @@ def access(client: Client, output: str, folder: str, since: str | None, until: s
 
 
 @audit.command(epilog="Example: raftmft audit retention")
-@node_options
 def retention(client: Client, output: str) -> None:
     """Show how long audit records are kept.
 

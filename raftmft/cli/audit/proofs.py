@@ -10,7 +10,7 @@ from typing import IO, Any
 import click
 
 from raftmft.cli.audit.export import READ_LIMIT_S, ask, verify_file
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand, OptionalNodeCommand
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.inputs import public_key
 from raftmft.cli.common.output import print_json, progress, say
@@ -26,18 +26,16 @@ MAX_PROOF_BYTES = 128 << 20
 """One index may have 10,000 records."""
 
 
-@click.command(epilog="Example: raftmft audit key")
+@click.command(cls=NodeCommand, epilog="Example: raftmft audit key")
 @click.option("--renew", is_flag=True,
               help="Sign with a new key from now on. Keep the old public key to verify what it signed.")
-@node_options
 def key(client: Client, output: str, renew: bool) -> None:
     """Print the public key that verifies checkpoints and proofs."""
     told = client.call("POST" if renew else "GET", "/api/v1/audit/key")
     say(output, told, told["key"])
 
 
-@click.command(epilog="Example: raftmft audit checkpoint")
-@node_options
+@click.command(cls=NodeCommand, epilog="Example: raftmft audit checkpoint")
 def checkpoint(client: Client, output: str) -> None:
     """Print a signed checkpoint of the audit log.
 
@@ -47,9 +45,8 @@ def checkpoint(client: Client, output: str) -> None:
     print_json(ask(client, "/proof"))
 
 
-@click.command(epilog="Example: raftmft audit prove 1042")
+@click.command(cls=NodeCommand, epilog="Example: raftmft audit prove 1042")
 @click.argument("index", type=click.IntRange(min=0))
-@node_options
 def prove(client: Client, output: str, index: int) -> None:
     """Print a signed proof that records are in the audit log.
 
@@ -58,7 +55,7 @@ def prove(client: Client, output: str, index: int) -> None:
     click.echo(json_line(ask(client, "/proof", index=index)))
 
 
-@click.command(epilog="Example: raftmft audit verify --file audit.jsonl")
+@click.command(cls=OptionalNodeCommand, epilog="Example: raftmft audit verify --file audit.jsonl")
 @click.option("--file", "source", type=click.File("rb"),
               help="Verify this export, without contacting a node. Use - for standard input.")
 @click.option("--proof", type=click.File("rb"),
@@ -69,7 +66,6 @@ def prove(client: Client, output: str, index: int) -> None:
 @click.option("--key", "key_files", metavar="FILE", multiple=True,
               help="File with the output of 'raftmft audit key'. Required with --proof and --checkpoint. If the "
                    "key was renewed, give one for each checkpoint.")
-@node_options(required=False)
 def verify(client: Client | None, output: str, source: IO[bytes] | None, proof: IO[bytes] | None,
            earlier: tuple[IO[bytes], ...], key_files: tuple[str, ...]) -> int:
     """Verify the audit log, an export or a proof.

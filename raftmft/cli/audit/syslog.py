@@ -6,16 +6,15 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.output import say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.errors import ConfigError
 
 ROUTE = "/api/v1/audit/syslog"
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft audit syslog show")
+@click.group(cls=NodeGroup, epilog="Example: raftmft audit syslog show")
 def syslog() -> None:
     """Forward the audit log to a syslog receiver."""
 
@@ -29,7 +28,6 @@ def syslog() -> None:
 @click.option("--after", type=click.IntRange(min=0), metavar="INDEX",
               help="Start after this index; 0 sends the whole log.  [default: the previous receiver's position, or the "
                    "end of the log]")
-@node_options
 def set_receiver(client: Client, output: str, address: str, ca: str, identity: str | None, form: str,
                  after: int | None) -> None:
     """Set the syslog receiver.
@@ -45,14 +43,12 @@ def set_receiver(client: Client, output: str, address: str, ca: str, identity: s
 
 
 @syslog.command(epilog="Example: raftmft audit syslog show -o json")
-@node_options
 def show(client: Client, output: str) -> None:
     """Show the receiver, its position and any delivery error."""
     _tell(output, client.get(ROUTE))
 
 
 @syslog.command(epilog="Example: raftmft audit syslog remove")
-@node_options
 def remove(client: Client, output: str) -> None:
     """Stop forwarding the audit log."""
     _tell(output, client.call("DELETE", ROUTE))

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.output import print_json, progress, size_text
 from raftmft.core.audit.formats import iso
 from raftmft.core.sqlite_version import require_sqlite
@@ -25,11 +25,10 @@ CREATE_LIMIT_S = 6 * 3600.0
 """The node reads the whole audit log once before it answers, with a time limit of its own for each pack."""
 
 
-@click.command(epilog="Example: raftmft backup create --out files.backup")
+@click.command(cls=NodeCommand, epilog="Example: raftmft backup create --out files.backup")
 @click.option("--out", type=click.Path(),
               help="The file to create, with mode 0600.  [default: CLUSTER-INDEX.backup in the current directory]")
 @click.option("--incomplete-audit", is_flag=True, help="Omit old audit records that no reachable member can supply.")
-@node_options
 def create(client: Client, output: str, out: str | None, incomplete_audit: bool) -> None:
     """Write the cluster's metadata to a file.
 

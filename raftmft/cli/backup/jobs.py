@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.text.display import counted
@@ -83,10 +83,9 @@ def _followed(client: Client, job: dict[str, Any]) -> dict[str, Any]:
     return job
 
 
-@click.command(epilog="Example: raftmft backup run offsite")
+@click.command(cls=NodeCommand, epilog="Example: raftmft backup run offsite")
 @click.argument("name")
 @no_wait
-@node_options
 def run(client: Client, output: str, name: str, no_wait: bool) -> None:
     """Back up the state and all content to the target NAME.
 
@@ -99,13 +98,12 @@ def run(client: Client, output: str, name: str, no_wait: bool) -> None:
                    f"{size_text(made['sent_bytes'])}.")
 
 
-@click.command(epilog="Example: raftmft backup prune offsite --dry-run")
+@click.command(cls=NodeCommand, epilog="Example: raftmft backup prune offsite --dry-run")
 @click.argument("name")
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
 @click.option("--forget", metavar="ID", multiple=True,
               help="Also delete this snapshot, for example a damaged one. Can be repeated.")
 @no_wait
-@node_options
 def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], no_wait: bool) -> None:
     """Delete old snapshots from the target NAME.
 
@@ -124,9 +122,8 @@ def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[s
                    f"{size_text(pruned['stored_bytes'])}.")
 
 
-@click.command(epilog="Example: raftmft backup jobs offsite")
+@click.command(cls=NodeCommand, epilog="Example: raftmft backup jobs offsite")
 @click.argument("name")
-@node_options
 def jobs(client: Client, output: str, name: str) -> None:
     """List the current and recent jobs of the target NAME."""
     listed = client.get(f"{route_of(name)}/jobs")
@@ -140,9 +137,8 @@ def jobs(client: Client, output: str, name: str) -> None:
                  for job in listed["jobs"]])
 
 
-@click.command(epilog="Example: raftmft backup cancel offsite")
+@click.command(cls=NodeCommand, epilog="Example: raftmft backup cancel offsite")
 @click.argument("name")
-@node_options
 def cancel(client: Client, output: str, name: str) -> None:
     """Cancel the unfinished jobs of the target NAME.
 

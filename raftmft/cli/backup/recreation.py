@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
+from raftmft.cli.common.client import Client, Conflict, NodeCommand, NotFound
 from raftmft.cli.common.inputs import Moment
 from raftmft.cli.common.output import print_json, progress, size_text
 from raftmft.cli.retention.file_restore import Restore, print_restore, require_complete, run_restore
@@ -22,7 +22,7 @@ _REPEAT = "run the same command again to continue, on any node"
 Report = dict[str, Any]
 
 
-@click.command("restore", epilog="Example: raftmft user restore acme --from offsite --dry-run")
+@click.command("restore", cls=NodeCommand, epilog="Example: raftmft user restore acme --from offsite --dry-run")
 @click.argument("name")
 @click.option("--from", "target", required=True, metavar="TARGET", help="The backup target to restore from.")
 @click.option("--as-of", type=Moment(back=True), metavar="TIME",
@@ -31,7 +31,6 @@ Report = dict[str, Any]
 @click.option("--snapshot", metavar="ID", help="Use this snapshot, from 'raftmft backup list'.")
 @click.option("--enable", is_flag=True, help="Enable the user when its files are back. Otherwise it stays disabled.")
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, without changing anything.")
-@node_options
 def restore_user(client: Client, output: str, name: str, target: str, as_of: str | None, snapshot: str | None,
                  enable: bool, dry_run: bool) -> None:
     """Restore a removed user and its home from a backup.

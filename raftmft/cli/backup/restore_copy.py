@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.output import progress, say
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.text.display import counted
@@ -75,10 +75,9 @@ def _failure(last: dict[str, Any]) -> str:
     return f"{cause}; list the affected files with raftmft file list --damaged, or run raftmft backup retry-restore"
 
 
-@click.command("retry-restore", epilog="Example: raftmft backup retry-restore --from replica")
+@click.command("retry-restore", cls=NodeCommand, epilog="Example: raftmft backup retry-restore --from replica")
 @click.option("--from", "target", metavar="TARGET",
               help="A backup target that has the restored snapshot.  [default: the restore's previous source]")
-@node_options
 def retry_restore(client: Client, output: str, target: str | None) -> None:
     """Copy the content that a restore still lacks.
 
@@ -92,9 +91,8 @@ def retry_restore(client: Client, output: str, target: str | None) -> None:
                        "run: raftmft status --wait restored")
 
 
-@click.command("abandon-restore", epilog="Example: raftmft backup abandon-restore")
+@click.command("abandon-restore", cls=NodeCommand, epilog="Example: raftmft backup abandon-restore")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@node_options
 def abandon_restore(client: Client, output: str, yes: bool) -> None:
     """Stop copying content from a backup that is gone.
 

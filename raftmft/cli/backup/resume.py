@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import LIMIT_S, Preview, previewed
+from raftmft.cli.common.client import Client
+from raftmft.cli.common.impact import LIMIT_S, Preview, PreviewedCommand
 from raftmft.cli.common.output import progress, say
 from raftmft.cli.retention.retention import WAITS
 from raftmft.text.display import counted
 
 
-@click.command(epilog="Example: raftmft resume --dry-run --data-dir /var/lib/raftmft")
+@click.command(cls=PreviewedCommand, epilog="Example: raftmft resume --dry-run --data-dir /var/lib/raftmft")
 @click.option("--drop-events", is_flag=True,
               help="Drop the events that were waiting in the backup, and skip the scheduled runs that were due before "
                    "the restore. The old cluster may have completed them.")
-@node_options
-@previewed
 def resume(client: Client, output: str, preview: Preview, drop_events: bool) -> None:
     """End the pause of a restored cluster.
 

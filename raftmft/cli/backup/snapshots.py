@@ -12,7 +12,7 @@ from click.core import ParameterSource
 
 from raftmft.cli.backup.jobs import no_wait, perform, route_of
 from raftmft.cli.backup.location import location_options, opened
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, OptionalNodeCommand
 from raftmft.cli.common.inputs import Percent
 from raftmft.cli.common.output import print_json, print_table, progress, size_text
 from raftmft.core.backup.targets import NAME
@@ -43,13 +43,12 @@ def _required(passphrase_file: str | None) -> str:
     return passphrase_file
 
 
-@click.command("list", epilog="Example: raftmft backup list offsite")
+@click.command("list", cls=OptionalNodeCommand, epilog="Example: raftmft backup list offsite")
 @click.argument("target")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=1000, show_default=True,
               help="List at most this many of the newest snapshots.")
 @passphrase_option
 @location_options
-@node_options(required=False)
 def list_(client: Client | None, output: str, target: str, limit: int, passphrase_file: str | None,
           locate: Callable[[str], Location]) -> None:
     """List the snapshots on a backup target, oldest first.
@@ -82,14 +81,13 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
     _raise_for(listed["problems"], target, output)
 
 
-@click.command(epilog="Example: raftmft backup verify offsite --read-data 10%")
+@click.command(cls=OptionalNodeCommand, epilog="Example: raftmft backup verify offsite --read-data 10%")
 @click.argument("file", metavar="BACKUP", type=click.Path())
 @click.option("--read-data", type=Percent(), metavar="PERCENT",
               help="Also read and check this share of the data, chosen at random, such as 10% or 100%.")
 @no_wait
 @passphrase_option
 @location_options
-@node_options(required=False)
 def verify(client: Client | None, output: str, file: str, read_data: int | None, no_wait: bool,
            passphrase_file: str | None, locate: Callable[[str], Location]) -> None:
     """Verify a backup target, or a backup file.

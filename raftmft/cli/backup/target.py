@@ -10,10 +10,9 @@ import click
 
 from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
 from raftmft.cli.backup.location import location_options
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import Size, combined, passphrase
 from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.amounts import duration_text
 from raftmft.text.schedules import FORMS
 
@@ -57,7 +56,7 @@ def _body(settings: dict[str, Any], location: Location | None) -> dict[str, Any]
     return body
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft backup target add nas /mnt/backup --passphrase-file pass")
+@click.group(cls=NodeGroup, epilog="Example: raftmft backup target add nas /mnt/backup --passphrase-file pass")
 def target() -> None:
     """Manage the places to which the cluster backs up."""
 
@@ -70,7 +69,6 @@ def target() -> None:
               help="File (mode 0600) with the passphrase, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]")
 @settings_options
 @location_options
-@node_options
 def add(client: Client, output: str, name: str, location: str, passphrase_file: str,
         locate: Callable[[str], Location], **settings: Any) -> None:
     """Add a backup target.
@@ -99,7 +97,6 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
                                  "options, for example to change the credentials.")
 @settings_options
 @location_options
-@node_options
 def set_(client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location],
          **settings: Any) -> None:
     """Change the backup target NAME. Settings that are not given stay as they are."""
@@ -116,7 +113,6 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
 
 
 @target.command("list", epilog="Example: raftmft backup target list")
-@node_options
 def list_(client: Client, output: str) -> None:
     """List the targets and their last good backups."""
     listed = client.get(TARGETS)
@@ -136,7 +132,6 @@ def list_(client: Client, output: str) -> None:
 
 @target.command(epilog="Example: raftmft backup target remove nas")
 @click.argument("name")
-@node_options
 def remove(client: Client, output: str, name: str) -> None:
     """Stop backing up to the target NAME, and cancel its jobs.
 

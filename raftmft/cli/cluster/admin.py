@@ -8,11 +8,10 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, read_text
 from raftmft.cli.common.output import print_list, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
@@ -21,7 +20,7 @@ _ttl = click.option("--ttl", type=Duration(MAX_INVITATION_MS // 86_400_000), def
                     help="How long the link is valid, such as 30m or 2d.")
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft admin invite ann --role admin")
+@click.group(cls=NodeGroup, epilog="Example: raftmft admin invite ann --role admin")
 def admin() -> None:
     """Manage administrator accounts for the control panel."""
 
@@ -31,7 +30,6 @@ def admin() -> None:
 @click.option("--role", type=ROLE, required=True,
               help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
                    "manager: manages only the users of groups that list this account as a manager.")
-@node_options
 def add(client: Client, output: str, name: str, role: str) -> None:
     """Add an administrator account.
 
@@ -48,7 +46,6 @@ def add(client: Client, output: str, name: str, role: str) -> None:
 @click.option("--role", type=ROLE,
               help="Create the account first, with this role. See 'raftmft admin add' for the roles.")
 @_ttl
-@node_options
 def invite(client: Client, output: str, name: str, role: str | None, ttl: int) -> None:
     """Print the link for an administrator's first sign-in.
 
@@ -59,11 +56,9 @@ def invite(client: Client, output: str, name: str, role: str | None, ttl: int) -
     _link(client, output, name, {"ttl_s": ttl})
 
 
-@admin.command(epilog="Example: raftmft admin reset ann")
+@admin.command(cls=PreviewedCommand, epilog="Example: raftmft admin reset ann")
 @click.argument("name")
 @_ttl
-@node_options
-@previewed
 def reset(client: Client, output: str, preview: Preview, name: str, ttl: int) -> None:
     """Reset an administrator's password and one-time codes.
 
@@ -76,7 +71,6 @@ def reset(client: Client, output: str, preview: Preview, name: str, ttl: int) ->
 
 
 @admin.command("list", epilog="Example: raftmft admin list")
-@node_options
 def list_admins(client: Client, output: str) -> None:
     """List the administrator accounts."""
     admins = client.get("/api/v1/admins")["admins"]
@@ -88,7 +82,6 @@ def list_admins(client: Client, output: str) -> None:
 @admin.command("set-role", epilog="Example: raftmft admin set-role ann viewer")
 @click.argument("name")
 @click.argument("role", type=ROLE)
-@node_options
 def set_role(client: Client, output: str, name: str, role: str) -> None:
     """Change an administrator's role.
 
@@ -100,7 +93,6 @@ def set_role(client: Client, output: str, name: str, role: str) -> None:
 
 @admin.command(epilog="Example: raftmft admin disable ann")
 @click.argument("name")
-@node_options
 def disable(client: Client, output: str, name: str) -> None:
     """Disable an administrator account.
 
@@ -111,7 +103,6 @@ def disable(client: Client, output: str, name: str) -> None:
 
 @admin.command(epilog="Example: raftmft admin enable ann")
 @click.argument("name")
-@node_options
 def enable(client: Client, output: str, name: str) -> None:
     """Enable a disabled administrator account.
 
@@ -120,10 +111,8 @@ def enable(client: Client, output: str, name: str) -> None:
     say(output, client.call("PATCH", _path(name), {"enabled": True}), f"administrator {name} enabled")
 
 
-@admin.command(epilog="Example: raftmft admin remove ann")
+@admin.command(cls=PreviewedCommand, epilog="Example: raftmft admin remove ann")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove an administrator account.
 
@@ -152,7 +141,6 @@ def oidc() -> None:
               help="The claim in the ID token or userinfo that --grant is matched against, such as roles.")
 @click.option("--scope", default="openid profile email", show_default=True,
               help="The scopes to request from the provider.")
-@node_options
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
     """Set the OpenID Connect provider.
 
@@ -163,14 +151,12 @@ def set_provider(client: Client, output: str, secret_file: str | None, **provide
 
 
 @oidc.command(epilog="Example: raftmft admin oidc show")
-@node_options
 def show(client: Client, output: str) -> None:
     """Show the provider and the redirect URI that it must allow."""
     _tell_provider(output, client.get("/api/v1/oidc"))
 
 
 @oidc.command("remove", epilog="Example: raftmft admin oidc remove")
-@node_options
 def remove_provider(client: Client, output: str) -> None:
     """Remove the OpenID Connect provider.
 

@@ -6,14 +6,13 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_list
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft admin-token create grafana --role viewer")
+@click.group(cls=NodeGroup, epilog="Example: raftmft admin-token create grafana --role viewer")
 def admin_token() -> None:
     """Manage tokens for the admin API.
 
@@ -26,7 +25,6 @@ def admin_token() -> None:
 @click.option("--role", type=click.Choice(ADMIN_ROLES), required=True,
               help="viewer: read-only. operator: can also manage users, sessions and bans. admin: full access. "
                    "manager: manages only the users of groups that list token:NAME as a manager.")
-@node_options
 def create(client: Client, output: str, name: str, role: str) -> None:
     """Create a token and print it.
 
@@ -38,17 +36,14 @@ def create(client: Client, output: str, name: str, role: str) -> None:
 
 
 @admin_token.command("list", epilog="Example: raftmft admin-token list -o json")
-@node_options
 def list_tokens(client: Client, output: str) -> None:
     """List the tokens, without their secrets."""
     tokens = client.get("/api/v1/admin-tokens")["tokens"]
     print_list(output, tokens, ("name", "role", "since", "by"), lambda t: (t["name"], t["role"], t["since"], t["by"]))
 
 
-@admin_token.command(epilog="Example: raftmft admin-token revoke grafana")
+@admin_token.command(cls=PreviewedCommand, epilog="Example: raftmft admin-token revoke grafana")
 @click.argument("name")
-@node_options
-@previewed
 def revoke(client: Client, output: str, preview: Preview, name: str) -> None:
     """Revoke a token.
 

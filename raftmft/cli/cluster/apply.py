@@ -10,7 +10,7 @@ from typing import IO, Any
 import click
 
 from raftmft.cli.common import references
-from raftmft.cli.common.client import Client, NotFound, node_options
+from raftmft.cli.common.client import Client, NodeCommand, NotFound
 from raftmft.cli.common.output import print_json, print_warnings, progress, terminal_width
 from raftmft.cli.common.tables import wrapped
 from raftmft.cli.common.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_document
@@ -31,7 +31,7 @@ def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -
         context.exit()
 
 
-@click.command(epilog="Example: raftmft apply -f cluster.yaml --dry-run")
+@click.command(cls=NodeCommand, epilog="Example: raftmft apply -f cluster.yaml --dry-run")
 @click.option("-f", "--file", type=click.File("rb"), required=True,
               help="The configuration file, in YAML or JSON. Use - for standard input.")
 @click.option("--dry-run", is_flag=True,
@@ -41,7 +41,6 @@ def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--schema", is_flag=True, is_eager=True, expose_value=False, callback=_print_schema,
               help="Print the JSON Schema of the file and exit. This does not need a cluster.")
-@node_options
 def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bool, yes: bool) -> None:
     """Configure the cluster from a YAML or JSON file.
 
@@ -75,10 +74,9 @@ def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bo
     click.echo(f"{counted(len(value['changes']), 'change')} {done}" if value["changes"] else "nothing to change")
 
 
-@click.command(epilog="Example: raftmft export > cluster.yaml")
+@click.command(cls=NodeCommand, epilog="Example: raftmft export > cluster.yaml")
 @click.option("--with-hashes", is_flag=True,
               help="Include password hashes, for moving users to another cluster. Keep the output private.")
-@node_options
 def export(client: Client, output: str, with_hashes: bool) -> None:
     """Print the cluster's configuration as YAML or JSON.
 

@@ -6,17 +6,16 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration
 from raftmft.cli.common.output import print_json, print_table, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import one_line
 
 ROTATE_LIMIT_S = 60.0
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft ca status")
+@click.group(cls=NodeGroup, epilog="Example: raftmft ca status")
 def ca() -> None:
     """Show and rotate the cluster's certificate authority.
 
@@ -26,14 +25,12 @@ def ca() -> None:
 
 
 @ca.command(epilog="Example: raftmft ca status -o json")
-@node_options
 def status(client: Client, output: str) -> None:
     """Show the CA's expiry and the progress of a rotation."""
     _show(client.get("/api/v1/ca"), output)
 
 
 @ca.command(epilog="Example: raftmft ca show > ca.crt")
-@node_options
 def show(client: Client, output: str) -> None:
     """Print the CA bundle for clients of the admin port.
 
@@ -44,13 +41,11 @@ def show(client: Client, output: str) -> None:
     say(output, {"ca": bundle}, bundle.rstrip("\n"))
 
 
-@ca.command(epilog="Example: raftmft ca rotate --overlap 1d")
+@ca.command(cls=PreviewedCommand, epilog="Example: raftmft ca rotate --overlap 1d")
 @click.option("--overlap", type=Duration(least=0),
               help="How long clients still see the previous CA, from 0s to 365d.  [default: 30d]")
 @click.option("--allow-offline", is_flag=True,
               help="Rotate although members are unreachable. They get the new key when they return.")
-@node_options
-@previewed
 def rotate(client: Client, output: str, preview: Preview, overlap: int | None, allow_offline: bool) -> None:
     """Replace the CA and its key.
 
@@ -62,9 +57,7 @@ def rotate(client: Client, output: str, preview: Preview, overlap: int | None, a
     _show(client.call("POST", "/api/v1/ca/rotation", body, timeout_s=ROTATE_LIMIT_S), output)
 
 
-@ca.command(epilog="Example: raftmft ca finish")
-@node_options
-@previewed
+@ca.command(cls=PreviewedCommand, epilog="Example: raftmft ca finish")
 def finish(client: Client, output: str, preview: Preview) -> None:
     """End the overlap of a rotation now.
 

@@ -6,14 +6,13 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.key_rotation import may_have_export, warn_of_rotation
 from raftmft.cli.common.output import print_list, say
-from raftmft.cli.common.suggestions import CommandGroup
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft cert list")
+@click.group(cls=NodeGroup, epilog="Example: raftmft cert list")
 def cert() -> None:
     """Manage the TLS certificates of members.
 
@@ -23,7 +22,6 @@ def cert() -> None:
 
 
 @cert.command("list", epilog="Example: raftmft cert list -o json")
-@node_options
 def list_certs(client: Client, output: str) -> None:
     """List the members' certificates.
 
@@ -35,7 +33,6 @@ def list_certs(client: Client, output: str) -> None:
 
 
 @cert.command(epilog="Example: raftmft cert renew --data-dir /var/lib/raftmft")
-@node_options
 def renew(client: Client, output: str) -> None:
     """Renew a node's certificate now.
 
@@ -46,10 +43,8 @@ def renew(client: Client, output: str) -> None:
     say(output, value, f"renewed: {value['fingerprint'][:16]}")
 
 
-@cert.command(epilog="Example: raftmft cert revoke n3")
+@cert.command(cls=PreviewedCommand, epilog="Example: raftmft cert revoke n3")
 @click.argument("which")
-@node_options
-@previewed
 def revoke(client: Client, output: str, preview: Preview, which: str) -> None:
     """Revoke a certificate.
 

@@ -6,10 +6,9 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.output import print_json, print_table, progress, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted
 
 MOST_SHOWN = 1000
@@ -19,13 +18,12 @@ Key = tuple[int, str, int]
 """Version, kind and id. Older nodes send only the version."""
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft check sync")
+@click.group(cls=NodeGroup, epilog="Example: raftmft check sync")
 def check() -> None:
     """Check that stored content has enough copies."""
 
 
 @check.command(epilog="Example: raftmft check sync -o json")
-@node_options
 def sync(client: Client, output: str) -> int:
     """Check that every chunk is on the members that should store it.
 

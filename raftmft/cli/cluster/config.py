@@ -7,15 +7,14 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_list, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.retention.retention import WAITS
 from raftmft.core.options import FTP_CAS_KEY
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft config list")
+@click.group(cls=NodeGroup, epilog="Example: raftmft config list")
 def config() -> None:
     """Show and set cluster-wide options.
 
@@ -25,7 +24,6 @@ def config() -> None:
 
 
 @config.command("list", epilog="Example: raftmft config list -o json")
-@node_options
 def list_options(client: Client, output: str) -> None:
     """List the options with their values and descriptions."""
     options = client.get("/api/v1/config")["options"]
@@ -39,7 +37,6 @@ def _shown(option: dict[str, Any]) -> str:
 
 @config.command(epilog="Example: raftmft config get login.limit_s")
 @click.argument("key")
-@node_options
 def get(client: Client, output: str, key: str) -> None:
     """Print the value of an option.
 
@@ -49,11 +46,9 @@ def get(client: Client, output: str, key: str) -> None:
     print_json(option) if output == "json" else click.echo(option["value"])
 
 
-@config.command("set", epilog="Example: raftmft config set login.limit_s 20")
+@config.command("set", cls=PreviewedCommand, epilog="Example: raftmft config set login.limit_s 20")
 @click.argument("key")
 @click.argument("value")
-@node_options
-@previewed
 def set_option(client: Client, output: str, preview: Preview, key: str, value: str) -> None:
     """Set an option for the whole cluster.
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.exit_codes import DEGRADED, FAILED
 from raftmft.cli.common.output import print_json, progress, terminal_width
 from raftmft.cli.common.tables import wrapped
@@ -19,8 +19,7 @@ COLOURS = {OK: "green", WARNING: "yellow", PROBLEM: "red"}
 INDENT = 9
 
 
-@click.command(epilog="Example: raftmft doctor --data-dir /var/lib/raftmft")
-@node_options
+@click.command(cls=NodeCommand, epilog="Example: raftmft doctor --data-dir /var/lib/raftmft")
 def doctor(client: Client, output: str) -> int:
     """Check this host and its connections to other members.
 

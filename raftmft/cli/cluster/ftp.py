@@ -8,10 +8,9 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.cluster.https import print_certificate
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_table
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.options import MAX_CERTIFICATES_CHARS
 from raftmft.text.certificate_lists import pem_of
 from raftmft.text.display import one_line
@@ -21,7 +20,7 @@ CLIENT_CAS = "/api/v1/ftp/client-cas"
 _DER_START = b"\x30\x82"
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft ftp show")
+@click.group(cls=NodeGroup, epilog="Example: raftmft ftp show")
 def ftp() -> None:
     """Show the FTPS ports, and manage the CAs of client certificates.
 
@@ -31,7 +30,6 @@ def ftp() -> None:
 
 
 @ftp.command(epilog="Example: raftmft ftp show -o json")
-@node_options
 def show(client: Client, output: str) -> None:
     """Show the FTP ports, options and certificate."""
     about = client.get("/api/v1/ftp")
@@ -57,7 +55,7 @@ def _row(member: dict[str, Any]) -> tuple[str, ...]:
             advertised)
 
 
-@ftp.group("client-ca", cls=CommandGroup, epilog="Example: raftmft ftp client-ca list")
+@ftp.group("client-ca", epilog="Example: raftmft ftp client-ca list")
 def client_ca() -> None:
     """Manage the CAs that may issue FTPS client certificates.
 
@@ -67,7 +65,6 @@ def client_ca() -> None:
 
 
 @client_ca.command("list", epilog="Example: raftmft ftp client-ca list -o json")
-@node_options
 def list_cas(client: Client, output: str) -> None:
     """List the trusted CAs."""
     _print_cas(client.get(CLIENT_CAS), output)
@@ -75,7 +72,6 @@ def list_cas(client: Client, output: str) -> None:
 
 @client_ca.command(epilog="Example: raftmft ftp client-ca add partners-ca.crt")
 @click.argument("file", type=click.File("rb"))
-@node_options
 def add(client: Client, output: str, file: BinaryIO) -> None:
     """Trust a CA.
 
@@ -88,10 +84,8 @@ def add(client: Client, output: str, file: BinaryIO) -> None:
     _print_cas(client.call("POST", CLIENT_CAS, {"certificate": text}), output)
 
 
-@client_ca.command(epilog="Example: raftmft ftp client-ca remove SHA256:9f86d081...")
+@client_ca.command(cls=PreviewedCommand, epilog="Example: raftmft ftp client-ca remove SHA256:9f86d081...")
 @click.argument("fingerprint")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> None:
     """Stop trusting a CA.
 

@@ -7,10 +7,9 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.output import print_json, print_table, progress, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.errors import RaftmftError
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
@@ -21,7 +20,7 @@ _member = click.option("--member", metavar="NAME", help="Only this member.")
 _no_wait = click.option("--no-wait", is_flag=True, help="Return once it has started.")
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft gc status")
+@click.group(cls=NodeGroup, epilog="Example: raftmft gc status")
 def gc() -> None:
     """Show and check the deletion of unneeded content.
 
@@ -31,7 +30,6 @@ def gc() -> None:
 
 
 @gc.command(epilog="Example: raftmft gc status")
-@node_options
 def status(client: Client, output: str) -> int:
     """Show each member's deletion queue and last audit.
 
@@ -43,7 +41,6 @@ def status(client: Client, output: str) -> int:
 @gc.command(epilog="Example: raftmft gc audit --member n2")
 @_member
 @_no_wait
-@node_options
 def audit(client: Client, output: str, member: str | None, no_wait: bool) -> int:
     """Compare the reference counts with all files.
 
@@ -60,7 +57,6 @@ def audit(client: Client, output: str, member: str | None, no_wait: bool) -> int
 
 @gc.command(epilog="Example: raftmft gc cancel")
 @_member
-@node_options
 def cancel(client: Client, output: str, member: str | None) -> None:
     """Cancel the audit in progress.
 
@@ -74,7 +70,6 @@ def cancel(client: Client, output: str, member: str | None) -> None:
 @gc.command(epilog="Example: raftmft gc rebuild --member n2")
 @_member
 @_no_wait
-@node_options
 def rebuild(client: Client, output: str, member: str | None, no_wait: bool) -> None:
     """Count all references again.
 

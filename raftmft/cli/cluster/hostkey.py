@@ -7,11 +7,10 @@ from urllib.parse import urlencode
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, passphrase, read_text
 from raftmft.cli.common.output import print_json, print_list
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.errors import ConfigError
 
 DEFAULT_OVERLAP = "30d"
@@ -23,7 +22,7 @@ OpenSSH clients learn the new keys if they connect during the overlap. With -o U
 -o UpdateHostKeys=yes. For all other clients, distribute the output of: raftmft hostkey known-hosts"""
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
+@click.group(cls=NodeGroup, epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
 def hostkey() -> None:
     """Manage the SSH host keys.
 
@@ -32,7 +31,6 @@ def hostkey() -> None:
 
 
 @hostkey.command("list", epilog="Example: raftmft hostkey list -o json")
-@node_options
 def list_keys(client: Client, output: str) -> None:
     """List the SSH host keys.
 
@@ -46,11 +44,9 @@ def list_keys(client: Client, output: str) -> None:
             click.echo(f"There is no {kind.upper()} key, which old clients may need: raftmft hostkey add {kind}")
 
 
-@hostkey.command("import", epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
+@hostkey.command("import", cls=PreviewedCommand, epilog="Example: raftmft hostkey import /etc/ssh/ssh_host_rsa_key")
 @click.argument("file", type=click.Path())
 @click.option("--passphrase-file", type=click.Path(), help="File (mode 0600) with the key's passphrase on one line.")
-@node_options
-@previewed
 def import_key(client: Client, output: str, preview: Preview, file: str, passphrase_file: str | None) -> None:
     """Import the host key of another server.
 
@@ -76,7 +72,6 @@ def import_key(client: Client, output: str, preview: Preview, file: str, passphr
 
 @hostkey.command(epilog="Example: raftmft hostkey add ecdsa")
 @click.argument("kind", metavar="TYPE", type=click.Choice(["ed25519", "ecdsa", "rsa"]))
-@node_options
 def add(client: Client, output: str, kind: str) -> None:
     """Generate a host key of another type.
 
@@ -86,13 +81,11 @@ def add(client: Client, output: str, kind: str) -> None:
     _show(client.call("POST", "/api/v1/hostkeys", {"type": kind}), output)
 
 
-@hostkey.command(epilog="Example: raftmft hostkey rotate --overlap 14d")
+@hostkey.command(cls=PreviewedCommand, epilog="Example: raftmft hostkey rotate --overlap 14d")
 @click.option("--overlap", type=Duration(least=0),
               help="How long the new keys are announced before they are used, such as 14d. With 0s they are used "
                    f"immediately, and clients show a warning.  [default: {DEFAULT_OVERLAP}]")
 @click.option("--now", is_flag=True, help="End the overlap of the current rotation, and switch to the new keys.")
-@node_options
-@previewed
 def rotate(client: Client, output: str, preview: Preview, overlap: int | None, now: bool) -> None:
     """Replace the host keys after an overlap period.
 
@@ -112,10 +105,9 @@ def rotate(client: Client, output: str, preview: Preview, overlap: int | None, n
         click.echo(LEARNING)
 
 
-@hostkey.command(epilog="Example: raftmft hostkey remove SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM")
+@hostkey.command(cls=PreviewedCommand,
+                 epilog="Example: raftmft hostkey remove SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM")
 @click.argument("fingerprint")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> None:
     """Remove a host key.
 
@@ -128,7 +120,6 @@ def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> N
 
 @hostkey.command("known-hosts", epilog="Example: raftmft hostkey known-hosts files.example > known_hosts")
 @click.argument("names", metavar="[NAME]...", nargs=-1)
-@node_options
 def known_hosts(client: Client, output: str, names: tuple[str, ...]) -> None:
     """Print known_hosts lines for clients.
 

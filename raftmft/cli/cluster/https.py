@@ -6,15 +6,14 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.output import print_json, print_table, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import one_line
 
 _SOURCES = {"site": "from the setting https_certificate", "cluster": "issued by the cluster (see raftmft https ca)"}
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft https show")
+@click.group(cls=NodeGroup, epilog="Example: raftmft https show")
 def https() -> None:
     """Show the HTTPS port and its certificate.
 
@@ -24,7 +23,6 @@ def https() -> None:
 
 
 @https.command(epilog="Example: raftmft https show -o json")
-@node_options
 def show(client: Client, output: str) -> None:
     """Show the members' HTTPS addresses and this node's certificate.
 
@@ -50,7 +48,6 @@ def print_certificate(about: dict[str, Any]) -> None:
 
 
 @https.command(epilog="Example: raftmft https ca > https-ca.crt")
-@node_options
 def ca(client: Client, output: str) -> None:
     """Print the CA certificate that HTTPS clients must trust.
 

@@ -7,16 +7,15 @@ from typing import Any, BinaryIO
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.output import print_json
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.branding.logo import MAX_LOGO_BYTES
 from raftmft.text.display import counted
 
 ROUTE = "/api/v1/logo"
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft logo set logo.svg")
+@click.group(cls=NodeGroup, epilog="Example: raftmft logo set logo.svg")
 def logo() -> None:
     """Set the logo that the web client shows.
 
@@ -26,7 +25,6 @@ def logo() -> None:
 
 @logo.command("set", epilog="Example: raftmft logo set logo.svg")
 @click.argument("file", type=click.File("rb"))
-@node_options
 def set_logo(client: Client, output: str, file: BinaryIO) -> None:
     """Set or replace the logo.
 
@@ -37,14 +35,12 @@ def set_logo(client: Client, output: str, file: BinaryIO) -> None:
 
 
 @logo.command(epilog="Example: raftmft logo show -o json")
-@node_options
 def show(client: Client, output: str) -> None:
     """Show the format, size and checksum of the logo."""
     _print(client.get(ROUTE), output)
 
 
 @logo.command(epilog="Example: raftmft logo remove")
-@node_options
 def remove(client: Client, output: str) -> None:
     """Remove the logo, and show the default icon again."""
     _print(client.call("DELETE", ROUTE), output)

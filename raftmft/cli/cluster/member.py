@@ -8,17 +8,16 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.cluster.member_waits import wait_until_copied, wait_until_spared
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.key_rotation import may_have_export, warn_of_rotation
 from raftmft.cli.common.output import print_json, print_table, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.errors import RaftmftError
 
 JOIN_MODES = ("active", "standby", "witness")
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft member list --data-dir /var/lib/raftmft")
+@click.group(cls=NodeGroup, epilog="Example: raftmft member list --data-dir /var/lib/raftmft")
 def member() -> None:
     """List, drain and remove members.
 
@@ -27,7 +26,6 @@ def member() -> None:
 
 
 @member.command("list", epilog="Example: raftmft member list -o json")
-@node_options
 def list_members(client: Client, output: str) -> None:
     """List the members.
 
@@ -58,7 +56,6 @@ def list_members(client: Client, output: str) -> None:
                    "without it. The exit code is 1 if it cannot.")
 @click.option("--timeout", type=click.FloatRange(min=0), default=600.0, show_default=True,
               help="How long --wait may take, in seconds.")
-@node_options
 def drain(client: Client, output: str, name: str, wait: bool, timeout: float) -> None:
     """Send new sessions to other members.
 
@@ -79,7 +76,6 @@ def drain(client: Client, output: str, name: str, wait: bool, timeout: float) ->
 
 @member.command(epilog="Example: raftmft member undrain n2")
 @click.argument("name")
-@node_options
 def undrain(client: Client, output: str, name: str) -> None:
     """Return a drained or leaving member to service.
 
@@ -88,11 +84,9 @@ def undrain(client: Client, output: str, name: str) -> None:
     say(output, _set(client, name, mode="undrain"), f"{name} is back in service")
 
 
-@member.command("set-mode", epilog="Example: raftmft member set-mode n3 witness")
+@member.command("set-mode", cls=PreviewedCommand, epilog="Example: raftmft member set-mode n3 witness")
 @click.argument("name")
 @click.argument("mode", type=click.Choice(JOIN_MODES))
-@node_options
-@previewed
 def set_mode(client: Client, output: str, preview: Preview, name: str, mode: str) -> None:
     """Make a member active, a standby or a witness.
 
@@ -108,7 +102,6 @@ def set_mode(client: Client, output: str, preview: Preview, name: str, mode: str
 @member.command("set-weight", epilog="Example: raftmft member set-weight n3 200")
 @click.argument("name")
 @click.argument("weight", type=click.IntRange(0, 10_000))
-@node_options
 def set_weight(client: Client, output: str, name: str, weight: int) -> None:
     """Set a member's share of chunks and sessions.
 
@@ -120,7 +113,6 @@ def set_weight(client: Client, output: str, name: str, weight: int) -> None:
 @member.command("set-zone", epilog="Example: raftmft member set-zone n3 rack-2")
 @click.argument("name")
 @click.argument("zone")
-@node_options
 def set_zone(client: Client, output: str, name: str, zone: str) -> None:
     """Set the rack or site of a member.
 
@@ -132,7 +124,6 @@ def set_zone(client: Client, output: str, name: str, zone: str) -> None:
 
 @member.command("transfer-leader", epilog="Example: raftmft member transfer-leader n3")
 @click.argument("name")
-@node_options
 def transfer_leader(client: Client, output: str, name: str) -> None:
     """Transfer Raft leadership to a member.
 
@@ -141,7 +132,7 @@ def transfer_leader(client: Client, output: str, name: str) -> None:
     say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} is the leader")
 
 
-@member.command(epilog="Example: raftmft member remove n3")
+@member.command(cls=PreviewedCommand, epilog="Example: raftmft member remove n3")
 @click.argument("name")
 @click.option("--force", is_flag=True,
               help="Remove the member immediately, and restore the missing copies afterward. Use this for a dead or "
@@ -150,8 +141,6 @@ def transfer_leader(client: Client, output: str, name: str) -> None:
               help="How long to wait for its chunks to be copied, in seconds.")
 @click.option("--drain-timeout", type=click.FloatRange(min=0), default=20.0, show_default=True,
               help="How long to wait for its sessions to end, in seconds.")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str, force: bool, timeout: float,
            drain_timeout: float) -> None:
     """Remove a member permanently.

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.output import print_json, print_table, progress, size_text
 from raftmft.errors import RaftmftError
@@ -16,10 +16,9 @@ from raftmft.text.display import counted
 POLL_S, MAX_SILENT_S = 0.25, 30.0
 
 
-@click.command(epilog="Example: raftmft scrub --now --member n2")
+@click.command(cls=NodeCommand, epilog="Example: raftmft scrub --now --member n2")
 @click.option("--now", is_flag=True, help="Check all content now, and wait until that is done.")
 @click.option("--member", metavar="NAME", help="Only this member.")
-@node_options
 def scrub(client: Client, output: str, now: bool, member: str | None) -> int:
     """Show or start the checking of content on disk.
 

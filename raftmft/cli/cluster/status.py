@@ -10,7 +10,7 @@ import click
 
 from raftmft.cli.backup.restore_copy import restore_lines, wait_until_restored
 from raftmft.cli.cluster.status_backups import backup_lines, backup_warnings
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.exit_codes import DEGRADED, NO_QUORUM, SUCCESS
 from raftmft.cli.common.output import print_json, size_text, terminal_width
 from raftmft.cli.common.tables import table_lines, wrapped
@@ -24,7 +24,7 @@ UNKNOWN = "?"
 READY_LIMIT_S = 120.0
 
 
-@click.command(epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
+@click.command(cls=NodeCommand, epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
 @click.option("--wait", type=click.Choice(["ready", "restored"]),
               help="First wait until this node serves clients and has all its content, except what is being restored "
                    "from a backup. 'restored' waits for that too. Configuration warnings then do not affect the exit "
@@ -32,7 +32,6 @@ READY_LIMIT_S = 120.0
 @click.option("--timeout", type=click.FloatRange(min=0),
               help="How long --wait may take, in seconds.  [default: 120, and no limit for restoring content]")
 @click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
-@node_options
 def status(client: Client, output: str, wait: str | None, timeout: float | None, watch: bool) -> int:
     """Show the cluster's health and failure tolerance.
 

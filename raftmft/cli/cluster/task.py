@@ -8,10 +8,9 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.output import print_json, print_table
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.ages import age_text
 
 FAILING, STANDBY = "failing", "standby"
@@ -19,7 +18,7 @@ Reports = dict[str, dict[str, Any]]
 """The reports about one task, by the name of the member."""
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft task list")
+@click.group(cls=NodeGroup, epilog="Example: raftmft task list")
 def task() -> None:
     """Show the background work of the members.
 
@@ -30,7 +29,6 @@ def task() -> None:
 
 @task.command("list", epilog="Example: raftmft task list --member n2")
 @click.option("--member", metavar="NAME", help="Only this member.")
-@node_options
 def list_tasks(client: Client, output: str, member: str | None) -> int:
     """List the background tasks, with their last run and last error.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import http.client
 import ipaddress
 import json
@@ -18,6 +17,7 @@ from click.core import ParameterSource
 
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.output import output_option
+from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.outbound import tls
 from raftmft.text.encodings import unquoted
@@ -188,38 +188,53 @@ def _error(status: int, data: bytes) -> RaftmftError:
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 
-def node_options(command: Any = None, *, required: bool = True) -> Any:
-    """Adds --data-dir, --admin, --admin-token-file, --admin-ca and -o to a command, which gets `client` and `output`.
+class NodeCommand(click.Command):
+    """A command that calls a node. It has -o and the node's options, and its function gets `client` and `output`."""
 
-    If `required` is false and no node is specified, the client is None.
-    """
-    if command is None:
-        return functools.partial(node_options, required=required)
+    needs_node = True
 
-    @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", type=click.Path(readable=False),
-                  help="Connect to the local node that uses this data directory.  [env: RAFTMFT_DATA_DIR]")
-    @click.option("--admin", envvar="RAFTMFT_ADMIN", metavar="URL",
-                  help="Connect to the node at this admin URL instead.  [env: RAFTMFT_ADMIN]")
-    @click.option("--admin-token-file", envvar="RAFTMFT_ADMIN_TOKEN_FILE", type=click.Path(),
-                  help="File with the admin token for --admin.  [env: RAFTMFT_ADMIN_TOKEN_FILE]")
-    @click.option("--admin-ca", envvar="RAFTMFT_ADMIN_CA", type=click.Path(),
-                  help="CA certificate for an https:// URL: a copy of a member's keys/ca.crt, or your own CA. Without "
-                       "it, the system's CAs are trusted.  [env: RAFTMFT_ADMIN_CA]")
-    @output_option
-    @functools.wraps(command)
-    @click.pass_context
-    def wrapped(context: click.Context, data_dir: str | None, admin: str | None, admin_token_file: str | None,
-                admin_ca: str | None, output: str, **rest: Any) -> Any:
+    def __init__(self, *args: Any, **settings: Any) -> None:
+        super().__init__(*args, **settings)
+        self.params += [
+            click.Option(["--data-dir"], envvar="RAFTMFT_DATA_DIR", type=click.Path(readable=False),
+                         help="Connect to the local node that uses this data directory.  [env: RAFTMFT_DATA_DIR]"),
+            click.Option(["--admin"], envvar="RAFTMFT_ADMIN", metavar="URL",
+                         help="Connect to the node at this admin URL instead.  [env: RAFTMFT_ADMIN]"),
+            click.Option(["--admin-token-file"], envvar="RAFTMFT_ADMIN_TOKEN_FILE", type=click.Path(),
+                         help="File with the admin token for --admin.  [env: RAFTMFT_ADMIN_TOKEN_FILE]"),
+            click.Option(["--admin-ca"], envvar="RAFTMFT_ADMIN_CA", type=click.Path(),
+                         help="CA certificate for an https:// URL: a copy of a member's keys/ca.crt, or your own CA. "
+                              "Without it, the system's CAs are trusted.  [env: RAFTMFT_ADMIN_CA]")]
+        output_option(self)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Runs the command's function."""
+        ctx.invoke(self.prepare, ctx)  # through the context, so that a usage error names this command
+        return super().invoke(ctx)
+
+    def prepare(self, ctx: click.Context) -> None:
+        """Replaces the values of this class's options in `ctx.params` by the arguments of the function."""
+        data_dir, admin = ctx.params.pop("data_dir"), ctx.params.pop("admin")
+        token_file, ca_file = ctx.params.pop("admin_token_file"), ctx.params.pop("admin_ca")
         # The command line takes precedence over the environment.
         if data_dir is not None and admin is not None:
             typed = {name for name in ("data_dir", "admin")
-                     if context.get_parameter_source(name) == ParameterSource.COMMANDLINE}
+                     if ctx.get_parameter_source(name) == ParameterSource.COMMANDLINE}
             if len(typed) == 2:
                 raise click.UsageError("give --data-dir or --admin, not both")
             if "admin" in typed:
                 data_dir = None
-        named = required or data_dir is not None or admin is not None
-        client = Client(data_dir, admin, admin_token_file, admin_ca) if named else None
-        return command(client=client, output=output, **rest)
+        named = self.needs_node or data_dir is not None or admin is not None
+        ctx.params["client"] = Client(data_dir, admin, token_file, ca_file) if named else None
 
-    return wrapped
+
+class OptionalNodeCommand(NodeCommand):
+    """A command that also works without a node. Its `client` is None if none is specified."""
+
+    needs_node = False
+
+
+class NodeGroup(CommandGroup):
+    """A group whose commands, and those of its subgroups, are of the class NodeCommand unless they name another."""
+
+    command_class = NodeCommand

@@ -6,16 +6,14 @@ command's result, and goes to standard output.
 
 from __future__ import annotations
 
-import functools
 import sys
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode
 
 import click
 
-from raftmft.cli.common.client import Client, NotFound
+from raftmft.cli.common.client import Client, NodeCommand, NotFound
 from raftmft.cli.common.output import print_json
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.text.display import one_line
@@ -85,15 +83,20 @@ class Preview:
         click.echo("Dry run: nothing was changed.")
 
 
-def previewed(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds --dry-run and --yes to a command, which gets `preview`. Put it directly below `node_options`."""
-    @click.option("--dry-run", is_flag=True, help="Show what would be lost, without changing anything.")
-    @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-    @functools.wraps(command)
-    def wrapped(client: Client, output: str, dry_run: bool, yes: bool, **rest: Any) -> Any:
-        return command(client=client, output=output, preview=Preview(client, output, dry_run, yes), **rest)
+class PreviewedCommand(NodeCommand):
+    """A command that can destroy data. It also has --dry-run and --yes, and its function gets `preview`."""
 
-    return wrapped
+    def __init__(self, *args: Any, **settings: Any) -> None:
+        super().__init__(*args, **settings)
+        self.params += [
+            click.Option(["--dry-run"], is_flag=True, help="Show what would be lost, without changing anything."),
+            click.Option(["--yes"], is_flag=True, help="Do not ask for confirmation.")]
+
+    def prepare(self, ctx: click.Context) -> None:
+        """Also replaces --dry-run and --yes by the preview."""
+        super().prepare(ctx)
+        values = ctx.params
+        values["preview"] = Preview(values["client"], values["output"], values.pop("dry_run"), values.pop("yes"))
 
 
 def _print(impact: dict[str, Any], *, err: bool) -> None:

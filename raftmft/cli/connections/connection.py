@@ -8,10 +8,9 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common import exit_codes
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_table, print_warnings, progress, say, second
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import print_terms
 from raftmft.cli.connections.options import body_of, connection_options, is_interactive, prompted, s3_defaults
 from raftmft.errors import ConfigError
@@ -23,7 +22,7 @@ ROUTE = "/api/v1/connections"
 TEST_LIMIT_S = 100.0
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft connection add bank sftp://acme@sftp.example.com/outbox "
+@click.group(cls=NodeGroup, epilog="Example: raftmft connection add bank sftp://acme@sftp.example.com/outbox "
                                       "--key-file bank.key --host-key bank.pub")
 def connection() -> None:
     """Manage connections to partners' servers.
@@ -38,7 +37,6 @@ def connection() -> None:
 @click.argument("name")
 @click.argument("url")
 @connection_options
-@node_options
 def add(client: Client, output: str, name: str, url: str, dry_run: bool, **values: Any) -> None:
     """Add a connection.
 
@@ -68,7 +66,6 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
 @click.argument("name")
 @click.option("--url", metavar="URL", help="The server and the directory on it.")
 @connection_options
-@node_options
 def set_connection(client: Client, output: str, name: str, dry_run: bool, **values: Any) -> None:
     """Change a connection.
 
@@ -81,7 +78,6 @@ def set_connection(client: Client, output: str, name: str, dry_run: bool, **valu
 
 
 @connection.command("list", epilog="Example: raftmft connection list")
-@node_options
 def list_connections(client: Client, output: str) -> None:
     """List the connections, what uses them, and their latest use."""
     found = client.get(ROUTE)["connections"]
@@ -96,7 +92,6 @@ def list_connections(client: Client, output: str) -> None:
 
 @connection.command(epilog="Example: raftmft connection show bank")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show a connection, without its secrets.
 
@@ -122,7 +117,6 @@ def show(client: Client, output: str, name: str) -> None:
 
 @connection.command(epilog="Example: raftmft connection test bank")
 @click.argument("name")
-@node_options
 def test(client: Client, output: str, name: str) -> None:
     """Test a connection step by step.
 
@@ -135,10 +129,8 @@ def test(client: Client, output: str, name: str) -> None:
     _finish_test(output, report, report)
 
 
-@connection.command(epilog="Example: raftmft connection remove bank")
+@connection.command(cls=PreviewedCommand, epilog="Example: raftmft connection remove bank")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove a connection and its secrets.
 

@@ -7,11 +7,10 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_text
 from raftmft.cli.common.output import print_json, print_list, print_table, print_warnings, say, second, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
 from raftmft.text.amounts import duration_text
@@ -58,7 +57,7 @@ _options = combined(
 )
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft expect add orders --user acme --names '*.csv' --by 06:00")
+@click.group(cls=NodeGroup, epilog="Example: raftmft expect add orders --user acme --names '*.csv' --by 06:00")
 def expect() -> None:
     """Report files that do not arrive or are not collected.
 
@@ -71,7 +70,6 @@ def expect() -> None:
                        "--days mon-fri --zone Europe/Berlin")
 @click.argument("name")
 @_options
-@node_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add an expectation.
 
@@ -84,7 +82,6 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
 @expect.command("set", epilog="Example: raftmft expect set orders --by 07:30 --holiday-file holidays.ics")
 @click.argument("name")
 @_options
-@node_options
 def set_expectation(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change an expectation.
 
@@ -94,7 +91,6 @@ def set_expectation(client: Client, output: str, name: str, **fields: Any) -> No
 
 
 @expect.command("list", epilog="Example: raftmft expect list")
-@node_options
 def list_expectations(client: Client, output: str) -> None:
     """List the expectations, their states and their next deadlines."""
     found = client.get(ROUTE)["expectations"]
@@ -110,7 +106,6 @@ def list_expectations(client: Client, output: str) -> None:
 
 @expect.command(epilog="Example: raftmft expect show orders")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show an expectation's settings, progress and next deadlines.
 
@@ -138,10 +133,8 @@ def show(client: Client, output: str, name: str) -> None:
     _print_problems(one)
 
 
-@expect.command(epilog="Example: raftmft expect remove orders")
+@expect.command(cls=PreviewedCommand, epilog="Example: raftmft expect remove orders")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove an expectation and its misses.
 
@@ -162,7 +155,6 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 @click.option("--before", type=_ID, metavar="ID", help="Only misses older than the one with this ID.")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
               help="Maximum number of misses to list.")
-@node_options
 def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
     """List misses, newest first.
 
@@ -179,7 +171,6 @@ def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
 @expect.command(epilog="Example: raftmft expect dismiss 17")
 @click.argument("number", metavar="[ID]", type=_ID, required=False)
 @click.option("--all", "name", metavar="NAME", help="Instead of ID: dismiss all open misses of this expectation.")
-@node_options
 def dismiss(client: Client, output: str, number: int | None, name: str | None) -> None:
     """Close a miss whose file is no longer expected.
 

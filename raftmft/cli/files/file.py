@@ -9,17 +9,16 @@ import click
 
 from raftmft.cli.backup.recreation import restore_removed_folder
 from raftmft.cli.cluster import check
-from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
+from raftmft.cli.common.client import Client, Conflict, NodeGroup, NotFound
 from raftmft.cli.common.exit_codes import FAILED
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
 from raftmft.cli.common.output import print_json, print_list, print_table, say, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
+@click.group(cls=NodeGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
 def file() -> None:
     """List files, and restore versions and deleted files.
 
@@ -33,7 +32,6 @@ def file() -> None:
               help="The number of the first chunk to show.")
 @click.option("--limit", type=click.IntRange(0, 1000), default=100, show_default=True,
               help="Maximum number of chunks to show.")
-@node_options
 def show(client: Client, output: str, path: str, first: int, limit: int) -> None:
     """Show a file's health and the members that store its chunks.
 
@@ -58,7 +56,6 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
 @click.option("--partials", is_flag=True, help="List only the partial uploads in and below FOLDER.")
 @click.option("--blocked-symlinks", is_flag=True,
               help="List the symbolic links that are not followed, in all homes and folders.")
-@node_options
 def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool, partials: bool,
                blocked_symlinks: bool) -> int:
     """List files, uploads in progress or damaged content.
@@ -103,7 +100,6 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
 
 @file.command(epilog="Example: raftmft file unfinished /acme")
 @click.argument("path")
-@node_options
 def unfinished(client: Client, output: str, path: str) -> None:
     """List the unfinished uploads that count toward a quota.
 
@@ -117,7 +113,6 @@ def unfinished(client: Client, output: str, path: str) -> None:
 
 @file.command(epilog="Example: raftmft file discard 4711")
 @click.argument("number", metavar="ID", type=click.IntRange(min=1))
-@node_options
 def discard(client: Client, output: str, number: int) -> None:
     """Discard an unfinished upload, and free its quota.
 
@@ -129,7 +124,6 @@ def discard(client: Client, output: str, number: int) -> None:
 
 @file.command(epilog="Example: raftmft file versions /:inbox/may.csv")
 @click.argument("path")
-@node_options
 def versions(client: Client, output: str, path: str) -> None:
     """List the earlier versions of a file.
 
@@ -141,7 +135,6 @@ def versions(client: Client, output: str, path: str) -> None:
 
 @file.command(epilog="Example: raftmft file trash /:inbox")
 @click.argument("path")
-@node_options
 def trash(client: Client, output: str, path: str) -> None:
     """List the files in the trash.
 
@@ -150,7 +143,8 @@ def trash(client: Client, output: str, path: str) -> None:
     _tell_kept(output, _all(client, "trash", "version", path=as_text(path)))
 
 
-@file.command(epilog="Example: raftmft file restore /:inbox --all --as-of 2027-03-01T08:00:00Z --dry-run")
+@file.command(cls=PreviewedCommand,
+              epilog="Example: raftmft file restore /:inbox --all --as-of 2027-03-01T08:00:00Z --dry-run")
 @click.argument("path")
 @click.option("--version", type=click.IntRange(min=1),
               help="The version to restore, from 'raftmft file versions'.  [default: the one most recently deleted or "
@@ -171,8 +165,6 @@ def trash(client: Client, output: str, path: str) -> None:
                    "in the trash below PATH whose path is not in use.")
 @click.option("--delete-newer", is_flag=True,
               help="With --all and --as-of or --from, permanently delete newer files if there is no trash for them.")
-@node_options
-@previewed
 def restore(client: Client, output: str, preview: Preview, path: str, version: int | None, as_of: str | None,
             backup: str | None, snapshot: str | None, to: str, overwrite: bool, every: bool,
             delete_newer: bool) -> None:

@@ -20,7 +20,7 @@ from raftmft.bench.bottleneck import Sample, analyze
 from raftmft.bench.cpu import cpu_s
 from raftmft.bench.mix import DEFAULT, Mix
 from raftmft.bench.run import Load, Plan
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, OptionalNodeCommand
 from raftmft.cli.common.inputs import Duration, Read
 from raftmft.cli.common.output import print_json, print_table, progress
 from raftmft.cli.load.target import Target, found_or_started
@@ -46,7 +46,7 @@ class Sizes(Read):
         return Mix.of(text)
 
 
-@click.command(epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json")
+@click.command(cls=OptionalNodeCommand, epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json")
 @click.option("--user", help="Log in as this existing user. Requires --key.  [default: a temporary user]")
 @click.option("--key", type=click.Path(exists=True, dir_okay=False), help="File with the private SSH key of --user.")
 @click.option("--sessions", type=click.IntRange(1, 1000), default=32, show_default=True,
@@ -61,7 +61,6 @@ class Sizes(Read):
               help="Start a temporary local cluster with this many nodes, and benchmark it.")
 @click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False), metavar="A.json B.json",
               help="Compare two results that were saved with -o json, instead of measuring.")
-@node_options(required=False)
 def bench(client: Client | None, output: str, user: str | None, key: str | None, sessions: int, sizes: Mix,
           read_share: float, duration: int, cipher: str | None, dev_nodes: int | None,
           compare: tuple[str, str] | None) -> None:

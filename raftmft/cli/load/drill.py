@@ -17,7 +17,7 @@ import click
 
 from raftmft import __version__
 from raftmft.cli.backup.location import location_options, location_words
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, OptionalNodeCommand
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.inputs import Percent
 from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
@@ -39,7 +39,8 @@ RESTORE = "restore-backup"
 FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 
 
-@click.command(epilog="Example: raftmft drill kill-leader rolling-restart --yes --report-dir reports")
+@click.command(cls=OptionalNodeCommand,
+               epilog="Example: raftmft drill kill-leader rolling-restart --yes --report-dir reports")
 @click.argument("kinds", nargs=-1, required=True, type=click.Choice([*KINDS, "all"]), metavar="KIND...")
 @click.option("--yes", is_flag=True,
               help="Confirm a drill on a production cluster. Not needed for a 'raftmft dev' cluster.")
@@ -70,7 +71,6 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 @click.option("--dev", "dev_nodes", type=click.IntRange(3, 9),
               help="Start a temporary local cluster with this many nodes, and run the drill on it.")
 @location_options
-@node_options(required=False)
 def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool, rounds: int, member: str | None,
           seconds: int, max_gap: float, report_dir: Path | None, key_export: str | None, passphrase_file: str | None,
           rate: int, schedule: str | None, dev_nodes: int | None, source: str | None, read_data: int | None,

@@ -6,11 +6,10 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Period, combined
 from raftmft.cli.common.output import print_json, print_table, print_warnings, say, second, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.pulls import job_runs
 from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of
@@ -50,7 +49,7 @@ _options = combined(
 )
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft job add statements --connection bank --user acme --every 5m")
+@click.group(cls=NodeGroup, epilog="Example: raftmft job add statements --connection bank --user acme --every 5m")
 def job() -> None:
     """Fetch files from partners' servers on a schedule.
 
@@ -63,7 +62,6 @@ def job() -> None:
                     "--to /statements --every 5m --after delete")
 @click.argument("name")
 @_options
-@node_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add a pull job.
 
@@ -76,7 +74,6 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
 @job.command("set", epilog="Example: raftmft job set statements --after move --move-to done")
 @click.argument("name")
 @_options
-@node_options
 def set_job(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change a pull job.
 
@@ -88,7 +85,6 @@ def set_job(client: Client, output: str, name: str, **fields: Any) -> None:
 
 @job.command(epilog="Example: raftmft job enable statements")
 @click.argument("name")
-@node_options
 def enable(client: Client, output: str, name: str) -> None:
     """Let the pull job NAME run on its schedule."""
     _report(output, client.call("PATCH", route_of(name), {"enabled": True}), name, "enabled")
@@ -96,7 +92,6 @@ def enable(client: Client, output: str, name: str) -> None:
 
 @job.command(epilog="Example: raftmft job disable statements")
 @click.argument("name")
-@node_options
 def disable(client: Client, output: str, name: str) -> None:
     """Stop the scheduled runs of the pull job NAME.
 
@@ -106,7 +101,6 @@ def disable(client: Client, output: str, name: str) -> None:
 
 
 @job.command("list", epilog="Example: raftmft job list")
-@node_options
 def list_jobs(client: Client, output: str) -> None:
     """List the pull jobs with their last and next runs."""
     jobs = client.get(JOBS)["jobs"]
@@ -126,7 +120,6 @@ def list_jobs(client: Client, output: str) -> None:
 
 @job.command(epilog="Example: raftmft job show statements")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show the settings and the last run of the pull job NAME."""
     one = client.get(route_of(name))
@@ -150,10 +143,8 @@ def show(client: Client, output: str, name: str) -> None:
     _print_problems(one)
 
 
-@job.command(epilog="Example: raftmft job remove statements")
+@job.command(cls=PreviewedCommand, epilog="Example: raftmft job remove statements")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove a pull job, its runs and its records.
 

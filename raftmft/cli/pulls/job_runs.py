@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
+from raftmft.cli.common.client import Client, Conflict, NodeCommand, NotFound
 from raftmft.cli.common.output import print_json, print_list, print_table, progress, say, second, size_text
 from raftmft.core.pulls.files import STATES
 from raftmft.errors import RaftmftError
@@ -42,14 +42,13 @@ def print_failures(run: Run) -> None:
         click.echo(f"failed: {counted(unnamed, 'other file')}")
 
 
-@click.command("run", epilog="Example: raftmft job run statements --dry-run")
+@click.command("run", cls=NodeCommand, epilog="Example: raftmft job run statements --dry-run")
 @click.argument("name")
 @click.option("--dry-run", is_flag=True,
               help="Only list the remote files, and what a run would do with each of them and why.")
 @click.option("--limit", type=click.IntRange(1, 10_000), metavar="N",
               help="With --dry-run: the maximum number of files to list.  [default: 1000]")
 @click.option("--no-wait", is_flag=True, help="Return as soon as the run has started.")
-@node_options
 def run_job(client: Client, output: str, name: str, dry_run: bool, limit: int | None, no_wait: bool) -> None:
     """Run the pull job NAME now, and wait for the result.
 
@@ -138,9 +137,8 @@ def _dry_run(client: Client, output: str, name: str, limit: int | None) -> None:
     click.echo(f"Would take {', '.join([counted(counts['take'], 'file'), *others])}. Dry run: nothing was changed.")
 
 
-@click.command(epilog="Example: raftmft job cancel statements")
+@click.command(cls=NodeCommand, epilog="Example: raftmft job cancel statements")
 @click.argument("name")
-@node_options
 def cancel(client: Client, output: str, name: str) -> None:
     """Cancel the current run of the pull job NAME.
 
@@ -150,9 +148,8 @@ def cancel(client: Client, output: str, name: str) -> None:
     say(output, value, f"run {value['run']} of job {name} cancelled" if value["run"] else f"job {name} is not running")
 
 
-@click.command(epilog="Example: raftmft job runs statements")
+@click.command(cls=NodeCommand, epilog="Example: raftmft job runs statements")
 @click.argument("name")
-@node_options
 def runs(client: Client, output: str, name: str) -> None:
     """List the recent runs of the pull job NAME, newest first.
 
@@ -169,14 +166,13 @@ def runs(client: Client, output: str, name: str) -> None:
              run["text"] + f" ({run['repeats'] + 1} runs)" * bool(run["repeats"])) for run in found])
 
 
-@click.command(epilog="Example: raftmft job files statements --state failed")
+@click.command(cls=NodeCommand, epilog="Example: raftmft job files statements --state failed")
 @click.argument("name")
 @click.argument("path", required=False)
 @click.option("--state", type=click.Choice(STATES), help="Only files in this state.")
 @click.option("--before", type=click.IntRange(min=1), metavar="ID", help="Only records older than this one.")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
               help="Maximum number of files to list.")
-@node_options
 def files(client: Client, output: str, name: str, **query: Any) -> None:
     """List the remote files that a pull job has handled.
 
@@ -194,10 +190,9 @@ def _detail(file: dict[str, Any]) -> str:
                                    file["retry"] and f"no scheduled retry before {second(file['retry'])}"]))
 
 
-@click.command(epilog="Example: raftmft job forget statements out/2027-03-01.xml")
+@click.command(cls=NodeCommand, epilog="Example: raftmft job forget statements out/2027-03-01.xml")
 @click.argument("name")
 @click.argument("path")
-@node_options
 def forget(client: Client, output: str, name: str, path: str) -> None:
     """Make a pull job take a remote file again.
 

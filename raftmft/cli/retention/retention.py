@@ -7,11 +7,10 @@ from urllib.parse import quote, urlencode
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, Size, as_text
 from raftmft.cli.common.output import print_json, print_list, print_table, say, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 
 ROUTE = "/api/v1/retention"
@@ -29,7 +28,7 @@ class Period(click.ParamType):
         return words[value] if value in words else Duration(FOREVER_S // 86_400, 0).convert(value, param, ctx)
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
+@click.group(cls=NodeGroup, epilog="Example: raftmft retention set /:inbox --delete-after 90d --trash 14d")
 def retention() -> None:
     """Manage expiry, versions, trash and write-once.
 
@@ -38,7 +37,8 @@ def retention() -> None:
     """
 
 
-@retention.command("set", epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive")
+@retention.command("set", cls=PreviewedCommand,
+                   epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive")
 @click.argument("path", type=as_text)
 @click.option("--delete-after", type=Period(), help="Delete files this long after they were published.")
 @click.option("--archive-after", type=Period(),
@@ -52,8 +52,6 @@ def retention() -> None:
 @click.option("--write-once", "write_once_s", type=Period(),
               help="Prevent files from being changed or deleted for this long. Shortening the period requires two "
                    "keepers.")
-@node_options
-@previewed
 def set_policy(client: Client, output: str, preview: Preview, path: str, delete_after: int | None,
                archive_after: int | None, to: str | None, **terms: Any) -> None:
     """Set the retention policy of a folder or home.
@@ -73,7 +71,6 @@ def set_policy(client: Client, output: str, preview: Preview, path: str, delete_
 
 
 @retention.command("list", epilog="Example: raftmft retention list")
-@node_options
 def list_policies(client: Client, output: str) -> None:
     """List the retention policies and the space they use.
 
@@ -90,10 +87,8 @@ def list_policies(client: Client, output: str) -> None:
          one["overdue"]) for one in found])
 
 
-@retention.command(epilog="Example: raftmft retention remove /:inbox")
+@retention.command(cls=PreviewedCommand, epilog="Example: raftmft retention remove /:inbox")
 @click.argument("path", type=as_text)
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, path: str) -> None:
     """Remove a retention policy with its versions and trash.
 
@@ -105,7 +100,6 @@ def remove(client: Client, output: str, preview: Preview, path: str) -> None:
 
 @retention.command(epilog="Example: raftmft retention keepers ann bob token:legal")
 @click.argument("names", nargs=-1)
-@node_options
 def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
     """Show or set the keepers.
 
@@ -123,7 +117,6 @@ def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
 
 
 @retention.command(epilog="Example: raftmft retention requests")
-@node_options
 def requests(client: Client, output: str) -> None:
     """List the requests that are waiting for a second keeper.
 
@@ -134,7 +127,6 @@ def requests(client: Client, output: str) -> None:
 
 @retention.command(epilog="Example: raftmft retention cancel 4711")
 @click.argument("request", type=click.IntRange(min=0))
-@node_options
 def cancel(client: Client, output: str, request: int) -> None:
     """Cancel a keeper's request.
 
@@ -143,7 +135,7 @@ def cancel(client: Client, output: str, request: int) -> None:
     say(output, client.call("DELETE", f"{ROUTE}/requests/{request}"), f"request {request} is canceled")
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft hold add case-17 /:inbox/acme")
+@click.group(cls=NodeGroup, epilog="Example: raftmft hold add case-17 /:inbox/acme")
 def hold() -> None:
     """Place and release legal holds.
 
@@ -156,7 +148,6 @@ def hold() -> None:
 @click.argument("name")
 @click.argument("path", type=as_text)
 @click.option("--reason", default="", help="The reason for the hold. SFTP users do not see it.")
-@node_options
 def add(client: Client, output: str, name: str, path: str, reason: str) -> None:
     """Place a legal hold.
 
@@ -169,16 +160,13 @@ def add(client: Client, output: str, name: str, path: str, reason: str) -> None:
 
 
 @hold.command("list", epilog="Example: raftmft hold list")
-@node_options
 def list_holds(client: Client, output: str) -> None:
     """List the legal holds."""
     _show(output, client.get("/api/v1/holds")["holds"], "name", "path", "since", "by", "reason")
 
 
-@hold.command(epilog="Example: raftmft hold release case-17")
+@hold.command(cls=PreviewedCommand, epilog="Example: raftmft hold release case-17")
 @click.argument("name", type=as_text)
-@node_options
-@previewed
 def release(client: Client, output: str, preview: Preview, name: str) -> None:
     """Release a legal hold.
 

@@ -6,10 +6,9 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_list, print_table, say, second
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.rules.rule import subject
 from raftmft.text.display import counted
@@ -25,7 +24,7 @@ def _which(command: Any) -> Any:
     return click.argument("id", type=_ID, required=False)(command)
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft event list --failed")
+@click.group(cls=NodeGroup, epilog="Example: raftmft event list --failed")
 def event() -> None:
     """List, retry and drop the events of rules.
 
@@ -41,7 +40,6 @@ def event() -> None:
 @click.option("--before", type=_ID, metavar="ID", help="Only events older than the one with this ID.")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
               help="Maximum number of events to list.")
-@node_options
 def list_events(client: Client, output: str, **query: Any) -> None:
     """List events, newest first.
 
@@ -60,7 +58,6 @@ def list_events(client: Client, output: str, **query: Any) -> None:
 
 @event.command(epilog="Example: raftmft event show 17")
 @click.argument("number", metavar="ID", type=_ID)
-@node_options
 def show(client: Client, output: str, number: int) -> None:
     """Show an event's details, member, progress and attempts.
 
@@ -80,7 +77,6 @@ def show(client: Client, output: str, number: int) -> None:
 
 @event.command(epilog="Example: raftmft event retry --rule orders")
 @_which
-@node_options
 def retry(client: Client, output: str, **which: Any) -> None:
     """Retry events now.
 
@@ -90,10 +86,8 @@ def retry(client: Client, output: str, **which: Any) -> None:
     _ask(client, output, "retry", which, "queued for retry")
 
 
-@event.command(epilog="Example: raftmft event drop 17")
+@event.command(cls=PreviewedCommand, epilog="Example: raftmft event drop 17")
 @_which
-@node_options
-@previewed
 def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
     """Delete events without running their remaining actions.
 

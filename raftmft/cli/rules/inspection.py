@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_list
-from raftmft.cli.common.suggestions import CommandGroup
 
 _ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft inspection list")
+@click.group(cls=NodeGroup, epilog="Example: raftmft inspection list")
 def inspection() -> None:
     """Manage uploads that are pending inspection.
 
@@ -23,7 +22,6 @@ def inspection() -> None:
 @inspection.command("list", epilog="Example: raftmft inspection list -o json")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
               help="Maximum number of files to list.")
-@node_options
 def list_pending(client: Client, output: str, limit: int) -> None:
     """List the files that are pending inspection, oldest first."""
     found = client.get(f"/api/v1/inspections?limit={limit}")
@@ -35,7 +33,6 @@ def list_pending(client: Client, output: str, limit: int) -> None:
 
 @inspection.command(epilog="Example: raftmft inspection release 4711")
 @_ID
-@node_options
 def release(client: Client, output: str, number: int) -> None:
     """Publish a pending file without waiting for a verdict.
 
@@ -45,10 +42,8 @@ def release(client: Client, output: str, number: int) -> None:
     print_json(done) if output == "json" else click.echo(f"pending file {number} published")
 
 
-@inspection.command(epilog="Example: raftmft inspection drop 4711")
+@inspection.command(cls=PreviewedCommand, epilog="Example: raftmft inspection drop 4711")
 @_ID
-@node_options
-@previewed
 def drop(client: Client, output: str, preview: Preview, number: int) -> None:
     """Delete a pending file.
 

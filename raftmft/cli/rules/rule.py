@@ -9,12 +9,11 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Size, combined
 from raftmft.cli.common.output import output_option, print_json, print_table, print_warnings, say
 from raftmft.cli.common.references import option_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 from raftmft.errors import RaftmftError
@@ -64,7 +63,7 @@ _rule_options = combined(
 )
 
 
-@click.group(cls=CommandGroup,
+@click.group(cls=NodeGroup,
              epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
 def rule() -> None:
     """Manage rules that run actions on events or on a schedule.
@@ -77,7 +76,6 @@ def rule() -> None:
 @rule.command(epilog="Example: raftmft rule add orders --on upload --folder inbox --do 'move to=/:work/{{user}}/'")
 @click.argument("name")
 @_rule_options
-@node_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add a rule.
 
@@ -87,7 +85,6 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
 
 
 @rule.command("list", epilog="Example: raftmft rule list")
-@node_options
 def list_rules(client: Client, output: str) -> None:
     """List the rules, their event counts and any problems."""
     rules = client.get("/api/v1/rules")["rules"]
@@ -104,7 +101,6 @@ def list_rules(client: Client, output: str) -> None:
 
 @rule.command(epilog="Example: raftmft rule show orders")
 @click.argument("name")
-@node_options
 def show(client: Client, output: str, name: str) -> None:
     """Show a rule without its secrets.
 
@@ -124,7 +120,6 @@ def show(client: Client, output: str, name: str) -> None:
 @rule.command("set", epilog="Example: raftmft rule set orders --names '*.csv,*.xml'")
 @click.argument("name")
 @_rule_options
-@node_options
 def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change a rule.
 
@@ -134,10 +129,8 @@ def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
     _report(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
 
 
-@rule.command(epilog="Example: raftmft rule remove orders")
+@rule.command(cls=PreviewedCommand, epilog="Example: raftmft rule remove orders")
 @click.argument("name")
-@node_options
-@previewed
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove a rule.
 
@@ -157,7 +150,6 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
               help="Test the actions for real: send each receiver a message that is marked as a test, run programs and "
                    "scanners on a sample, and check logins, keys and targets. No file is changed.")
 @click.option("--step", type=click.IntRange(min=1), metavar="N", help="With --contact: test only the Nth action.")
-@node_options
 def test(client: Client, output: str, name: str, index: int | None, event: int | None, contact: bool,
          step: int | None) -> None:
     """Show what a rule would do, or test its receivers.
@@ -184,7 +176,7 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
         _print_steps(one)
 
 
-@rule.command(epilog="Example: raftmft rule secret > hook.secret")
+@rule.command(cls=click.Command, epilog="Example: raftmft rule secret > hook.secret")
 @output_option
 def secret(output: str) -> None:
     """Generate a secret for signing webhooks.

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import Duration
 from raftmft.cli.common.output import print_json
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft token create --ttl 30m")
+@click.group(cls=NodeGroup, epilog="Example: raftmft token create --ttl 30m")
 def token() -> None:
     """Create tokens that let hosts join the cluster."""
 
@@ -22,7 +21,6 @@ def token() -> None:
 @click.option("--mode", type=click.Choice(JOIN_MODES), default="active", show_default=True,
               help="The mode of the new member. A standby serves sessions only when no active member can. A witness "
                    "votes but stores no content.")
-@node_options
 def create(client: Client, output: str, ttl: int, mode: str) -> None:
     """Create a token that lets one host join.
 

@@ -6,17 +6,16 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
-from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_json, print_table, say
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.text.display import counted, one_line
 
 PAGE_LINKS = 1000
 _ID = click.argument("number", metavar="ID", type=click.IntRange(min=1))
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft link list --user acme")
+@click.group(cls=NodeGroup, epilog="Example: raftmft link list --user acme")
 def link() -> None:
     """List and revoke share links and request links.
 
@@ -26,7 +25,6 @@ def link() -> None:
 
 @link.command("list", epilog="Example: raftmft link list --user acme -o json")
 @click.option("--user", help="Only this user's links.")
-@node_options
 def list_links(client: Client, output: str, user: str | None) -> None:
     """List the links that have not expired, oldest first."""
     links: list[dict[str, Any]] = []
@@ -52,7 +50,6 @@ def list_links(client: Client, output: str, user: str | None) -> None:
 
 @link.command(epilog="Example: raftmft link show 4711")
 @_ID
-@node_options
 def show(client: Client, output: str, number: int) -> None:
     """Show a link.
 
@@ -67,10 +64,8 @@ def show(client: Client, output: str, number: int) -> None:
     say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in lines if value))
 
 
-@link.command(epilog="Example: raftmft link revoke 4711")
+@link.command(cls=PreviewedCommand, epilog="Example: raftmft link revoke 4711")
 @_ID
-@node_options
-@previewed
 def revoke(client: Client, output: str, preview: Preview, number: int) -> None:
     """Revoke a link.
 

@@ -9,7 +9,7 @@ from urllib.parse import quote, urlencode
 import click
 
 from raftmft.cli.audit.export import READ_LIMIT_S
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import public_key, read_bytes
 from raftmft.cli.common.output import output_option, print_json, print_table, progress, say, size_text
 from raftmft.errors import RaftmftError
@@ -23,10 +23,9 @@ def _file_option(command: Any) -> Any:
                         help="The file to write.  [default: standard output]")(command)
 
 
-@click.command(epilog="Example: raftmft transfer receipt 1042 --file receipt.html")
+@click.command(cls=NodeCommand, epilog="Example: raftmft transfer receipt 1042 --file receipt.html")
 @click.argument("transfer_id", metavar="ID")
 @_file_option
-@node_options
 def receipt(client: Client, output: str, transfer_id: str, target: str | None) -> None:
     """Write a signed receipt for a transfer.
 
@@ -72,7 +71,8 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
         "\n".join(map(one_line, lines)))
 
 
-@click.command(epilog="Example: raftmft transfer report --user acme --period week --zone Europe/Berlin")
+@click.command(cls=NodeCommand,
+               epilog="Example: raftmft transfer report --user acme --period week --zone Europe/Berlin")
 @click.option("--user", metavar="NAME", help="Report on this partner.")
 @click.option("--group", metavar="NAME", help="Report on each user of this group.")
 @click.option("--period", type=click.Choice(["day", "week"]), default="day", show_default=True,
@@ -85,7 +85,6 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
               help="csv: one row for each partner. html: a page to print or send.  [default: by the extension of "
                    "--file, or else as -o]")
 @_file_option
-@node_options
 def report(client: Client, output: str, form: str | None, target: str | None, **query: str | None) -> None:
     """Report each partner's volumes, failures and misses.
 

@@ -9,10 +9,9 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment
 from raftmft.cli.common.output import note_removed, print_json, print_table, progress, size_text
-from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.transfers.documents import COMMANDS
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
@@ -22,7 +21,7 @@ POLL_S = 0.5
 MAX_REASON_CHARS = 120
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft transfer list --user acme --failed")
+@click.group(cls=NodeGroup, epilog="Example: raftmft transfer list --user acme --failed")
 def transfer() -> None:
     """Find transfers, and see what happened to a file."""
 
@@ -51,7 +50,6 @@ def _check_id(text: str | None) -> None:
 @click.option("--before", metavar="ID", help="Only transfers that are older than this one.")
 @click.option("--limit", type=click.IntRange(1, MAX_LIMIT), default=DEFAULT_LIMIT, show_default=True,
               help="Maximum number of transfers to print.")
-@node_options
 def list_transfers(client: Client, output: str, failed: bool, **filters: Any) -> None:
     """List uploads and downloads with their results, newest first.
 
@@ -78,7 +76,6 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
 
 @transfer.command(epilog="Example: raftmft transfer show 1234")
 @click.argument("id_", metavar="ID")
-@node_options
 def show(client: Client, output: str, id_: str) -> None:
     """Show a transfer and everything that happened to its file.
 

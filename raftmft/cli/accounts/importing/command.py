@@ -6,14 +6,14 @@ from datetime import UTC, datetime
 
 import click
 
-from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.output import print_json
 from raftmft.text.display import counted
 
 _FILE = click.Path(exists=True, dir_okay=False)
 
 
-@click.command("import", epilog="Example: raftmft user import old-server/etc/passwd --dry-run")
+@click.command("import", cls=NodeCommand, epilog="Example: raftmft user import old-server/etc/passwd --dry-run")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option("--dry-run", is_flag=True, help="Show what would be imported, without changing anything.")
 @click.option("--ignore", multiple=True, metavar="WHAT",
@@ -31,7 +31,6 @@ _FILE = click.Path(exists=True, dir_okay=False)
                    " [default: .ssh/authorized_keys and .ssh/authorized_keys2]")
 @click.option("--min-uid", type=click.IntRange(min=1), metavar="N",
               help="For a passwd file: skip users and groups with a lower ID as system accounts.  [default: 1000]")
-@node_options
 def import_users(client: Client, output: str, file: str, dry_run: bool, ignore: tuple[str, ...], no_passwords: bool,
                  encoding: str | None, root: str | None, shadow: str | None, group_file: str | None,
                  authorized_keys: tuple[str, ...], min_uid: int | None) -> None:
