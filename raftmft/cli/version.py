@@ -7,7 +7,7 @@ import platform
 import click
 
 from raftmft import __version__
-from raftmft.cli.common.output import output_option, print_json
+from raftmft.cli.common.output import output_option, say
 from raftmft.core import levels
 
 
@@ -18,9 +18,6 @@ def version(output: str) -> None:
 
     A cluster enables a feature level once all its members support it.
     """
-    if output == "json":
-        print_json({"version": __version__, "feature_level": levels.CURRENT.newest,
-                    "python": platform.python_version()})
-    else:
-        click.echo(f"raftmft {__version__}, feature level {levels.CURRENT.newest} "
-                   f"(Python {platform.python_version()})")
+    level, python = levels.CURRENT.newest, platform.python_version()
+    say(output, {"version": __version__, "feature_level": level, "python": python},
+        f"raftmft {__version__}, feature level {level} (Python {python})")

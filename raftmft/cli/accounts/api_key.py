@@ -7,7 +7,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import LAST_SECOND, Moment
-from raftmft.cli.common.output import print_json, print_list
+from raftmft.cli.common.output import print_list, say
 from raftmft.cli.common.terms import given, route
 from raftmft.core.identity.access.fields import USER
 
@@ -32,7 +32,7 @@ def create(client: Client, output: str, name: str, key_name: str, expires: str |
     own, and cannot be shown again.
     """
     value = client.call("POST", f"{route(USER, name)}/api-keys", {"name": key_name, **given({"expires": expires})})
-    print_json(value) if output == "json" else click.echo(value["key"])
+    say(output, value, value["key"])
 
 
 @api_key.command("list", epilog="Example: raftmft user api-key list acme")
@@ -57,4 +57,4 @@ def revoke(client: Client, output: str, preview: Preview, name: str, key_id: int
     """
     preview.confirm("user api-key revoke", "Revoke the API key?", name=name, id=key_id)
     value = client.call("DELETE", f"{route(USER, name)}/api-keys/{key_id}")
-    print_json(value) if output == "json" else click.echo(f"API key {key_id} of {name} revoked")
+    say(output, value, f"API key {key_id} of {name} revoked")

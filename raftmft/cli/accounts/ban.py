@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import NETWORK, Duration
-from raftmft.cli.common.output import print_json, print_list
+from raftmft.cli.common.output import print_list, say
 from raftmft.text.display import counted
 
 
@@ -58,8 +58,7 @@ def add(client: Client, output: str, preview: Preview, network: str, ttl: int | 
     if ttl is not None:
         body["ttl_s"] = ttl
     done = client.call("POST", "/api/v1/bans", body)
-    print_json(done) if output == "json" else click.echo(
-        f"{done['network']} is banned; {counted(len(done['sessions']), 'session')} ended")
+    say(output, done, f"{done['network']} is banned; {counted(len(done['sessions']), 'session')} ended")
 
 
 @ban.command(epilog="Example: raftmft ban remove 192.0.2.0/24")
@@ -70,4 +69,4 @@ def remove(client: Client, output: str, network: str) -> None:
     NETWORK is the address or network as shown by 'raftmft ban list'.
     """
     done = client.call("DELETE", f"/api/v1/bans?{urlencode({'network': network})}")
-    print_json(done) if output == "json" else click.echo(f"{done['network']} is no longer banned")
+    say(output, done, f"{done['network']} is no longer banned")

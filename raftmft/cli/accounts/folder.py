@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_list, print_table, progress, say, usage_text
+from raftmft.cli.common.output import exit_if_json, print_list, print_table, progress, say, usage_text
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
 from raftmft.core.identity.access.rights import SETS, WORDS
@@ -56,9 +56,7 @@ def show(client: Client, output: str, name: str) -> None:
     NAME is the folder.
     """
     value = client.get(route(FOLDER, name))
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     print_terms({**value, "used": usage_text(value)}, ("grants", "used_bytes", "partial_bytes", "quota_bytes"))
     columns = ["at", "path", "rights"]
     if any(one.get("subdirectory") for one in value["grants"]):

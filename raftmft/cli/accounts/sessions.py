@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import print_list, say
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft sessions list")
@@ -21,11 +21,8 @@ def sessions() -> None:
 def list_sessions(client: Client, output: str, user: str | None) -> None:
     """List the open sessions of all members, oldest first."""
     found = client.get("/api/v1/sessions", user=user)["sessions"]
-    if output == "json":
-        print_json(found)
-        return
     columns = ("id", "user", "address", "member", "since", "method", "protocol", "client")
-    print_table(columns, [[session.get(column, "") for column in columns] for session in found])
+    print_list(output, found, columns, lambda session: [session.get(column, "") for column in columns])
 
 
 @sessions.command(epilog="Example: raftmft sessions kill 4711")
@@ -36,5 +33,4 @@ def kill(client: Client, output: str, session: int) -> None:
     ID is a number from 'raftmft sessions list'. The client can resume its partial uploads later.
     """
     value = client.call("DELETE", f"/api/v1/sessions/{session}")
-    print_json(value) if output == "json" else click.echo(
-        f"session {session} of {value['user']} on {value['member']} ended")
+    say(output, value, f"session {session} of {value['user']} on {value['member']} ended")

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import read_text
-from raftmft.cli.common.output import print_json
+from raftmft.cli.common.output import exit_if_json, say
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft user totp enable acme")
@@ -35,9 +35,7 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
     if seed_file is not None:
         body["secret"] = read_text(seed_file, other="cp1252")
     value = client.call("POST", _path(name), body)
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     click.echo(f"user {name} needs one-time codes from now on; this seed cannot be shown again", err=True)
     click.echo(value["uri"])
     click.echo(value["secret"])
@@ -51,7 +49,7 @@ def disable(client: Client, output: str, name: str) -> None:
     The user NAME can then log in with a password or key alone.
     """
     value = client.call("DELETE", _path(name))
-    print_json(value) if output == "json" else click.echo(f"user {name} no longer needs one-time codes")
+    say(output, value, f"user {name} no longer needs one-time codes")
 
 
 def _path(name: str) -> str:

@@ -15,7 +15,7 @@ from raftmft.cli.backup.recreation import restore_user
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
-from raftmft.cli.common.output import print_json, print_list, print_table, progress, usage_text
+from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, progress, say, usage_text
 from raftmft.cli.common.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.core.identity.access.fields import DEFAULTS, USER
 from raftmft.core.identity.access.rights import WORDS
@@ -67,9 +67,7 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
     if password_stdin:
         body["password"] = new_password()
     value = client.call("POST", "/api/v1/users", body)
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     click.echo(f"user {name} added")
     if not keys and not password_stdin:
         click.echo(f"{name} cannot log in yet, except with a certificate; add a key: raftmft user key add {name} "
@@ -115,9 +113,7 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
         (print_json if output == "json" else _print_effective)(client.get(f"{route(USER, name)}/effective", path=path))
         return
     value = client.get(f"/api/v1/users/{quote(name, safe='')}")
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     print_table(COLUMNS, [_row(value)])
     click.echo(f"one-time codes {'on' if value['has_totp'] else 'off'}")
     for key in value["keys"]:
@@ -138,9 +134,7 @@ def sheet(client: Client, output: str, name: str, address: str | None) -> None:
     never contains a password.
     """
     value = client.get(f"{route(USER, name)}/sheet", address=address)
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     click.echo(value["text"], nl=False)
     for line in value["warnings"]:
         click.echo(f"warning: {line}", err=True)
@@ -210,7 +204,7 @@ def enable(client: Client, output: str, name: str) -> None:
 
 def _change(client: Client, output: str, name: str, body: dict[str, Any], done: str) -> None:
     value = client.call("PATCH", f"/api/v1/users/{quote(name, safe='')}", body)
-    print_json(value) if output == "json" else click.echo(f"user {name} {done}")
+    say(output, value, f"user {name} {done}")
 
 
 @user.command(cls=PreviewedCommand, epilog="Example: raftmft user remove acme --yes")
@@ -223,7 +217,7 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     preview.confirm("user remove", f"Remove user {name} and all its files?", always_ask=True, name=name)
     with progress("removing"):
         value = client.call("DELETE", f"/api/v1/users/{quote(name, safe='')}", timeout_s=REMOVAL_TIMEOUT_S)
-    print_json(value) if output == "json" else click.echo(f"user {name} removed")
+    say(output, value, f"user {name} removed")
 
 
 @user.group(epilog="Example: raftmft user key add acme acme.pub")
@@ -250,7 +244,7 @@ def add_key(client: Client, output: str, name: str, file: str, source: str | Non
         lines = _not_yet(client.get(path)["keys"], lines)
     for line in lines:
         value = client.call("POST", path, {"key": line, **given(limits)})
-        print_json(value) if output == "json" else click.echo(f"key {value['fingerprint']} added to {name}")
+        say(output, value, f"key {value['fingerprint']} added to {name}")
 
 
 def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
@@ -277,9 +271,7 @@ def list_keys(client: Client, output: str, name: str) -> None:
     key.
     """
     keys = client.get(f"/api/v1/users/{quote(name, safe='')}/keys")["keys"]
-    if output == "json":
-        print_json(keys)
-        return
+    exit_if_json(output, keys)
     rows = [(kind, bits, k["fingerprint"], comment, _limits_text(k) if k["from"] or k["expires"] else "")
             for k in keys for kind, bits, comment in [described(k["key"])]]
     count = 5 if any(row[-1] for row in rows) else 4
@@ -298,4 +290,4 @@ def remove_key(client: Client, output: str, preview: Preview, name: str, fingerp
     value = client.call(
         "DELETE", f"/api/v1/users/{quote(name, safe='')}/keys?fingerprint={quote(fingerprint, safe='')}"
     )
-    print_json(value) if output == "json" else click.echo(f"key removed from {name}")
+    say(output, value, f"key removed from {name}")

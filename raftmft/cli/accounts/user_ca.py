@@ -11,7 +11,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import public_key
-from raftmft.cli.common.output import print_json, print_list
+from raftmft.cli.common.output import print_list, say
 
 PATH = "/api/v1/user-cas"
 
@@ -35,7 +35,7 @@ def add(client: Client, output: str, file: str, name: str | None) -> None:
     """
     body = {"name": name or Path(file).stem, "key": public_key(file)}
     value = client.call("POST", PATH, body)
-    print_json(value) if output == "json" else click.echo(f"authority {body['name']} added: {value['fingerprint']}")
+    say(output, value, f"authority {body['name']} added: {value['fingerprint']}")
 
 
 @user_ca.command("list", epilog="Example: raftmft user-ca list -o json")
@@ -55,7 +55,7 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """
     preview.confirm("user-ca remove", f"Remove authority {name}?", name=name)
     value = client.call("DELETE", f"{PATH}/{quote(name, safe='')}")
-    print_json(value) if output == "json" else click.echo(f"authority {name} removed")
+    say(output, value, f"authority {name} removed")
 
 
 @user_ca.command(epilog="Example: raftmft user-ca revoke staff --serial 17")
@@ -76,4 +76,4 @@ def revoke(client: Client, output: str, name: str, serial: int | None, key_id: s
     if len(body) != 1:
         raise click.UsageError("give one of --serial, --key-id, --key.")
     value = client.call("POST", f"{PATH}/{quote(name, safe='')}/revoked", {**body, "lift": lift})
-    print_json(value) if output == "json" else click.echo("revocation lifted" if lift else "revoked")
+    say(output, value, "revocation lifted" if lift else "revoked")

@@ -13,7 +13,7 @@ from raftmft.cli.audit.proofs import checkpoint, key, prove, verify
 from raftmft.cli.audit.syslog import syslog
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment
-from raftmft.cli.common.output import note_removed, print_json, print_table, progress, say
+from raftmft.cli.common.output import exit_if_json, note_removed, print_json, print_table, progress, say
 from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, KINDS, MAX_QUERY_RECORDS, stored_kind
 from raftmft.errors import NoQuorum
 from raftmft.text.amounts import duration_text
@@ -184,10 +184,8 @@ def export(client: Client, output: str, target: str | None, after: int, since: s
     done = export_to(client, target, after, form, since=since, until=until, user=user, kind=kind, path=_rooted(path))
     if form == "jsonl" and (user, kind, path) != (None, None, None):
         click.echo("this export has only some records, so raftmft audit verify --file cannot check it", err=True)
-    if target is None:
-        return
-    print_json(done) if output == "json" else click.echo(
-        f"{counted(done['records'], 'record')} in {target}, through index {done['last_index']}")
+    if target is not None:
+        say(output, done, f"{counted(done['records'], 'record')} in {target}, through index {done['last_index']}")
 
 
 @audit.command(epilog="Example: raftmft audit access inbox --since 90d")
@@ -202,9 +200,7 @@ def access(client: Client, output: str, folder: str, since: str | None, until: s
     with progress("searching the audit log"):
         report = ask(client, "/access", folder=folder.strip("/:"), since=since, until=until)
     note_removed(report)
-    if output == "json":
-        print_json(report)
-        return
+    exit_if_json(output, report)
     print_table(("user", "account", "may read", "except", "groups", "opens", "in place", "first", "last"), [
         [one["user"], one["account"], *(", ".join(one[name]) or None for name in ("may_read", "except", "groups")),
          one["opens"], one["in_place"], one["first"], one["last"]] for one in report["users"]])

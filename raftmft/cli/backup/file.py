@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from raftmft.cli.common.client import Client, NodeCommand
-from raftmft.cli.common.output import print_json, progress, size_text
+from raftmft.cli.common.output import progress, say, size_text
 from raftmft.core.audit.formats import iso
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
@@ -52,11 +52,8 @@ def create(client: Client, output: str, out: str | None, incomplete_audit: bool)
     _tell_missing(str(target), told["audit_missing"])
     if told["key_export_warning"]:
         click.echo(f"Warning: {told['key_export_warning']}", err=True)
-    if output == "json":
-        print_json(told)
-        return
-    click.echo(f"{target}: the state of {made['cluster']} as of entry {made['index']}, {size_text(told['bytes'])}, "
-               f"root {made['root']}")
+    say(output, told, f"{target}: the state of {made['cluster']} as of entry {made['index']}, "
+                      f"{size_text(told['bytes'])}, root {made['root']}")
 
 
 def _tell_missing(file: str, records: int) -> None:
@@ -110,10 +107,7 @@ def verify_file(file: str, output: str) -> None:
     told = {"file": str(Path(file).absolute()), "ok": True, **found.told(), "time": iso(found.time_ms)}
     del told["time_ms"]
     _tell_missing(file, found.audit_missing)
-    if output == "json":
-        print_json(told)
-        return
-    click.echo(f"{file} is valid: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
-               f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
-               f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
-               f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}")
+    say(output, told, f"{file} is valid: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
+                      f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
+                      f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
+                      f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}")

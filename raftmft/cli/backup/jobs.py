@@ -9,7 +9,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common.client import Client, NodeCommand
-from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
+from raftmft.cli.common.output import exit_if_json, print_json, print_table, progress, say, size_text
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.text.display import counted
 
@@ -127,8 +127,7 @@ def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[s
 def jobs(client: Client, output: str, name: str) -> None:
     """List the current and recent jobs of the target NAME."""
     listed = client.get(f"{route_of(name)}/jobs")
-    if output == "json":
-        return print_json(listed)
+    exit_if_json(output, listed)
     if not listed["jobs"]:
         return click.echo(f"The backup target {name} has had no jobs; start one with raftmft backup run {name}.")
     print_table(["JOB", "KIND", "STATE", "BEGAN", "BY", "DETAIL"],

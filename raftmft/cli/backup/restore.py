@@ -13,7 +13,7 @@ from raftmft.cli.backup.location import location_options
 from raftmft.cli.backup.restore_target import restore_from
 from raftmft.cli.common.host_options import host_options
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, passphrase
-from raftmft.cli.common.output import how_to_run, output_option, print_json, progress, size_text
+from raftmft.cli.common.output import exit_if_json, how_to_run, output_option, progress, size_text
 from raftmft.cluster.keyexport import read_export
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.node.host.datadir import DataDir
@@ -147,12 +147,10 @@ def _report(restored: Backup, data_dir: Path, settings: Settings, output: str, d
             notes: list[str]) -> None:
     from raftmft.core.pause import NOTICE
 
-    if output == "json":
-        print_json({"cluster": restored.cluster, "cluster_id": restored.cluster_id, "name": settings.name,
-                    "data_dir": str(data_dir), "index": restored.index, "users": restored.users,
-                    "totp_users": restored.totp_users, "files": restored.files, "host_key": restored.host_public_key,
-                    "paused": True, **details})
-        return
+    exit_if_json(output, {"cluster": restored.cluster, "cluster_id": restored.cluster_id, "name": settings.name,
+                          "data_dir": str(data_dir), "index": restored.index, "users": restored.users,
+                          "totp_users": restored.totp_users, "files": restored.files,
+                          "host_key": restored.host_public_key, "paused": True, **details})
     click.echo(f"{restored.cluster} as of entry {restored.index} is restored, with {settings.name} as its only member: "
                f"{counted(restored.users, 'user')}, {counted(restored.files, 'file')}.")
     for line in (f"SSH host key: {restored.host_public_key}", *notes, NOTICE, how_to_run(data_dir)):

@@ -12,8 +12,8 @@ from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
 from raftmft.cli.backup.location import location_options
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import Size, combined, passphrase
-from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
-from raftmft.text.amounts import duration_text
+from raftmft.cli.common.output import exit_if_json, print_table, progress, say
+from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.schedules import FORMS
 
 if TYPE_CHECKING:
@@ -116,8 +116,7 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
 def list_(client: Client, output: str) -> None:
     """List the targets and their last good backups."""
     listed = client.get(TARGETS)
-    if output == "json":
-        return print_json(listed)
+    exit_if_json(output, listed)
     if not listed["targets"]:
         return click.echo("There are no backup targets; add one with raftmft backup target add.")
     print_table(["NAME", "LAST GOOD BACKUP", "SCHEDULE", "KEEPS", "BANDWIDTH", "LOCATION"],

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_list
+from raftmft.cli.common.output import print_list, say
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 
 
@@ -32,14 +32,13 @@ def create(client: Client, output: str, name: str, role: str) -> None:
     shown again.
     """
     value = client.call("POST", "/api/v1/admin-tokens", {"name": name, "role": role})
-    print_json(value) if output == "json" else click.echo(value["token"])
+    say(output, value, value["token"])
 
 
 @admin_token.command("list", epilog="Example: raftmft admin-token list -o json")
 def list_tokens(client: Client, output: str) -> None:
     """List the tokens, without their secrets."""
-    tokens = client.get("/api/v1/admin-tokens")["tokens"]
-    print_list(output, tokens, ("name", "role", "since", "by"), lambda t: (t["name"], t["role"], t["since"], t["by"]))
+    print_list(output, client.get("/api/v1/admin-tokens")["tokens"], ("name", "role", "since", "by"))
 
 
 @admin_token.command(cls=PreviewedCommand, epilog="Example: raftmft admin-token revoke grafana")
@@ -51,4 +50,4 @@ def revoke(client: Client, output: str, preview: Preview, name: str) -> None:
     """
     preview.confirm("admin-token revoke", f"Revoke token {name}?", name=name)
     value = client.call("DELETE", f"/api/v1/admin-tokens/{quote(name, safe='')}")
-    print_json(value) if output == "json" else click.echo(f"admin token {name} revoked")
+    say(output, value, f"admin token {name} revoked")

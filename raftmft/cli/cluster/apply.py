@@ -11,7 +11,7 @@ import click
 
 from raftmft.cli.common import references
 from raftmft.cli.common.client import Client, NodeCommand, NotFound
-from raftmft.cli.common.output import print_json, print_warnings, progress, terminal_width
+from raftmft.cli.common.output import exit_if_json, print_warnings, progress, terminal_width
 from raftmft.cli.common.tables import wrapped
 from raftmft.cli.common.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_document
 from raftmft.text.display import counted, one_line
@@ -62,11 +62,8 @@ def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bo
     value = _send(client, body, dry_run=dry_run)
     if not is_previewed:
         _print_losses(value)
-    for line in value.get("warnings", ()):  # an older node reports none
-        click.echo(f"warning: {one_line(line)}", err=True)
-    if output == "json":
-        print_json(value)
-        return
+    print_warnings(value.get("warnings", ()))  # an older node reports none
+    exit_if_json(output, value)
     width = terminal_width()
     for line in value["changes"]:
         click.echo("\n    ".join(wrapped(line, width and width - 4)))

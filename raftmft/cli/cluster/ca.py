@@ -9,7 +9,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import exit_if_json, print_table, say
 from raftmft.text.display import one_line
 
 ROTATE_LIMIT_S = 60.0
@@ -68,9 +68,7 @@ def finish(client: Client, output: str, preview: Preview) -> None:
 
 
 def _show(about: dict[str, Any], output: str) -> None:
-    if output == "json":
-        print_json(about)
-        return
+    exit_if_json(output, about)
     print_table(("fingerprint", "state", "valid until", "members", "clients"), [
         (one["fingerprint"][:16], one["state"], one["expires"], "yes" if one["used_by_members"] else "no",
          "yes" if one["used_for_clients"] else "no") for one in about["authorities"]])

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_list, say
+from raftmft.cli.common.output import print_list, say
 from raftmft.cli.retention.retention import WAITS
 from raftmft.core.options import FTP_CAS_KEY
 
@@ -43,7 +43,7 @@ def get(client: Client, output: str, key: str) -> None:
     KEY is a name from 'raftmft config list'. The value is printed on a line of its own.
     """
     option = client.get(f"/api/v1/config/{quote(key, safe='')}")
-    print_json(option) if output == "json" else click.echo(option["value"])
+    say(output, option, option["value"])
 
 
 @config.command("set", cls=PreviewedCommand, epilog="Example: raftmft config set login.limit_s 20")

@@ -10,7 +10,7 @@ import click
 from raftmft.cli.cluster.https import print_certificate
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.output import exit_if_json, print_table
 from raftmft.core.options import MAX_CERTIFICATES_CHARS
 from raftmft.text.certificate_lists import pem_of
 from raftmft.text.display import one_line
@@ -33,9 +33,7 @@ def ftp() -> None:
 def show(client: Client, output: str) -> None:
     """Show the FTP ports, options and certificate."""
     about = client.get("/api/v1/ftp")
-    if output == "json":
-        print_json(about)
-        return
+    exit_if_json(output, about)
     print_table(("member", "explicit TLS", "implicit TLS", "passive ports", "advertised"),
                 list(map(_row, about["members"])))
     for member in about["members"]:
@@ -96,10 +94,8 @@ def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> N
 
 
 def _print_cas(answer: dict[str, Any], output: str) -> None:
-    if output == "json":
-        print_json(answer["client_cas"])
-    elif not answer["client_cas"]:
+    exit_if_json(output, answer["client_cas"])
+    if not answer["client_cas"]:
         click.echo("No CA is trusted, so clients are not asked for a certificate.")
-    else:
-        for one in answer["client_cas"]:
-            click.echo(f"{one_line(one['subject'])}, valid until {one['expires']}\n  {one['fingerprint']}")
+    for one in answer["client_cas"]:
+        click.echo(f"{one_line(one['subject'])}, valid until {one['expires']}\n  {one['fingerprint']}")

@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, passphrase, read_text
-from raftmft.cli.common.output import print_json, print_list
+from raftmft.cli.common.output import print_list, say
 from raftmft.errors import ConfigError
 
 DEFAULT_OVERLAP = "30d"
@@ -131,7 +131,7 @@ def known_hosts(client: Client, output: str, names: tuple[str, ...]) -> None:
                       for member in client.get("/api/v1/members")["members"])
     keys = client.get("/api/v1/hostkeys")["host_keys"]
     lines = [f"{','.join(names)} {key['line']}" for key in keys if key["state"] != "previous"]
-    print_json(lines) if output == "json" else click.echo("\n".join(lines))
+    say(output, lines, "\n".join(lines))
 
 
 def _show(value: dict[str, Any], output: str) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import exit_if_json, print_table, say
 from raftmft.text.display import one_line
 
 _SOURCES = {"site": "from the setting https_certificate", "cluster": "issued by the cluster (see raftmft https ca)"}
@@ -29,9 +29,7 @@ def show(client: Client, output: str) -> None:
     Members share connections only within a certificate group, whose certificates have the same names and root CA.
     """
     about = client.get("/api/v1/https")
-    if output == "json":
-        print_json(about)
-        return
+    exit_if_json(output, about)
     print_table(("member", "url", "certificate group"),
                 [(one["name"], one["url"] or "off", one["certificate_group"] or "none") for one in about["members"]])
     click.echo(f"public URL: {about['public_url'] or 'not set (option https.public_url)'}")

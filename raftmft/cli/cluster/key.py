@@ -11,7 +11,7 @@ import click
 from raftmft.cli.common.client import Client
 from raftmft.cli.common.inputs import passphrase
 from raftmft.cli.common.key_rotation import await_record, await_rotation, is_outdated
-from raftmft.cli.common.output import output_option, print_json
+from raftmft.cli.common.output import output_option, say
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
 from raftmft.cluster.keyring import KeyRing, RingKey
@@ -122,11 +122,8 @@ def _compare(file: str, found: KeyExport, member: DataDir) -> None:
 
 
 def _show(file: str, found: KeyExport, output: str) -> None:
-    made = datetime.fromtimestamp(found.made_ms / 1000, timezone.utc).isoformat(timespec="seconds")
+    made = f"{datetime.fromtimestamp(found.made_ms / 1000, timezone.utc):%Y-%m-%dT%H:%M:%SZ}"
     names = [entry.name or FIRST_KEY for entry in found.keys]
-    if output == "json":
-        print_json({"file": str(Path(file).absolute()), "cluster": found.cluster, "cluster_id": found.cluster_id,
-                    "made": made.replace("+00:00", "Z"), "keys": names})
-        return
-    click.echo(f"{file}: {', '.join(names)} cluster key of {found.cluster} (id {found.cluster_id}), made "
-               f"{made.replace('+00:00', 'Z')}")
+    say(output, {"file": str(Path(file).absolute()), "cluster": found.cluster, "cluster_id": found.cluster_id,
+                 "made": made, "keys": names},
+        f"{file}: {', '.join(names)} cluster key of {found.cluster} (id {found.cluster_id}), made {made}")

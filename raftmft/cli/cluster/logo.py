@@ -8,7 +8,7 @@ from typing import Any, BinaryIO
 import click
 
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.output import print_json
+from raftmft.cli.common.output import say
 from raftmft.core.branding.logo import MAX_LOGO_BYTES
 from raftmft.text.display import counted
 
@@ -48,9 +48,5 @@ def remove(client: Client, output: str) -> None:
 
 def _print(answer: dict[str, Any], output: str) -> None:
     found = answer["logo"]
-    if output == "json":
-        print_json(answer)
-    elif found is None:
-        click.echo("No logo is set; the web client shows the default icon.")
-    else:
-        click.echo(f"The logo is {found['type']}, {counted(found['size'], 'byte')}, SHA-256 {found['sha256']}")
+    say(output, answer, "No logo is set; the web client shows the default icon." if found is None else
+        f"The logo is {found['type']}, {counted(found['size'], 'byte')}, SHA-256 {found['sha256']}")

@@ -11,7 +11,7 @@ from raftmft.cli.cluster.member_waits import wait_until_copied, wait_until_spare
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.key_rotation import may_have_export, warn_of_rotation
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import exit_if_json, print_table, say
 from raftmft.errors import RaftmftError
 
 JOIN_MODES = ("active", "standby", "witness")
@@ -33,9 +33,7 @@ def list_members(client: Client, output: str) -> None:
     the list is the last one that this node knew.
     """
     members = client.get("/api/v1/members")["members"]
-    if output == "json":
-        print_json(members)
-        return
+    exit_if_json(output, members)
     zoned, has_https = any(m.get("zone") for m in members), any(m.get("https") for m in members)
     print_table(
         ("name", *(("zone",) if zoned else ()), "id", "mode", "weight", "host", "sftp", "peer", "gossip", "version",

@@ -44,6 +44,13 @@ def say(output: str, value: Any, text: str) -> None:
     print_json(value) if output == "json" else click.echo(text)
 
 
+def exit_if_json(output: str, value: Any) -> None:
+    """For `-o json`, prints `value` and ends the command successfully. Otherwise returns, so that text can follow."""
+    if output == "json":
+        print_json(value)
+        raise click.exceptions.Exit(0)
+
+
 def print_warnings(lines: Iterable[str]) -> None:
     """Prints each warning as one line on standard error."""
     for line in lines:
@@ -66,12 +73,13 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
     click.echo("\n".join([click.style(head, bold=True), *lines]))
 
 
-def print_list(output: str, items: Sequence[Any], columns: Sequence[str], row: Callable[[Any], Sequence[Any]]) -> None:
-    """Prints `items` for `-o json`, and otherwise a table with the `row` of each."""
+def print_list(output: str, items: Sequence[Any], columns: Sequence[str],
+               row: Callable[[Any], Sequence[Any]] | None = None) -> None:
+    """Prints `items` for `-o json`, and otherwise a table with the `row` of each, or with the keys `columns`."""
     if output == "json":
         print_json(items)
     else:
-        print_table(columns, [row(item) for item in items])
+        print_table(columns, [row(item) if row else [item[key] for key in columns] for item in items])
 
 
 @contextmanager

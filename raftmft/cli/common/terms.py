@@ -133,3 +133,10 @@ def print_terms(fields: Fields, without: tuple[str, ...] = ()) -> None:
     for field, value in fields.items():
         if value and field not in without:
             click.echo("\n".join(wrapped(one_line(f"{label(field)}: {value_text(field, value)}"), terminal_width())))
+
+
+def print_problems(kind: str, consequence: str, *things: Fields) -> None:
+    """Prints a line for each problem of these rules, jobs or other things, like "job orders cannot run: PROBLEM"."""
+    for thing in things:
+        for problem in thing.get("problems", ()):  # earlier versions do not report those of rules
+            click.echo(one_line(f"{kind} {thing['name']} {consequence}: {problem}"))

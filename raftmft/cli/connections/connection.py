@@ -10,8 +10,8 @@ import click
 from raftmft.cli.common import exit_codes
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_table, print_warnings, progress, say, second
-from raftmft.cli.common.terms import print_terms
+from raftmft.cli.common.output import exit_if_json, print_json, print_table, print_warnings, progress, say, second
+from raftmft.cli.common.terms import print_problems, print_terms
 from raftmft.cli.connections.options import body_of, connection_options, is_interactive, prompted, s3_defaults
 from raftmft.errors import ConfigError
 from raftmft.outbound.remote.endpoint import S3, SFTP
@@ -81,13 +81,10 @@ def set_connection(client: Client, output: str, name: str, dry_run: bool, **valu
 def list_connections(client: Client, output: str) -> None:
     """List the connections, what uses them, and their latest use."""
     found = client.get(ROUTE)["connections"]
-    if output == "json":
-        print_json(found)
-        return
+    exit_if_json(output, found)
     print_table(("name", "url", "used by", "last use", "result"), [
         (one["name"], one["url"], _used_by(one), _time(one["last_use"]), _result(one["last_use"])) for one in found])
-    for one in found:
-        _print_problems(one)
+    print_problems("connection", "cannot be used", *found)
 
 
 @connection.command(epilog="Example: raftmft connection show bank")
@@ -98,9 +95,7 @@ def show(client: Client, output: str, name: str) -> None:
     NAME is the connection.
     """
     one = client.get(_route(name))
-    if output == "json":
-        print_json(one)
-        return
+    exit_if_json(output, one)
     use = one["last_use"]
     print_terms({
         "name": one["name"], "url": one["url"], "protocol": one["protocol"],
@@ -112,7 +107,7 @@ def show(client: Client, output: str, name: str) -> None:
         "used_by": _used_by(one) or "nothing",
         "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
         "last_error": use and use["error"]})
-    _print_problems(one)
+    print_problems("connection", "cannot be used", one)
 
 
 @connection.command(epilog="Example: raftmft connection test bank")
@@ -200,11 +195,6 @@ def _time(use: dict[str, Any] | None) -> str:
 
 def _result(use: dict[str, Any] | None) -> str:
     return f"{use['purpose']} {'failed' if use['error'] else 'succeeded'}" if use else ""
-
-
-def _print_problems(one: dict[str, Any]) -> None:
-    for line in one["problems"]:
-        click.echo(one_line(f"connection {one['name']} cannot be used: {line}"))
 
 
 def _route(name: str) -> str:

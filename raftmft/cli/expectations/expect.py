@@ -10,10 +10,10 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_text
-from raftmft.cli.common.output import print_json, print_list, print_table, print_warnings, say, second, size_text
-from raftmft.cli.common.terms import given, print_terms
+from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
+from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
-from raftmft.text.amounts import duration_text
+from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted, one_line
 from raftmft.text.schedules import FORMS
 
@@ -94,14 +94,11 @@ def set_expectation(client: Client, output: str, name: str, **fields: Any) -> No
 def list_expectations(client: Client, output: str) -> None:
     """List the expectations, their states and their next deadlines."""
     found = client.get(ROUTE)["expectations"]
-    if output == "json":
-        print_json(found)
-        return
+    exit_if_json(output, found)
     print_table(("name", "state", "progress", "next deadline", "open misses", "files"), [
         (one["name"], one["state"], _progress(one), one["deadline_local"], one["open_misses"], _files(one))
         for one in found])
-    for one in found:
-        _print_problems(one)
+    print_problems("expectation", "is broken", *found)
 
 
 @expect.command(epilog="Example: raftmft expect show orders")
@@ -112,9 +109,7 @@ def show(client: Client, output: str, name: str) -> None:
     NAME is the expectation.
     """
     one = client.get(_route(name))
-    if output == "json":
-        print_json(one)
-        return
+    exit_if_json(output, one)
     holidays, more = one["holidays"][:MAX_LISTED_HOLIDAYS], len(one["holidays"]) - MAX_LISTED_HOLIDAYS
     print_terms({
         "name": one["name"], "state": one["state"], "files": _files(one), "when": one["when"],
@@ -130,7 +125,7 @@ def show(client: Client, output: str, name: str) -> None:
                             f"({size_text(file['size'])}) {when}"))
     if one["next_deadlines"]:
         click.echo("\n  ".join(["next deadlines:", *(deadline["local"] for deadline in one["next_deadlines"])]))
-    _print_problems(one)
+    print_problems("expectation", "is broken", one)
 
 
 @expect.command(cls=PreviewedCommand, epilog="Example: raftmft expect remove orders")
@@ -206,11 +201,6 @@ def _progress(one: dict[str, Any]) -> str:
     if not one["enabled"]:
         return ""
     return f"{one['files']} to collect" if one["collect_s"] else f"{one['files']} of {one['min_count']} arrived"
-
-
-def _print_problems(one: dict[str, Any]) -> None:
-    for line in one["problems"]:
-        click.echo(one_line(f"expectation {one['name']} is broken: {line}"))
 
 
 def _route(name: str) -> str:

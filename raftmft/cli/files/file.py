@@ -13,9 +13,11 @@ from raftmft.cli.common.client import Client, Conflict, NodeGroup, NotFound
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
-from raftmft.cli.common.output import print_json, print_list, print_table, say, size_text
+from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, say, size_text
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
+
+_KEPT_COLUMNS = ("version", "state", "since", "size", "path")
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
@@ -42,9 +44,7 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
     members did not respond).
     """
     value = client.get("/api/v1/file", path=as_text(path), first=first, limit=limit)
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     _tell(value)
 
 
@@ -81,7 +81,7 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
     if not damaged:
         rows = _all(client, "files", "name", path=as_text(folder)) if folder else _all(client, "uploads", "id")
         keys = ("kind", "size", "mtime", "name") if folder else ("session", "user", "saved_bytes", "path")
-        print_list(output, rows, keys, lambda row: [row[key] for key in keys])
+        print_list(output, rows, keys)
         if folder and output != "json":
             with suppress(NotFound):  # an older node does not have this route
                 if rows := _all(client, "partials", "id", path=as_text(folder)):
@@ -130,7 +130,7 @@ def versions(client: Client, output: str, path: str) -> None:
     PATH is /USER/path or /:FOLDER/path. Entries in the trash with this path are listed too. Versions are kept only if a
     policy enables them; see 'raftmft retention set'.
     """
-    _tell_kept(output, _all(client, "versions", "version", path=as_text(path)))
+    print_list(output, _all(client, "versions", "version", path=as_text(path)), _KEPT_COLUMNS)
 
 
 @file.command(epilog="Example: raftmft file trash /:inbox")
@@ -140,7 +140,7 @@ def trash(client: Client, output: str, path: str) -> None:
 
     Lists the trash at and below PATH, which is a home (/USER), a shared folder (/:FOLDER) or a path in one.
     """
-    _tell_kept(output, _all(client, "trash", "version", path=as_text(path)))
+    print_list(output, _all(client, "trash", "version", path=as_text(path)), _KEPT_COLUMNS)
 
 
 @file.command(cls=PreviewedCommand,
@@ -245,9 +245,8 @@ def _list_blocked_symlinks(client: Client, output: str) -> None:
     if is_scanning:
         click.echo("Note: the cluster is still looking for links from before the upgrade; run this again in a few "
                    "minutes.", err=True)
-    if output == "json":
-        print_json(rows)
-    elif rows:
+    exit_if_json(output, rows)
+    if rows:
         print_table(("reason", "creator", "path", "target"),
                     [(row["reason"], row["creator"] or "(removed)", row["path"], row["target"]) for row in rows])
     else:
@@ -257,11 +256,6 @@ def _list_blocked_symlinks(client: Client, output: str) -> None:
 def _print_partials(rows: list[dict[str, Any]]) -> None:
     print_table(("kind", "size", "uploader", "expires", "path"), [
         ("partial", row["partial_bytes"], row["user"], row["expires"] or "(uploading)", row["path"]) for row in rows])
-
-
-def _tell_kept(output: str, rows: list[dict[str, Any]]) -> None:
-    keys = ("version", "state", "since", "size", "path")
-    print_list(output, rows, keys, lambda row: [row[key] for key in keys])
 
 
 def _all(client: Client, what: str, key: str, **query: str) -> list[dict[str, Any]]:

@@ -9,12 +9,12 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Period, combined
-from raftmft.cli.common.output import print_json, print_table, print_warnings, say, second, size_text
-from raftmft.cli.common.terms import given, print_terms
+from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, say, second, size_text
+from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.cli.pulls import job_runs
 from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of
 from raftmft.text.amounts import duration_text
-from raftmft.text.display import counted, one_line
+from raftmft.text.display import counted
 from raftmft.text.schedules import FORMS
 
 _options = combined(
@@ -104,9 +104,7 @@ def disable(client: Client, output: str, name: str) -> None:
 def list_jobs(client: Client, output: str) -> None:
     """List the pull jobs with their last and next runs."""
     jobs = client.get(JOBS)["jobs"]
-    if output == "json":
-        print_json(jobs)
-        return
+    exit_if_json(output, jobs)
     if not jobs:
         click.echo("There are no pull jobs; add one with raftmft job add.")
         return
@@ -114,8 +112,7 @@ def list_jobs(client: Client, output: str) -> None:
         (one["name"], one["state"], second(one["last_run"] and one["last_run"]["began"]),
          "running" if one["running"] else second(one["next_run"]), one["connection"],
          one["last_run"] and one["last_run"]["text"]) for one in jobs])
-    for one in jobs:
-        _print_problems(one)
+    print_problems("job", "cannot run", *jobs)
 
 
 @job.command(epilog="Example: raftmft job show statements")
@@ -123,9 +120,7 @@ def list_jobs(client: Client, output: str) -> None:
 def show(client: Client, output: str, name: str) -> None:
     """Show the settings and the last run of the pull job NAME."""
     one = client.get(route_of(name))
-    if output == "json":
-        print_json(one)
-        return
+    exit_if_json(output, one)
     last, running = one["last_run"], one["running"]
     print_terms({
         "name": one["name"], "state": one["state"], "connection": one["connection"],
@@ -140,7 +135,7 @@ def show(client: Client, output: str, name: str) -> None:
         "taken_in_total": f"{counted(one['files'], 'file')}, {size_text(one['bytes'])}"})
     if last:
         print_failures(last)
-    _print_problems(one)
+    print_problems("job", "cannot run", one)
 
 
 @job.command(cls=PreviewedCommand, epilog="Example: raftmft job remove statements")
@@ -188,8 +183,3 @@ def _readiness(one: dict[str, Any]) -> str:
     if one["marker"]:
         return f"when {one['marker']} exists"
     return f"when it has not changed for {duration_text(one['stable_for_s'])}" if one["stable_for_s"] else "at once"
-
-
-def _print_problems(one: dict[str, Any]) -> None:
-    for line in one["problems"]:
-        click.echo(one_line(f"job {one['name']} cannot run: {line}"))

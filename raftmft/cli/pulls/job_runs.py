@@ -10,9 +10,10 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common.client import Client, Conflict, NodeCommand, NotFound
-from raftmft.cli.common.output import print_json, print_list, print_table, progress, say, second, size_text
+from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, progress, say, second
 from raftmft.core.pulls.files import STATES
 from raftmft.errors import RaftmftError
+from raftmft.text.amounts import size_text
 from raftmft.text.display import counted, one_line
 
 JOBS = "/api/v1/jobs"
@@ -122,9 +123,7 @@ def _dry_run(client: Client, output: str, name: str, limit: int | None) -> None:
     with progress(f"job {name}: listing the remote files"):
         plan = client.call("POST", f"{route_of(name)}/dry-run" + (f"?limit={limit}" if limit else ""),
                            timeout_s=DRY_RUN_LIMIT_S)
-    if output == "json":
-        print_json(plan)
-        return
+    exit_if_json(output, plan)
     files, counts = plan["files"], plan["counts"]
     if files:
         print_table(("action", "size", "remote file", "detail"), [
@@ -156,9 +155,8 @@ def runs(client: Client, output: str, name: str) -> None:
     The last 50 are kept. Consecutive scheduled runs that changed nothing and had the same result count as one.
     """
     found = client.get(f"{route_of(name)}/runs")["runs"]
-    if output == "json":
-        print_json(found)
-    elif not found:
+    exit_if_json(output, found)
+    if not found:
         click.echo(f"The job {name} has not run yet; start it with raftmft job run {name}.")
     else:
         print_table(("run", "began", "state", "by", "member", "result"), [

@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, Size, as_text
-from raftmft.cli.common.output import print_json, print_list, print_table, say, size_text
+from raftmft.cli.common.output import exit_if_json, print_list, print_table, say, size_text
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 
 ROUTE = "/api/v1/retention"
@@ -77,9 +77,7 @@ def list_policies(client: Client, output: str) -> None:
     To see why files are overdue, run 'raftmft audit query --kind retention'.
     """
     found = client.get(ROUTE)["policies"]
-    if output == "json":
-        print_json(found)
-        return
+    exit_if_json(output, found)
     print_table(("path", "expiry", "versions", "trash", "write-once", "holds", "kept", "overdue"), [
         (one["path"], period_text(one["expire_s"]) + (one["archive"] and f" to {one['archive']}"), one["versions"],
          period_text(one["trash_s"]), period_text(one["write_once_s"]), one["holds"],

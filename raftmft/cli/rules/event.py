@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_list, print_table, say, second
+from raftmft.cli.common.output import exit_if_json, print_list, print_table, say, second
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.rules.rule import subject
 from raftmft.text.display import counted
@@ -64,9 +64,7 @@ def show(client: Client, output: str, number: int) -> None:
     ID is a number from 'raftmft event list'.
     """
     value = client.get(f"/api/v1/events/{number}")
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     print_terms({**value, **value["facts"], "owner": value["member"]}, ("facts", "date", "stem", "name", "history"))
     if history := value.get("history"):  # an older node does not report it
         click.echo()

@@ -6,7 +6,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_list
+from raftmft.cli.common.output import print_list, say
 
 _ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
 
@@ -39,7 +39,7 @@ def release(client: Client, output: str, number: int) -> None:
     ID is a number from 'raftmft inspection list'.
     """
     done = client.call("POST", "/api/v1/inspections/release", {"id": number})
-    print_json(done) if output == "json" else click.echo(f"pending file {number} published")
+    say(output, done, f"pending file {number} published")
 
 
 @inspection.command(cls=PreviewedCommand, epilog="Example: raftmft inspection drop 4711")
@@ -51,4 +51,4 @@ def drop(client: Client, output: str, preview: Preview, number: int) -> None:
     """
     preview.confirm("inspection drop", f"Delete pending file {number}?", id=number)
     done = client.call("POST", "/api/v1/inspections/drop", {"id": number})
-    print_json(done) if output == "json" else click.echo(f"pending file {number} deleted")
+    say(output, done, f"pending file {number} deleted")

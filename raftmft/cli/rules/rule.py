@@ -12,9 +12,9 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Size, combined
-from raftmft.cli.common.output import output_option, print_json, print_table, print_warnings, say
+from raftmft.cli.common.output import exit_if_json, output_option, print_json, print_table, print_warnings, say
 from raftmft.cli.common.references import option_text
-from raftmft.cli.common.terms import given, print_terms
+from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 from raftmft.errors import RaftmftError
 from raftmft.node.config.common.references import in_option
@@ -88,15 +88,12 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
 def list_rules(client: Client, output: str) -> None:
     """List the rules, their event counts and any problems."""
     rules = client.get("/api/v1/rules")["rules"]
-    if output == "json":
-        print_json(rules)
-        return
+    exit_if_json(output, rules)
     counts = ("waiting", "failed", "done", "missed")
     print_table(("name", "on", "does", *counts), [
         (one["name"], ",".join(one["on"]) if one["enabled"] else "(disabled)",
          ",".join(line.split()[0] for line in one["actions"]), *map(one.get, counts)) for one in rules])
-    for one in rules:
-        _print_problems(one)
+    print_problems("rule", "is broken", *rules)
 
 
 @rule.command(epilog="Example: raftmft rule show orders")
@@ -107,13 +104,11 @@ def show(client: Client, output: str, name: str) -> None:
     Prints the settings of the rule NAME, the file that each action receives, and any warnings.
     """
     value = client.get(_route(name))
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     print_terms({**value, "disabled": not value["enabled"]},
                 ("actions", "steps", "version", "inputs", "warnings", "problems", "enabled"))
     _print_steps(value)
-    _print_problems(value)
+    print_problems("rule", "is broken", value)
     _warn(value)
 
 
@@ -167,9 +162,7 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
     if (index is None) == (event is None):
         raise click.UsageError("give either --index or --event.")
     tests = client.get(f"{_route(name)}/test", index=index, event=event)["tests"]
-    if output == "json":
-        print_json(tests)
-        return
+    exit_if_json(output, tests)
     for one in tests:
         verdict = f"no action, because it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
         click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
@@ -222,11 +215,6 @@ def _report(output: str, value: dict[str, Any], text: str) -> None:
 
 def _warn(value: dict[str, Any]) -> None:
     print_warnings(value.get("warnings", ()))  # a member of an earlier version has none
-
-
-def _print_problems(value: dict[str, Any]) -> None:
-    for line in value.get("problems", ()):  # earlier versions do not report them
-        click.echo(one_line(f"rule {value['name']} is broken: {line}"))
 
 
 def _print_steps(value: dict[str, Any]) -> None:

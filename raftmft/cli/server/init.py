@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from raftmft.cli.common.host_options import host_options
-from raftmft.cli.common.output import how_to_run, output_option, print_json
+from raftmft.cli.common.output import exit_if_json, how_to_run, output_option
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
@@ -33,10 +33,8 @@ def init(data_dir: Path, settings: Settings, cluster_name: str, output: str) -> 
         raise ConfigError(f"--cluster-name {clipped(cluster_name, 64)!r} is not valid: give {NAME_RULE}")
     check_host(settings, DataDir(data_dir))
     host_key, *others = make_cluster(cluster_name, [FirstMember(data_dir, settings)])
-    if output == "json":
-        print_json({"cluster": cluster_name, "name": settings.name, "data_dir": str(data_dir), "host_key": host_key,
-                    "host_keys": [host_key, *others]})
-        return
+    exit_if_json(output, {"cluster": cluster_name, "name": settings.name, "data_dir": str(data_dir),
+                          "host_key": host_key, "host_keys": [host_key, *others]})
     click.echo(f"Created the cluster {cluster_name}, with {settings.name} as its first member.")
     click.echo(f"SSH host key: {host_key}")
     for line in others:

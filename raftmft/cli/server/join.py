@@ -9,7 +9,7 @@ import click
 from raftmft.cli.common.host_options import host_options
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.key_rotation import warn_of_rotation
-from raftmft.cli.common.output import how_to_run, output_option, print_json
+from raftmft.cli.common.output import exit_if_json, how_to_run, output_option
 from raftmft.cluster.listener import open_port
 from raftmft.core.pause import NOTICE
 from raftmft.core.sqlite_version import require_sqlite
@@ -63,10 +63,8 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
                    f"that this cluster does not refer to; copy {made.chunks} first if you need it.", err=True)
     if replace:
         warn_of_rotation("Replacing a member")
-    if output == "json":
-        print_json({"cluster": admitted.cluster, "name": settings.name, "id": admitted.member, "mode": admitted.mode,
-                    "data_dir": str(data_dir), "paused": admitted.is_paused})
-        return
+    exit_if_json(output, {"cluster": admitted.cluster, "name": settings.name, "id": admitted.member,
+                          "mode": admitted.mode, "data_dir": str(data_dir), "paused": admitted.is_paused})
     click.echo(f"{settings.name} is admitted to the cluster {admitted.cluster} (mode {admitted.mode}).")
     if admitted.is_paused:
         click.echo(NOTICE)

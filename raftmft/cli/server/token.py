@@ -6,7 +6,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import Duration
-from raftmft.cli.common.output import print_json
+from raftmft.cli.common.output import exit_if_json
 from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
 
 
@@ -27,9 +27,7 @@ def create(client: Client, output: str, ttl: int, mode: str) -> None:
     The token can be used once, with 'raftmft join'. It is printed alone on the last line, and cannot be shown again.
     """
     value = client.call("POST", "/api/v1/join-tokens", {"ttl_s": ttl, "mode": mode})
-    if output == "json":
-        print_json(value)
-        return
+    exit_if_json(output, value)
     click.echo(f"Valid for one host until {value['expires']}. On that host, run: raftmft join --token-file "
                "FILE", err=True)
     click.echo(value["token"])

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.output import exit_if_json, print_table, say
 from raftmft.text.display import counted, one_line
 
 PAGE_LINKS = 1000
@@ -33,9 +33,7 @@ def list_links(client: Client, output: str, user: str | None) -> None:
         links += page
         if len(page) < PAGE_LINKS:
             break
-    if output == "json":
-        print_json(links)
-        return
+    exit_if_json(output, links)
     print_table(("id", "user", "kind", "path", "expires", "protection", "used", "problem"), [
         (one["id"], one["user"], one["kind"], one["path"], one["expires"], _protection(one), _use(one), one["problem"])
         for one in links])

@@ -11,7 +11,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment
-from raftmft.cli.common.output import note_removed, print_json, print_table, progress, size_text
+from raftmft.cli.common.output import exit_if_json, note_removed, print_table, progress, size_text
 from raftmft.cli.transfers.documents import COMMANDS
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
@@ -60,9 +60,7 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
                      failed="true" if failed else None, **filters)
     if not page["next"]:
         note_removed(page)
-    if output == "json":
-        print_json(page)
-        return
+    exit_if_json(output, page)
     print_table(("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"), [
         [one["id"], one["time"], one["kind"], one.get("protocol") or None, _user(one), one["path"] or None,
          _size(one), _result(one), one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None]
@@ -86,9 +84,7 @@ def show(client: Client, output: str, id_: str) -> None:
     _complete(client, "/api/v1/transfers", warns=False, limit=1)
     one = _complete(client, f"/api/v1/transfers/{quote(id_)}")
     note_removed(one)
-    if output == "json":
-        print_json(one)
-        return
+    exit_if_json(output, one)
     first = one["timeline"][0]["transfer"]
     facts = {
         "transfer": f"{one['id']} ({one['kind']})", "result": ": ".join(filter(None, (_result(one), _reason(one)))),

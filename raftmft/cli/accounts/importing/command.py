@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import click
 
 from raftmft.cli.common.client import Client, NodeCommand
-from raftmft.cli.common.output import print_json
+from raftmft.cli.common.output import exit_if_json
 from raftmft.text.display import counted
 
 _FILE = click.Path(exists=True, dir_okay=False)
@@ -52,9 +52,7 @@ def import_users(client: Client, output: str, file: str, dry_run: bool, ignore: 
     read(found, file, Tree(root, shadow, group_file, authorized_keys, min_uid or FIRST_UID), encoding=encoding,
          with_passwords=not no_passwords)
     done = send(client, found, dry_run=dry_run)
-    if output == "json":
-        print_json(done)
-        return
+    exit_if_json(output, done)
     for line in (*done["changes"], *done["skipped"]):
         click.echo(line)
     for line in done["remarks"]:
