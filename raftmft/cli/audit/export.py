@@ -13,7 +13,6 @@ import sys
 from collections.abc import Callable
 from itertools import zip_longest
 from typing import IO, Any
-from urllib.parse import urlencode
 
 from raftmft import __version__
 from raftmft.cli.common.client import Client
@@ -35,8 +34,7 @@ FORMATS: dict[str, Callable[[Record], str]] = {
 
 def ask(client: Client, route: str, /, **query: Any) -> Any:
     """Like Client.get for a route below /api/v1/audit, but with enough time to read the whole log."""
-    given = urlencode({name: value for name, value in query.items() if value is not None})
-    return client.call("GET", f"/api/v1/audit{route}?{given}".removesuffix("?"), timeout_s=READ_LIMIT_S)
+    return client.get(f"/api/v1/audit{route}", READ_LIMIT_S, **query)
 
 
 def export_to(client: Client, target: str | None, after: int, form: str, **filters: str | None) -> dict[str, int]:

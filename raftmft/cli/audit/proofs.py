@@ -9,7 +9,7 @@ from typing import IO, Any
 
 import click
 
-from raftmft.cli.audit.export import READ_LIMIT_S, ask, verify_file
+from raftmft.cli.audit.export import ask, verify_file
 from raftmft.cli.common.client import Client, NodeCommand, OptionalNodeCommand
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.inputs import public_key
@@ -131,7 +131,7 @@ def _of_node(client: Client | None, sizes: list[int]) -> tuple[dict[str, Any], d
     if client is None:
         raise click.UsageError("no node specified; give --data-dir or --admin, or an export with --file.")
     with progress("checking the audit log"):
-        result = client.call("GET", "/api/v1/audit/verify", timeout_s=READ_LIMIT_S)
+        result = ask(client, "/verify")
         return result, {size: ask(client, "/proof", records=size)["checkpoint"]["root"]
                         for size in sizes if result["ok"]}
 

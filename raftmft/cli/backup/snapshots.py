@@ -67,7 +67,7 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
         elif client is None:
             raise click.UsageError(NO_NODE)
         else:
-            listed = client.call("GET", f"{route_of(target)}/snapshots?limit={limit}", timeout_s=LIST_LIMIT_S)
+            listed = client.get(f"{route_of(target)}/snapshots", LIST_LIMIT_S, limit=limit)
     if output == "json":
         print_json(listed)
     elif not listed["total"]:

@@ -80,11 +80,11 @@ def export(client: Client, output: str, with_hashes: bool) -> None:
     The output is a file for 'raftmft apply', with references in place of secrets. It is YAML unless -o json is given.
     Anything that cannot be exported is listed on standard error.
     """
-    query = "?hashes=true" if with_hashes else ""
+    hashes = "true" if with_hashes else None
     with progress("exporting"):
-        document = client.call("GET", f"/api/v1/export{query}", timeout_s=LIMIT_S)
+        document = client.get("/api/v1/export", LIMIT_S, hashes=hashes)
         try:
-            left_out = client.call("GET", f"/api/v1/export/left-out{query}", timeout_s=LIMIT_S)["left_out"]
+            left_out = client.get("/api/v1/export/left-out", LIMIT_S, hashes=hashes)["left_out"]
         except NotFound:
             left_out = [OLD_NODE]
     for line in left_out:

@@ -64,10 +64,10 @@ class Client:
         if self._socket is None and token_file:
             self._headers["authorization"] = f"Bearer {_token(token_file)}"
 
-    def get(self, path: str, /, **query: Any) -> Any:
+    def get(self, path: str, timeout_s: float = TIMEOUT_S, /, **query: Any) -> Any:
         """Sends a GET request. Parameters that are None are omitted."""
         given = {key: value for key, value in query.items() if value is not None}
-        return self.call("GET", path + (f"?{urlencode(given)}" if given else ""))
+        return self.call("GET", path + (f"?{urlencode(given)}" if given else ""), timeout_s=timeout_s)
 
     def call(self, method: str, path: str, body: dict[str, Any] | None = None, *, timeout_s: float = TIMEOUT_S) -> Any:
         """Sends one request, and returns the decoded response."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import urlencode
 
 import click
 
@@ -67,9 +66,8 @@ class Preview:
             click.confirm(question, abort=True, err=self.output == "json" or sys.stdin.isatty())
 
     def _fetch(self, command: str, query: dict[str, Any]) -> Any:
-        given = {key: str(value).lower() if isinstance(value, bool) else value
-                 for key, value in query.items() if value is not None}
-        return self.client.call("GET", f"{ROUTE}/{command.replace(' ', '-')}?{urlencode(given)}", timeout_s=LIMIT_S)
+        words = {key: str(value).lower() if isinstance(value, bool) else value for key, value in query.items()}
+        return self.client.get(f"{ROUTE}/{command.replace(' ', '-')}", LIMIT_S, **words)
 
     def _print_dry_run(self, impact: dict[str, Any]) -> None:
         if self.output == "json":

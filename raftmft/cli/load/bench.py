@@ -11,7 +11,6 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 
 import click
 
@@ -108,9 +107,8 @@ class _Observer:
         return cpu_s(self._target.pids)
 
     def _rows(self, route: str, key: str, **query: str) -> list[Any]:
-        path = f"/api/v1/{route}?{urlencode(query)}".rstrip("?")
         try:
-            return list(self._target.client.call("GET", path, timeout_s=OBSERVE_LIMIT_S)[key])
+            return list(self._target.client.get(f"/api/v1/{route}", OBSERVE_LIMIT_S, **query)[key])
         except RaftmftError:
             return []
 

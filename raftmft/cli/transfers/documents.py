@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import IO, Any
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 import click
 
@@ -97,9 +97,8 @@ def report(client: Client, output: str, form: str | None, target: str | None, **
         raise click.UsageError("give --user or --group, not both.")
     extension = (target or "").rpartition(".")[2].lower()
     form = form or (extension if extension in ("csv", "html", "json") else output)
-    given = urlencode({name: value for name, value in query.items() if value is not None})
     with progress("computing the report"):
-        value = client.call("GET", f"/api/v1/reports/transfers?{given}", timeout_s=READ_LIMIT_S)
+        value = client.get("/api/v1/reports/transfers", READ_LIMIT_S, **query)
     if form == "table" and target is None:
         _print_report(value)
     elif form == "json" and target is None:
