@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.inputs import read_text
+from raftmft.cli.common.inputs import as_usage_error, read_text
 from raftmft.cli.common.output import say
 from raftmft.errors import ConfigError
 
@@ -34,11 +34,9 @@ def set_receiver(client: Client, output: str, address: str, ca: str, identity: s
 
     Each audit record is sent to ADDRESS (HOST:PORT) over TLS, at least once. This replaces any previous receiver.
     """
-    try:
+    with as_usage_error(ConfigError):
         body = {"address": address, "ca": read_text(ca, other="cp1252"),
                 "identity": identity and read_text(identity), "format": form, "after": after}
-    except ConfigError as error:
-        raise click.UsageError(str(error)) from None
     _tell(output, client.call("PUT", ROUTE, {name: value for name, value in body.items() if value is not None}))
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from pathlib import Path
 from typing import IO, Any
 
@@ -11,9 +10,10 @@ import click
 
 from raftmft.cli.common import references
 from raftmft.cli.common.client import Client, NodeCommand, NotFound
+from raftmft.cli.common.inputs import as_usage_error, is_interactive
 from raftmft.cli.common.output import exit_if_json, print_warnings, progress, terminal_width
 from raftmft.cli.common.tables import wrapped
-from raftmft.cli.common.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_document
+from raftmft.node.config import yaml_file
 from raftmft.text.display import counted, one_line
 
 LIMIT_S = 180.0
@@ -51,13 +51,13 @@ def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bo
     before it removes anything.
     """
     with progress("reading"):
-        document = read_document(file.read(MAX_FILE_BYTES + 1), file.name)
+        document = read_document(file.read(yaml_file.MAX_FILE_BYTES + 1), file.name)
         body: dict[str, Any] = {"document": document, "prune": prune}
         if secrets := references.resolve(document, _directory_of(file)):
             body["secrets"] = secrets
     is_previewed = not dry_run and (prune or bool(document.get("retention")))
     if is_previewed:
-        is_asked = not yes and sys.stdin is not None and sys.stdin.isatty()
+        is_asked = not yes and is_interactive()
         (_confirm if is_asked else _print_losses)(_send(client, body, dry_run=True))
     value = _send(client, body, dry_run=dry_run)
     if not is_previewed:
@@ -90,9 +90,15 @@ def export(client: Client, output: str, with_hashes: bool) -> None:
     for line in left_out:
         click.echo(f"not exported: {one_line(line)}", err=True)
     if output == "json":
-        click.echo(json_text(document))
+        click.echo(yaml_file.json_text(document))
         return
-    click.echo(export_text(document, left_out), nl=False)
+    click.echo(yaml_file.export_text(document, left_out), nl=False)
+
+
+def read_document(data: bytes, name: str) -> dict[str, Any]:
+    """Parses a configuration file. Raises a one-line usage error."""
+    with as_usage_error(ValueError):
+        return yaml_file.read_document(data, name)
 
 
 def _directory_of(file: IO[bytes]) -> Path:

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.inputs import Duration, passphrase, read_text
+from raftmft.cli.common.inputs import Duration, as_usage_error, passphrase, read_text
 from raftmft.cli.common.output import print_list, say
 from raftmft.errors import ConfigError
 
@@ -58,14 +58,10 @@ def import_key(client: Client, output: str, preview: Preview, file: str, passphr
     from raftmft.node.keys.sshkeys import read_ssh_key
 
     secret = None if passphrase_file is None else passphrase(passphrase_file, least=1).encode()
-    try:
+    with as_usage_error(ConfigError):
         text = read_text(file)
-    except ConfigError as error:
-        raise click.UsageError(str(error)) from None
-    try:
+    with as_usage_error(ConfigError, f"{file}: "):
         private, public_line = read_ssh_key(text.encode(), secret)
-    except ConfigError as error:
-        raise click.UsageError(f"{file}: {error}") from None
     preview.confirm("hostkey import", "Replace the host key?", type=public_line.split()[0])
     _show(client.call("POST", "/api/v1/hostkeys", {"private_key": private.decode()}), output)
 

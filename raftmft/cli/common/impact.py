@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from raftmft.cli.common.client import Client, NodeCommand, NotFound
+from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.text.display import one_line
@@ -40,7 +41,7 @@ class Preview:
         would be lost, and with `always_ask` in every case. Raises click.Abort if the answer is no, and click's Exit
         after a dry run. Without a question, a failed preview does not stop the command, which reports its own errors.
         """
-        may_ask = not self.yes and sys.stdin is not None and sys.stdin.isatty()
+        may_ask = not self.yes and is_interactive()
         try:
             impact = self._fetch(command, query)
         except (NodeUnreachable, NoQuorum):

@@ -6,7 +6,8 @@ import os
 import re
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
@@ -142,6 +143,20 @@ def combined(*options: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return decorate
 
 
+@contextmanager
+def as_usage_error(kind: type[Exception], prefix: str = "") -> Iterator[None]:
+    """Turns an error of this kind into a usage error with the same text."""
+    try:
+        yield
+    except kind as error:
+        raise click.UsageError(f"{prefix}{error}") from None
+
+
+def is_interactive() -> bool:
+    """Whether a person can answer a prompt."""
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
 def variable(*names: str) -> str:
     """Returns the value of the first of these environment variables that is not empty, or ""."""
     return next((value for name in names if (value := os.environ.get(name, "").strip())), "")
@@ -172,10 +187,8 @@ def public_keys(file: str) -> list[str]:
     """Returns the public keys in a file of any common format as OpenSSH lines, at least one. "-" is standard input."""
     from raftmft.node.keys.publickeys import read_public_keys
 
-    try:
+    with as_usage_error(ValueError, f"{file}: "):
         return read_public_keys(read_text(file, other="cp1252"))
-    except ValueError as error:
-        raise click.UsageError(f"{file}: {error}") from None
 
 
 def public_key(file: str) -> str:
@@ -190,10 +203,8 @@ def new_password() -> str:
     """Reads a password from standard input as one line. On a terminal, prompts for it twice without echo."""
     if sys.stdin.isatty():
         return str(click.prompt("Password", hide_input=True, confirmation_prompt="Repeat password", err=True))
-    try:
+    with as_usage_error(ValueError, "the password from standard input: "):
         password = line_of(text_of_bytes(sys.stdin.buffer.read(MAX_PASSWORD_BYTES)))
-    except ValueError as error:
-        raise click.UsageError(f"the password from standard input: {error}") from None
     if not password:
         raise click.UsageError("the password from standard input is empty.")
     if _CONTROL.search(password):

@@ -10,9 +10,10 @@ import click
 from raftmft.cli.common import exit_codes
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
+from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import exit_if_json, print_json, print_table, print_warnings, progress, say, second
 from raftmft.cli.common.terms import print_problems, print_terms
-from raftmft.cli.connections.options import body_of, connection_options, is_interactive, prompted, s3_defaults
+from raftmft.cli.connections.options import body_of, connection_options, prompted, s3_defaults
 from raftmft.errors import ConfigError
 from raftmft.outbound.remote.endpoint import S3, SFTP
 from raftmft.text.addresses import address_text

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import os
-import sys
 import textwrap
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,7 +12,7 @@ from typing import Any
 import click
 
 from raftmft.cli.backup.credentials import require_private, s3_credentials, secret_line
-from raftmft.cli.common.inputs import combined, read_bytes, read_text, variable
+from raftmft.cli.common.inputs import combined, is_interactive, read_bytes, read_text, variable
 from raftmft.errors import ConfigError
 from raftmft.text.encodings import text_of_bytes
 
@@ -88,11 +87,6 @@ def s3_defaults(url: str, body: dict[str, Any]) -> dict[str, str]:
                              "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
                              "session_token": variable("AWS_SESSION_TOKEN")})
     return {name: value for name, value in found.items() if value}
-
-
-def is_interactive() -> bool:
-    """Whether a person can answer a prompt."""
-    return sys.stdin is not None and sys.stdin.isatty()
 
 
 def prompted(label: str) -> str:

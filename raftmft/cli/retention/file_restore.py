@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
@@ -11,6 +10,7 @@ import click
 
 from raftmft.cli.common.client import Client, NotFound
 from raftmft.cli.common.impact import Preview
+from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json, progress
 from raftmft.errors import NodeUnreachable, OutcomeUnknown, RaftmftError
 from raftmft.text.display import counted, one_line
@@ -106,7 +106,7 @@ def _follow(client: Client, restore: Restore) -> Restore:
 
 def _confirm(restore: Restore) -> None:
     """Asks at a terminal if existing entries would be replaced or removed."""
-    if sys.stdin is not None and sys.stdin.isatty() and (restore["counts"]["replace"] or restore["counts"]["remove"]):
+    if is_interactive() and (restore["counts"]["replace"] or restore["counts"]["remove"]):
         click.echo(_summary(restore, is_past=False), err=True)
         click.confirm("Restore?", abort=True, err=True)
 

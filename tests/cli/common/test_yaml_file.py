@@ -7,7 +7,7 @@ import tracemalloc
 import click
 import pytest
 
-from raftmft.cli.common.yaml_file import read_document
+from raftmft.cli.cluster.apply import read_document
 
 MAX_MEMORY_BYTES = 2 << 20
 

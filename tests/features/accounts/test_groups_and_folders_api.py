@@ -5,7 +5,7 @@ import click
 import pytest
 import yaml
 
-from raftmft.cli.common.yaml_file import read_document
+from raftmft.cli.cluster.apply import read_document
 from raftmft.core import commands as c
 from raftmft.core.levels import SHARING
 from raftmft.features.accounts.api.sessions import SessionsApi

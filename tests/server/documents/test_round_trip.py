@@ -16,7 +16,6 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.cli.common.yaml_file import json_text
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS
 from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.features.accounts.model import CLIENT_SECRET, USER_CLIENT_SECRET
@@ -25,6 +24,7 @@ from raftmft.features.rules import specs
 from raftmft.node.api.operations import V1
 from raftmft.node.auth import totp
 from raftmft.node.auth.directory.model import SEALED, sealed_as
+from raftmft.node.config.yaml_file import json_text
 from raftmft.server.documents.model import schema
 from tests.support import tiers
 from tests.support.core.machine_world import key_line

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from raftmft.cli.cluster.apply import read_document
 from raftmft.cli.common import references
-from raftmft.cli.common.yaml_file import read_document, yaml_text
 from raftmft.core import commands as c
 from raftmft.core.levels import CURRENT
 from raftmft.core.outcome import Outcome
@@ -28,6 +28,7 @@ from raftmft.features.rules.api import RulesApi
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.auth.directory.accounts import Directories
 from raftmft.node.auth.totp import Codes
+from raftmft.node.config.yaml_file import yaml_text
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.errors import value_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from raftmft.cli.accounts.importing.unix import Tree, read_unix
-from raftmft.cli.common.inputs import read_bytes
+from raftmft.cli.common.inputs import as_usage_error, read_bytes
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import MAX_FILE_BYTES, Findings
 from raftmft.features.accounts.importing.passwd import looks_like
@@ -30,11 +30,7 @@ def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | Non
 
 
 def _text(found: Findings, file: str, encoding: str | None) -> str:
-    try:
+    with as_usage_error(ConfigError):
         data = read_bytes(file, most_bytes=MAX_FILE_BYTES)
-    except ConfigError as error:
-        raise click.UsageError(str(error)) from None
-    try:
+    with as_usage_error(UnknownEncoding):
         return decoded(found, file, data, encoding)
-    except UnknownEncoding as error:
-        raise click.UsageError(str(error)) from None
