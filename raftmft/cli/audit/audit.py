@@ -12,7 +12,7 @@ from raftmft.cli.audit.export import FORMATS, ask, export_to
 from raftmft.cli.audit.proofs import checkpoint, key, prove, verify
 from raftmft.cli.audit.syslog import syslog
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.inputs import WHOLE_DAY, Moment
+from raftmft.cli.common.inputs import WHOLE_DAY, Moment, combined
 from raftmft.cli.common.output import exit_if_json, note_removed, print_json, print_table, progress, say
 from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, KINDS, MAX_QUERY_RECORDS, stored_kind
 from raftmft.errors import NoQuorum
@@ -40,26 +40,19 @@ def audit() -> None:
     """Search, export and verify the audit log."""
 
 
-def _filters(command: Any) -> Any:
-    for option in (
-        click.option("--path", help="Only records for this path, such as reports/may.csv or /:FOLDER/may.csv."),
-        click.option("--kind", type=_Kind(), metavar="KIND",
-                     help=f"Only records of this kind: {', '.join(KINDS)}. The panel's words are accepted too: "
-                          f"{', '.join(KIND_WORDS)}."),
-        click.option("--user", help="Only records of this user."),
-    ):
-        command = option(command)
-    return command
-
-
-def _times(command: Any) -> Any:
-    until = click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
-                         help="Only records before this time (UTC). A day, such as 2026-01-31 or yesterday, is "
-                              "included to its end.")
-    since = click.option("--since", type=Moment(back=True), metavar="TIME",
-                         help="Only records from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h "
-                              "for two hours ago.")
-    return since(until(command))
+_filters = combined(
+    click.option("--user", help="Only records of this user."),
+    click.option("--kind", type=_Kind(), metavar="KIND",
+                 help=f"Only records of this kind: {', '.join(KINDS)}. The panel's words are accepted too: "
+                      f"{', '.join(KIND_WORDS)}."),
+    click.option("--path", help="Only records for this path, such as reports/may.csv or /:FOLDER/may.csv."))
+_times = combined(
+    click.option("--since", type=Moment(back=True), metavar="TIME",
+                 help="Only records from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two "
+                      "hours ago."),
+    click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
+                 help="Only records before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its "
+                      "end."))
 
 
 def _rooted(path: str | None) -> str | None:
@@ -75,24 +68,13 @@ def _rooted(path: str | None) -> str | None:
 @click.option("--before", type=click.IntRange(min=0), help="Only records before this index.")
 @click.option("--limit", type=click.IntRange(1, MAX_QUERY_RECORDS), default=1000, show_default=True,
               help="Maximum number of records to print.")
-def query(
-    client: Client,
-    output: str,
-    user: str | None,
-    kind: str | None,
-    path: str | None,
-    since: str | None,
-    until: str | None,
-    after: int | None,
-    before: int | None,
-    limit: int,
-) -> None:
+def query(client: Client, output: str, path: str | None, after: int | None, limit: int, **filters: Any) -> None:
     """Search the audit log.
 
     Prints the newest matching records, oldest first. If more records match, a note on standard error shows how to get
     them. JSON output has one record per line.
     """
-    wanted = {"user": user, "kind": kind, "path": _rooted(path), "since": since, "until": until, "before": before}
+    wanted = {**filters, "path": _rooted(path)}
     page = ask(client, "", **wanted, after=after, limit=limit, newest="true" if after is None else None)
     if after is None and page.get("more"):
         page |= _with_whole_index(client, page, wanted)
@@ -125,11 +107,9 @@ def _with_whole_index(client: Client, page: dict[str, Any], wanted: dict[str, An
 @click.option("-n", "--lines", type=click.IntRange(0, MAX_QUERY_RECORDS), default=10, show_default=True,
               help="Number of recent records to print first.")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
-def tail(
-    client: Client, output: str, user: str | None, kind: str | None, path: str | None, lines: int, follow: bool
-) -> None:
+def tail(client: Client, output: str, path: str | None, lines: int, follow: bool, **filters: Any) -> None:
     """Print the latest audit records, one per line."""
-    wanted = {"user": user, "kind": kind, "path": _rooted(path)}
+    wanted = {**filters, "path": _rooted(path)}
     try:
         last = client.get("/api/v1/audit", limit=1, newest="true")["records"]  # unfiltered: later records are new
         records = client.get("/api/v1/audit", **wanted, limit=lines, newest="true")["records"] if lines else []

@@ -8,6 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
+from raftmft.cli.common.inputs import combined
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, say, second
 from raftmft.cli.common.terms import given, print_terms
 from raftmft.cli.rules.rule import subject
@@ -15,13 +16,10 @@ from raftmft.text.display import counted
 
 _ID = click.IntRange(min=1)
 LIMIT_S = 120.0
-
-
-def _which(command: Any) -> Any:
-    command = click.option("--waiting", is_flag=True,
-                           help="With --rule: include events that have not failed yet.")(command)
-    command = click.option("--rule", metavar="NAME", help="Select all failed events of this rule.")(command)
-    return click.argument("id", type=_ID, required=False)(command)
+_which = combined(
+    click.argument("id", type=_ID, required=False),
+    click.option("--rule", metavar="NAME", help="Select all failed events of this rule."),
+    click.option("--waiting", is_flag=True, help="With --rule: include events that have not failed yet."))
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft event list --failed")

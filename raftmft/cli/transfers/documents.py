@@ -16,11 +16,8 @@ from raftmft.errors import RaftmftError
 from raftmft.text.display import counted, one_line
 
 MAX_RECEIPT_BYTES = 4 << 20
-
-
-def _file_option(command: Any) -> Any:
-    return click.option("--file", "target", type=click.Path(dir_okay=False),
-                        help="The file to write.  [default: standard output]")(command)
+_file_option = click.option("--file", "target", type=click.Path(dir_okay=False),
+                            help="The file to write.  [default: standard output]")
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft transfer receipt 1042 --file receipt.html")
