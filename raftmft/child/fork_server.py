@@ -3,8 +3,8 @@
 This process only imports modules and forks. It never sees an order, a secret or a server's reply, so every child begins
 in the same clean state, and all that a child has learned ends with it.
 
-Standard input is a packet socket. Each packet is a Request with descriptors: a *lifeline*, the child's link, and any
-further sockets for the child. The server answers on the lifeline with STARTED, or with the reason why it has no child.
+Standard input is a packet socket. Each packet is a Request with descriptors: a *lifeline*, and the child's tether, link
+and further sockets. The server answers on the lifeline with STARTED, or with the reason why it has no child.
 When the node shuts its end of the lifeline down, or dies, the server kills the child, reaps it and closes the lifeline.
 Only the parent can do that without the risk that the process ID has been reused.
 

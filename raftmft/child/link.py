@@ -4,11 +4,13 @@ It is a stream socket that carries messages in both directions. A message is a 3
 meaning each kind of child defines. Orders and secrets arrive as messages, never as arguments or variables.
 
 A child is a module with a function `main(link)`. It exits as soon as the node's end is closed, whatever it is doing,
-and the node may kill it at any time.
+and the node may kill it at any time. A child that is stuck with the interpreter lock cannot exit, so it also has a
+*tether*: a pipe to which nothing is written, and whose closing by the node, or with the node, makes the kernel kill it.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
 import queue
 import signal
@@ -18,11 +20,13 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, NoReturn
 
 import msgpack
 
 LENGTH = struct.Struct(">I")
+TETHER_VARIABLE = "RAFTMFT_TETHER_FD"
 
 
 def encode(message: Any) -> bytes:
@@ -76,12 +80,27 @@ def ignore_terminal_signals() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-def run(main: Callable[[Link], object], descriptors: Sequence[int] = (0,)) -> NoReturn:
-    """Runs a child and ends its process, even if other threads remain. The first descriptor is the link."""
+def _die_with(tether: int) -> None:
+    """The parent-death signal would not do: it follows the thread that started a process, or the fork server."""
+    fcntl.fcntl(tether, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(tether, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(tether, fcntl.F_SETFL, os.O_ASYNC | os.O_NONBLOCK)
+    with suppress(BlockingIOError):
+        os.read(tether, 1)  # returns only if it is closed already
+        os._exit(0)
+
+
+def run(main: Callable[[Link], object], descriptors: Sequence[int] = ()) -> NoReturn:
+    """Runs a child and ends its process, even if other threads remain.
+
+    The `descriptors` of a fork are its tether, its link and its other sockets.
+    """
     status = 1
     try:
         ignore_terminal_signals()
-        node, *others = (socket.socket(fileno=descriptor) for descriptor in descriptors)
+        tether, *sockets = descriptors or (int(os.environ[TETHER_VARIABLE]), 0)
+        _die_with(tether)
+        node, *others = (socket.socket(fileno=descriptor) for descriptor in sockets)
         main(Link(node, others))
         status = 0
     except BaseException:

@@ -11,6 +11,7 @@ Programs that are not part of raftmft are run by node/egress/running.py.
 from __future__ import annotations
 
 import array
+import io
 import os
 import socket
 import subprocess
@@ -50,10 +51,10 @@ class Child(trio.abc.AsyncResource):
     One task at a time may send, and one may receive. After either has been cancelled, the child can only be closed.
     """
 
-    def __init__(self, name: str, stream: socket.socket, kill: Callable[[], Awaitable[None]],
+    def __init__(self, name: str, stream: socket.socket, tether: io.FileIO, kill: Callable[[], Awaitable[None]],
                  max_message_bytes: int) -> None:
         self._name, self._kill, self._max_message_bytes = name, kill, max_message_bytes
-        self._stream = trio.SocketStream(trio.socket.from_stdlib_socket(stream))
+        self._stream, self._tether = trio.SocketStream(trio.socket.from_stdlib_socket(stream)), tether
 
     async def send(self, *message: Any) -> None:
         """Sends a message. If the child has ended, `receive` reports that after its last messages."""
@@ -82,6 +83,7 @@ class Child(trio.abc.AsyncResource):
     async def aclose(self) -> None:
         """Kills the child, and waits at most MAX_EXIT_S for its end."""
         self._stream.socket.close()
+        self._tether.close()
         with trio.move_on_after(MAX_EXIT_S, shield=True):
             await self._kill()
 
@@ -100,10 +102,14 @@ async def spawn(name: str, module: str, variables: Mapping[str, str] | None = No
     `name` is for messages, as in "the backup process".
     """
     try:
-        process, stream = await _open([module], socket.SOCK_STREAM, variables or {})
+        with ExitStack() as ours, ExitStack() as theirs:
+            tether, its_tether = _tether(ours, theirs)
+            variables = {**(variables or {}), link.TETHER_VARIABLE: str(its_tether.fileno())}
+            process, stream = await _open([module], socket.SOCK_STREAM, variables, [its_tether.fileno()])
+            ours.pop_all()
     except OSError as error:
         raise _not_started(name, error.strerror) from None
-    return Child(name, stream, partial(_kill, process), MAX_MESSAGE_BYTES)
+    return Child(name, stream, tether, partial(_kill, process), MAX_MESSAGE_BYTES)
 
 
 async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Sequence[socket.socket] = ()) -> Child:
@@ -121,14 +127,15 @@ async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Seq
                 with ExitStack() as theirs:
                     lifeline, its_lifeline = _pair(ours, theirs)
                     stream, its_stream = _pair(ours, theirs)
-                    process = await server.send(request, [its_lifeline, its_stream, *sockets])
+                    tether, its_tether = _tether(ours, theirs)
+                    process = await server.send(request, [its_lifeline, its_tether, its_stream, *sockets])
                 watched = ours.enter_context(trio.socket.from_stdlib_socket(lifeline))
                 answer = b""
                 with trio.move_on_after(MAX_FORK_S), suppress(ConnectionError):
                     answer = await watched.recv(fork_server.MAX_PACKET_BYTES)
                 if answer == fork_server.STARTED:
                     ours.pop_all()
-                    return Child(name, stream, partial(_cut, watched), MAX_FORK_MESSAGE_BYTES)
+                    return Child(name, stream, tether, partial(_cut, watched), MAX_FORK_MESSAGE_BYTES)
             if answer:
                 raise _not_started(name, answer.decode(errors="replace"))
             server.discard(process)
@@ -144,9 +151,9 @@ class _ForkServer:
         self._max_idle_s, self._lock = max_idle_s, trio.Lock()
         self._running: tuple[trio.Process, trio.socket.SocketType] | None = None
 
-    async def send(self, request: bytes, sockets: Sequence[socket.socket]) -> trio.Process:
+    async def send(self, request: bytes, files: Sequence[socket.socket | io.FileIO]) -> trio.Process:
         """Returns the process that was sent the request, which may have ended. Raises OSError."""
-        rights = array.array("i", [one.fileno() for one in sockets]).tobytes()
+        rights = array.array("i", [one.fileno() for one in files]).tobytes()
         async with self._lock:
             if self._running is None:
                 started, packets = await _open([fork_server.__name__, str(self._max_idle_s)], socket.SOCK_SEQPACKET,
@@ -159,7 +166,7 @@ class _ForkServer:
         return process
 
     def discard(self, process: trio.Process) -> None:
-        """Kills a server. Its children go on, and exit when their links are closed."""
+        """Kills a server. Its children go on until they are closed."""
         process.kill()
         if self._running and self._running[0] is process:
             self._running = None
@@ -178,15 +185,15 @@ class _ForkServer:
 _SERVER = trio.lowlevel.RunVar[_ForkServer | None]("fork server", None)
 
 
-async def _open(arguments: Sequence[str], kind: socket.SocketKind,
-                variables: Mapping[str, str]) -> tuple[trio.Process, socket.socket]:
+async def _open(arguments: Sequence[str], kind: socket.SocketKind, variables: Mapping[str, str],
+                inherited: Sequence[int] = ()) -> tuple[trio.Process, socket.socket]:
     """Returns a new process, and the other end of its standard input. Raises OSError."""
     # asyncssh needs the local user's name, and a container may have none.
     environment = {name: os.environ[name] for name in INHERITED if name in os.environ} | {
         "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft", **variables}
     with ExitStack() as ours, ExitStack() as theirs:
         here, there = _pair(ours, theirs, kind)
-        process = await trio.lowlevel.open_process(python_command("-W", "ignore", "-m", *arguments),
+        process = await trio.lowlevel.open_process(python_command("-W", "ignore", "-m", *arguments), pass_fds=inherited,
                                                    stdin=there.fileno(), stdout=subprocess.DEVNULL, env=environment)
         ours.pop_all()
     return process, here
@@ -196,6 +203,11 @@ def _pair(ours: ExitStack, theirs: ExitStack,
           kind: socket.SocketKind = socket.SOCK_STREAM) -> tuple[socket.socket, socket.socket]:
     here, there = socket.socketpair(type=kind)
     return ours.enter_context(here), theirs.enter_context(there)
+
+
+def _tether(ours: ExitStack, theirs: ExitStack) -> tuple[io.FileIO, io.FileIO]:
+    there, here = os.pipe()
+    return ours.enter_context(io.FileIO(here, "w")), theirs.enter_context(io.FileIO(there))
 
 
 async def _kill(process: trio.Process) -> None:

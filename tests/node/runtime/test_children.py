@@ -92,9 +92,9 @@ async def test_cancellation_kills_a_child_that_is_stuck(start):
     await ended(pid)
 
 
-@pytest.mark.parametrize("start, work", [("spawn", "link.send('busy') or os.read(os.pipe()[0], 1)"), ("fork", STUCK)])
-async def test_children_end_with_a_node_that_is_killed(start, work, tmp_path):
-    with subprocess.Popen(python_command("-c", NODE, start, work), stdout=subprocess.PIPE,
+@pytest.mark.parametrize("start", ["spawn", "fork"])
+async def test_stuck_children_end_with_a_node_that_is_killed(start, tmp_path):
+    with subprocess.Popen(python_command("-c", NODE, start, STUCK), stdout=subprocess.PIPE,
                           env={**os.environ, "PYTHONPATH": str(tmp_path)}) as node:
         pids = list(map(int, node.stdout.readline().split()))
         assert pids and all(map(is_running, pids))
@@ -142,12 +142,12 @@ async def test_a_fork_has_nothing_of_other_forks():
     assert await value_of("remembered") == []
 
 
-async def test_a_fork_server_that_was_killed_is_replaced_and_its_children_go_on():
+async def test_a_fork_server_that_was_killed_is_replaced_and_its_children_go_on_until_they_are_closed():
     async with await children.fork("sample", "sample_child") as child:
         ((pid, server),) = await child.ask("[os.getpid(), os.getppid()]")
         os.kill(server, signal.SIGKILL)
         assert await value_of("os.getppid()") != server
-        assert await child.ask("1 + 1") == [2]
+        assert await child.ask(STUCK) == ["stuck"]
     await ended(pid)
 
 
