@@ -9,11 +9,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from datetime import UTC, datetime, time, timedelta
+from datetime import datetime, time, timedelta
 from itertools import islice
 from zoneinfo import ZoneInfo
-
-from cronsim import CronSim
 
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.expectations.records import PLACEHOLDER, Period
@@ -22,9 +20,8 @@ from raftmft.node.runtime import schedules
 from raftmft.text.holidays import is_holiday
 
 MAX_HOLIDAYS_IN_A_ROW = 800
-MAX_CLOCK_CHANGE_MS = 3 * 3_600_000
 _FORMATS = {"date": "%Y-%m-%d", "yyyy": "%Y", "yy": "%y", "mm": "%m", "dd": "%d"}
-_DAY, _MINUTE = timedelta(days=1), timedelta(minutes=1)
+_DAY = timedelta(days=1)
 
 
 class Schedule:
@@ -84,31 +81,15 @@ class Schedule:
             day = self._local(nearest_ms).date()
             if not is_holiday(day, self._holidays):
                 return nearest_ms
-            midnight_ms = self._moment(datetime.combine(day if back else day + _DAY, time()))
+            midnight_ms = schedules.first_moment(datetime.combine(day if back else day + _DAY, time()), self._zone)
             moment_ms = min(nearest_ms, midnight_ms) if back else max(nearest_ms, midnight_ms - 1)
         return 0
 
     def _run(self, expression: str, moment_ms: int, back: bool) -> int:
         if schedules.is_interval(expression):
             return schedules.last_run(expression, moment_ms - 1) if back else schedules.run_after(expression, moment_ms)
-        start = self._local(moment_ms + 999 if back else moment_ms)
-        if expression.split()[-4] == "*":  # every hour
-            times = (1000 * int(run.timestamp()) for run in CronSim(expression, start, reverse=back))
-        else:
-            # Near a change of the clocks, the order of wall times differs from that of moments.
-            before, after = (self._local(moment_ms + side * MAX_CLOCK_CHANGE_MS).utcoffset() or timedelta()
-                             for side in (-1, 1))
-            margin = abs(after - before)
-            wall = start.replace(tzinfo=None, fold=0) + (margin if back else -margin)
-            times = (self._moment(run) for run in CronSim(expression, wall, reverse=back))
-        return next((found for found in times if (found < moment_ms if back else found > moment_ms)), 0)
-
-    def _moment(self, wall: datetime) -> int:
-        """Returns the first moment at which the local clock shows a time, or has passed it."""
-        while (moment := wall.replace(tzinfo=self._zone).astimezone(UTC)).astimezone(self._zone).replace(
-                tzinfo=None) != wall:
-            wall = wall.replace(second=0) + _MINUTE
-        return 1000 * int(moment.timestamp())
+        is_hourly = expression.split()[-4] == "*"
+        return schedules.cron_run(expression, self._zone, moment_ms - back, back=back, is_fixed=not is_hourly)
 
 
 def set_command(name: str, spec: Fields, version: int, now_ms: int, actor: str) -> ExpectationSet:

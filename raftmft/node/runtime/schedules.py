@@ -3,6 +3,10 @@
 A schedule is an interval like "every 5m", or a cron expression with an optional time zone. An interval counts from the
 Unix epoch, so all members compute the same times. Times are Unix milliseconds.
 
+A cron expression with a fixed hour and minute follows the wall clock. If daylight saving time skips its time, it runs
+when the clocks change, and if its time is repeated, at the first occurrence. Any other runs whenever the clock shows a
+matching time. cronsim only gets times without a zone: near a change of the clocks, it can otherwise loop forever.
+
 The state keeps a *mark* for each scheduled item: the time for which it last ran, or at which it was set. Only a later
 run is due, so two consecutive leaders cannot start the same run. A mark that was stored while the clock was ahead would
 suspend the schedule until that time is reached again, so the leader *rewinds* it.
@@ -12,7 +16,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta, tzinfo
 from functools import cache
 from zoneinfo import ZoneInfo, available_timezones
 
@@ -97,6 +101,27 @@ def last_run(schedule: str, moment_ms: int) -> int:
     return _run(schedule, moment_ms, back=True)
 
 
+def cron_run(expression: str, zone: tzinfo, moment_ms: int, *, back: bool, is_fixed: bool) -> int:
+    """Returns `last_run` or `run_after` of a cron expression. With `is_fixed`, it follows the wall clock."""
+    local, found = datetime.fromtimestamp(moment_ms // 1000, zone), []
+    # In a repeated hour, the order of wall times differs from that of moments, so both offsets are searched.
+    for offset in {local.replace(fold=fold).utcoffset() or timedelta() for fold in (0, 1)}:
+        start = local.astimezone(UTC).replace(tzinfo=None) + offset + timedelta(seconds=back)
+        for wall in CronSim(expression, start, reverse=back):
+            moments = [first_moment(wall, zone)] if is_fixed else _moments(wall, zone)
+            if beyond := [one for one in moments if (one <= moment_ms) == back]:
+                found += beyond
+                break
+    return max(found, default=0) if back else min(found, default=0)
+
+
+def first_moment(wall: datetime, zone: tzinfo) -> int:
+    """Returns the first moment at which a zone's clock shows a time, or has passed it."""
+    while not (moments := _moments(wall, zone)):
+        wall = wall.replace(second=0) + timedelta(minutes=1)
+    return moments[0]
+
+
 def is_ahead(recorded_ms: int, now_ms: int) -> bool:
     """Returns whether a recorded time is so far in the future that a clock is or was wrong."""
     return recorded_ms > now_ms + MAX_CLOCK_LEAD_MS
@@ -122,11 +147,16 @@ def _run(schedule: str, moment_ms: int, *, back: bool) -> int:
             interval_ms = 1000 * duration_of(schedule[len(_EVERY):].strip())
             return (moment_ms // interval_ms + (not back)) * interval_ms
         expression, zone = split_zone(schedule)
-        start = datetime.fromtimestamp(moment_ms // 1000 + back, ZoneInfo(zone) if zone else UTC)
-        found = next(CronSim(expression, start, reverse=back), None)
+        is_fixed = not any(field.startswith("*") for field in expression.split()[-5:-3])
+        return cron_run(expression, ZoneInfo(zone) if zone else UTC, moment_ms, back=back, is_fixed=is_fixed)
     except (CronSimError, KeyError, ValueError, OSError, ZeroDivisionError):
         raise _invalid(schedule) from None
-    return int(found.timestamp()) * 1000 if found else 0
+
+
+def _moments(wall: datetime, zone: tzinfo) -> list[int]:
+    """Returns when a zone's clock shows a time: never if it is skipped, and twice if it is repeated."""
+    first, second = (1000 * int(wall.replace(tzinfo=zone, fold=fold).timestamp()) for fold in (0, 1))
+    return [] if first > second else sorted({first, second})
 
 
 def _interval(text: str) -> str:

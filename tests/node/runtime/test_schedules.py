@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -149,6 +150,31 @@ async def test_a_schedule_that_the_previous_release_cannot_parse_needs_level_13(
 def test_a_run_is_at_or_before_its_own_time_and_not_after_it(schedule: str) -> None:
     assert [schedules.last_run(schedule, MIDNIGHT_MS + step) - MIDNIGHT_MS for step in (-1, 0)] == [-HOUR_MS, 0]
     assert [schedules.run_after(schedule, MIDNIGHT_MS + step) - MIDNIGHT_MS for step in (-1, 0)] == [0, HOUR_MS]
+
+
+@pytest.mark.parametrize("schedule, change, minutes", [
+    *((f"{seconds}30 2 * * * Europe/Berlin", change, minutes) for seconds in ("", "0 ")
+      for change, minutes in (("2027-03-28T01:00Z", [0]), ("2027-10-31T01:00Z", [-30]))),
+    ("*/30 2 * * * Europe/Berlin", "2027-03-28T01:00Z", []),
+    ("*/30 2 31 10 * Europe/Berlin", "2027-10-31T01:00Z", [-60, -30, 0, 30]),
+    ("*/30 23 * * sat America/Santiago", "2027-04-04T03:00Z", [-60, -30, 0, 30]),
+    ("*/30 2 * * * Australia/Lord_Howe", "2027-04-03T15:00Z", [30, 60]),
+    ("0 * * * sat America/Nuuk", "2027-03-28T01:00Z", [-120, -60])])
+def test_the_next_and_the_last_run_agree_around_a_change_of_the_clocks(
+        schedule: str, change: str, minutes: list[int]) -> None:
+    change_ms = 1000 * int(datetime.fromisoformat(change).timestamp())
+    moments = range(change_ms - 130 * MINUTE_MS, change_ms + 130 * MINUTE_MS, 10 * MINUTE_MS)
+    runs = [schedules.last_run(schedule, moments[0]), *(change_ms + MINUTE_MS * minute for minute in minutes),
+            schedules.run_after(schedule, moments[-1])]
+    for moment in moments:
+        assert schedules.last_run(schedule, moment) == max(run for run in runs if run <= moment)
+        assert schedules.run_after(schedule, moment) == min(run for run in runs if run > moment)
+
+
+def test_hourly_deadlines_are_found_on_a_day_whose_last_hour_is_skipped() -> None:
+    schedule = Schedule(changed({}, {"user": "ann", "schedule": "0 * * * sat America/Nuuk"}))
+    sunday_ms = 1000 * int(datetime.fromisoformat("2027-03-28T12:00Z").timestamp())
+    assert schedule.label(next(schedule.until(sunday_ms))) == "2027-03-27 22:00 America/Nuuk"
 
 
 def test_deadlines_at_an_interval_skip_holidays() -> None:
