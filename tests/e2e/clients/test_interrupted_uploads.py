@@ -18,6 +18,7 @@ import pytest
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
+from tests.support import tiers
 from tests.support.clients.metered_ssh import program_in
 from tests.support.clients.sessions import connect, lftp, metered, needs_lftp, needs_rclone, run
 from tests.support.cluster.harness import Cluster, wait_for
@@ -26,9 +27,12 @@ from tests.support.worker.raw_client import PUT, RawSftp, Status
 
 MIB = 1 << 20
 NO_SUCH_FILE = 2
-SIZE = 20 * MIB + 12_345
-TREE = (MIB, 12 * MIB, MIB)
-BYTES_PER_S = 1_000_000
+SCALE = tiers.scaled(1, 2)
+SIZE = SCALE * 10 * MIB + 12_345
+TREE = (MIB // 4, SCALE * 6 * MIB, MIB // 4)
+DURABLE = SCALE * MIB
+"""An upload is cut off once its partial upload is larger."""
+BYTES_PER_S = SCALE * 500_000
 """Of an upload that is to be cut off: it would take over 20 s, so a busy machine has time to do that."""
 WRITE_ONLY = p.FXF_WRITE | p.FXF_CREAT
 
@@ -86,11 +90,11 @@ def test_openssh_put_a(shared_cluster: Cluster, source: Path, tmp_path: Path) ->
     meter, environment = metered(tmp_path)
     words = shared_cluster.sftp_command(one, "-S", program_in(tmp_path), "-l", str(BYTES_PER_S * 8 // 1000))
     # The first put cannot be one with -a: OpenSSH wants something to continue.
-    cut_off(words, batch.replace(" -a", ""), lambda: partial_size(shared_cluster, two, "puta") > 2 * MIB, environment)
+    cut_off(words, batch.replace(" -a", ""), lambda: partial_size(shared_cluster, two, "puta") > DURABLE, environment)
     assert b"puta" not in listing(shared_cluster, two, "/")
     again, environment = metered(tmp_path)
     run(shared_cluster.sftp_command(two, "-S", program_in(tmp_path)), batch, environment)
-    assert 2 * MIB < again["first"] and meter["acked_to"] - again["first"] <= 16 * MIB
+    assert DURABLE < again["first"] and meter["acked_to"] - again["first"] <= 16 * MIB
     check_content(shared_cluster, three, "puta", source.read_bytes(), tmp_path)
 
 
@@ -100,11 +104,11 @@ def test_lftp_put_c(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
     put = f"put -c {source} -o putc; bye"
     meter, environment = metered(tmp_path)
     cut_off(lftp(shared_cluster, one, tmp_path, f"set net:limit-rate {BYTES_PER_S}; {put}"), "",
-            lambda: partial_size(shared_cluster, two, "putc") > 2 * MIB, environment)
+            lambda: partial_size(shared_cluster, two, "putc") > DURABLE, environment)
     assert b"putc" not in listing(shared_cluster, two, "/")
     again, environment = metered(tmp_path)
     run(lftp(shared_cluster, two, tmp_path, put), "", environment)
-    assert 2 * MIB < again["first"] and meter["acked_to"] - again["first"] <= 16 * MIB
+    assert DURABLE < again["first"] and meter["acked_to"] - again["first"] <= 16 * MIB
     check_content(shared_cluster, three, "putc", source.read_bytes(), tmp_path)
 
 
@@ -149,10 +153,10 @@ def test_rclone_begins_again_and_leaves_nothing(shared_cluster: Cluster, tmp_pat
 
 
 @pytest.mark.parametrize("target_exists", [False, True])
-def test_winscp(shared_cluster: Cluster, source: Path, tmp_path: Path, target_exists: bool) -> None:
+def test_winscp(shared_cluster: Cluster, tmp_path: Path, target_exists: bool) -> None:
     """The requests of WinSCP 5/6 (SFTP 3, TSFTPFileSystem::Source), in their order, for a file over 100 KiB."""
     one, two, three = shared_cluster.names
-    data, old, name = source.read_bytes(), b"old version", f"winscp{int(target_exists)}"
+    data, old, name = os.urandom(SCALE * 4 * MIB + 12_345), b"old version", f"winscp{int(target_exists)}"
     part, size, block = f"{name}.filepart", len(data), 32768 - 4
 
     async def exists(sftp: RawSftp, path: str) -> int | None:
@@ -173,8 +177,8 @@ def test_winscp(shared_cluster: Cluster, source: Path, tmp_path: Path, target_ex
         assert await exists(sftp, part) is None
         # It announces the size: nothing is longer for that.
         handle = await sftp.open_file(part, PUT, FileAttrs(size=size))
-        numbers = send(sftp, handle, 0, 6 * MIB)
-        for number in numbers[:150]:
+        numbers = send(sftp, handle, 0, SCALE * 3 * MIB)
+        for number in numbers[:SCALE * 75]:
             await sftp.answer(number)
         sftp.connection.abort()
         await sftp.connection.wait_closed()
@@ -205,7 +209,7 @@ def test_winscp(shared_cluster: Cluster, source: Path, tmp_path: Path, target_ex
     before = charged(shared_cluster)
     asyncio.run(interrupted())
     kept = wait_for("the partial", lambda: asyncio.run(seen())[1])
-    assert 0 < kept <= 6 * MIB
+    assert 0 < kept <= SCALE * 3 * MIB
     whole, _, names = asyncio.run(seen())
     assert whole == (len(old) if target_exists else None) and part.encode() not in names
     asyncio.run(resumed(kept))

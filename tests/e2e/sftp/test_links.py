@@ -21,10 +21,18 @@ MIB = 1 << 20
 
 
 @pytest.fixture(scope="module")
-def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """5 MB and some."""
-    path = tmp_path_factory.mktemp("links") / "source"
+def large(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A file of several chunks."""
+    path = tmp_path_factory.mktemp("links") / "large"
     path.write_bytes(os.urandom(5_000_077))
+    return path
+
+
+@pytest.fixture
+def source(tmp_path: Path) -> Path:
+    """A file for the tests of names. It is too large for an inline upload."""
+    path = tmp_path / "source"
+    path.write_bytes(os.urandom(300_077))
     return path
 
 
@@ -76,26 +84,26 @@ def test_hard_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
 
 
 @pytest.mark.timings(STEADY_COPIES)
-def test_cp_moves_no_bytes(cluster: Cluster, source: Path, tmp_path: Path) -> None:
+def test_cp_moves_no_bytes(cluster: Cluster, large: Path, tmp_path: Path) -> None:
     one, two, three = cluster.names
     start = stored(cluster)
-    cluster.sftp(one, f"put {source} cp-from\n")
+    cluster.sftp(one, f"put {large} cp-from\n")
     assert_added(cluster, start, 4)
     before = stored(cluster)
     cluster.sftp(two, "cp cp-from cp-to\n")
     assert_added(cluster, before, 0)
-    assert content(cluster, three, "cp-to", tmp_path) == source.read_bytes()
+    assert content(cluster, three, "cp-to", tmp_path) == large.read_bytes()
     (copy,) = cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
     put, copied = cluster.audit("--kind", "publish", "--path", "cp-from"), cluster.audit(
         "--kind", "publish", "--path", "cp-to")
-    assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", source.stat().st_size)
+    assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", large.stat().st_size)
     assert put[0]["digest"] == copied[0]["digest"] == copy["digest"] != ""
     cluster.sftp(three, "rm cp-from\n")
-    assert content(cluster, one, "cp-to", tmp_path) == source.read_bytes()
+    assert content(cluster, one, "cp-to", tmp_path) == large.read_bytes()
 
 
 def test_df_shows_the_quota_or_else_the_space_of_the_cluster(
-        shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
+        shared_cluster: Cluster, large: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     disk_at_start = os.statvfs(tmp_path)
     key = Path(shared_cluster.about["users"][0]["key"])
@@ -106,8 +114,8 @@ def test_df_shows_the_quota_or_else_the_space_of_the_cluster(
         return [int(number) for number in re.findall(r"\d+", lines[-1])]
 
     assert df(two, "small") == [20480, 0, 20480, 20480, 0]
-    shared_cluster.sftp(two, f"put {source} x\nln x y\n", user="small")
-    used = -(-source.stat().st_size // 1024)
+    shared_cluster.sftp(two, f"put {large} x\nln x y\n", user="small")
+    used = -(-large.stat().st_size // 1024)
     assert df(three, "small") == [20480, used, 20480 - used, 20480 - used, 100 * used // 20480], "charged once"
     shared_cluster.settle()  # the members' reports of free space are now newer than `disk_at_start`
     disk = os.statvfs(shared_cluster.node(one)["data_dir"])
@@ -178,13 +186,13 @@ def test_scp_with_the_home_spelled_out(shared_cluster: Cluster, source: Path, tm
     assert (tmp_path / "x").read_bytes() == (tmp_path / "y").read_bytes() == source.read_bytes()
 
 
-def test_put_a_continues_and_reget_resumes(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
+def test_put_a_continues_and_reget_resumes(shared_cluster: Cluster, large: Path, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     half = tmp_path / "half"
-    half.write_bytes(source.read_bytes()[:2_000_000])
+    half.write_bytes(large.read_bytes()[:2_000_000])
     shared_cluster.sftp(one, f"put {half} appended\n")
-    shared_cluster.sftp(two, f"put -a {source} appended\n")
-    assert content(shared_cluster, three, "appended", tmp_path) == source.read_bytes()
+    shared_cluster.sftp(two, f"put -a {large} appended\n")
+    assert content(shared_cluster, three, "appended", tmp_path) == large.read_bytes()
 
 
 def test_a_partners_link_to_another_directory_is_blocked_and_reported(shared_cluster: Cluster) -> None:

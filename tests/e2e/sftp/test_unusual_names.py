@@ -13,6 +13,7 @@ import pytest
 
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support import tiers
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import SFTP, Cluster
 from tests.support.cluster.memory import processes, resident_mib
 from tests.support.worker.raw_client import RawSftp, s
@@ -48,18 +49,19 @@ def test_any_bytes_and_any_length(shared_cluster: Cluster, tmp_path: Path) -> No
 
 
 @pytest.mark.timed
-def test_a_directory_of_thousands_of_names(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_a_directory_of_thousands_of_names(clusters: Clusters, tmp_path: Path) -> None:
     """`ls -l` of it, beside the same client with OpenSSH's server on this machine's disk."""
-    node = shared_cluster.names[0]
-    asyncio.run(fill(shared_cluster, node))
+    cluster = clusters(tiers.scaled(1, 3))
+    node = cluster.names[0]
+    asyncio.run(fill(cluster, node))
     (tmp_path / "many").mkdir()
     for number in range(NAMES):
         (tmp_path / "many" / f"name{number:05}").mkdir()
-    before = {pid: resident_mib(pid) for pid in processes(shared_cluster)}
+    before = {pid: resident_mib(pid) for pid in processes(cluster)}
     ours, theirs = [], []
     for _ in range(ROUNDS):
         begun = time.monotonic()
-        lines = shared_cluster.sftp(node, "ls -l many\n").stdout.splitlines()
+        lines = cluster.sftp(node, "ls -l many\n").stdout.splitlines()
         ours.append(time.monotonic() - begun)
         assert len(lines) == NAMES + 1 and lines[-1].endswith(b"many/name%05d" % (NAMES - 1)), lines[-1]
         begun = time.monotonic()
