@@ -28,7 +28,6 @@ from tests.support.clients.scenarios import (
     SCENARIOS,
     Place,
     doors,
-    download,
     drop_box,
     judge,
     names,
@@ -36,9 +35,9 @@ from tests.support.clients.scenarios import (
     password,
     patterns,
     resume_upload,
+    round_trip,
     shared_cluster,
     tree,
-    upload,
 )
 from tests.support.cluster.harness import Cluster
 
@@ -48,13 +47,13 @@ __all__ = ["shared_cluster", "old_keys"]
 FURTHER_IN_SUITE = {
     "sftp": tuple(SCENARIOS), "scp -O": (tree, patterns), "pscp -scp": (tree,), "dropbear": (password,),
     "rclone": (drop_box,), "curl": (resume_upload,), "psftp": (names,), "libssh": (names,)}
-"""The scenarios that the suite runs besides upload and download: all with OpenSSH, and where a client is peculiar."""
+"""The scenarios that the suite runs besides the round trip: all with OpenSSH, and where a client is peculiar."""
 
 
 def matrix() -> Iterator[object]:
     """Each client with each scenario that it has the verbs for."""
     for client in (*CLIENTS, *LIBRARIES):
-        in_suite = (upload, download, *FURTHER_IN_SUITE.get(client.name, ())) if client in CLIENTS else ()
+        in_suite = (round_trip, *FURTHER_IN_SUITE.get(client.name, ())) if client in CLIENTS else ()
         for scenario, verbs in SCENARIOS.items():
             if not client.lacks(*verbs):
                 yield pytest.param(client, scenario, id=f"{client.name}-{scenario.__name__}",
@@ -75,19 +74,18 @@ def shared_folder(shared_cluster: Cluster, old_keys: None) -> None:
 @pytest.mark.parametrize("client", LIBRARIES, ids=lambda client: client.name)
 @pytest.mark.usefixtures("old_keys")
 def test_library(shared_cluster: Cluster, tmp_path: Path, client: Library) -> None:
-    """Puts, overwrites, gets, lists, renames and removes through three nodes, by key and by password."""
+    """Puts, overwrites, gets, lists, renames and removes: by key in a relayed session, then by password in another."""
     if client.missing():
         pytest.skip(client.missing())
     place = Place(doors(shared_cluster, tmp_path), f"/library {client.name}", tmp_path)
     one, two, three = place.doors
     remote, large, small = f"{place.remote}/{ODD_NAME}", place.file("large", 2 * MIB + 7), place.file("small", 99)
-    client.do(one, ("put", large, remote), ("put", small, f"{place.remote}/small"))
-    assert place.seen(two, remote).read_bytes() == large.read_bytes()
-    told = client.do(two, ("get", remote, tmp_path / "back"), ("put", small, remote), ("names", place.remote),
-                     ("rename", f"{place.remote}/small", f"{place.remote}/renamed"))
-    assert (tmp_path / "back").read_bytes() == large.read_bytes()
+    told = client.do(one, ("put", large, remote), ("put", small, f"{place.remote}/small"),
+                     ("get", remote, tmp_path / "back"), ("names", place.remote))
+    assert (tmp_path / "back").read_bytes() == place.seen(two, remote).read_bytes() == large.read_bytes()
     assert set(told) - {".", ".."} == {ODD_NAME, "small"}
-    told = client.do(three, ("get", remote, tmp_path / "again"), ("remove", remote), ("names", place.remote),
+    told = client.do(three, ("put", small, remote), ("get", remote, tmp_path / "again"), ("remove", remote),
+                     ("rename", f"{place.remote}/small", f"{place.remote}/renamed"), ("names", place.remote),
                      by_password=True)
     assert (tmp_path / "again").read_bytes() == small.read_bytes()
     assert set(told) - {".", ".."} == {"renamed"} == judge.names(one, place.remote)

@@ -13,6 +13,8 @@ from tests.support.clients.base import Client, Door, run
 VERBS = Path(__file__).with_name("verbs")
 VENV = Path(sys.prefix)
 JSCH = Path("/usr/share/java/jsch.jar")
+SHORT_RUN = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+"""Options of the JVM that make it start faster."""
 
 
 class Library(Client):
@@ -89,13 +91,14 @@ class Jsch(Library):
 
     def words(self) -> tuple[str, ...]:
         """With the class compiled once."""
-        return "java", "-XX:TieredStopAtLevel=1", "-cp", f"{JSCH}:{_compiled().name}", "JschClient"
+        return "java", *SHORT_RUN, "-cp", f"{JSCH}:{_compiled().name}", "JschClient"
 
 
 @functools.cache
 def _compiled() -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory()
-    run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", JSCH, "-d", folder.name, VERBS / "JschClient.java")
+    run("javac", *(f"-J{option}" for option in SHORT_RUN), "-proc:none", "-cp", JSCH, "-d", folder.name,
+        VERBS / "JschClient.java")
     return folder
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients.base import Client, Door, run
+from tests.support.clients.base import Client, Door, quoted, run
 from tests.support.clients.bindings import Libssh, Libssh2
 from tests.support.clients.languages import (
     Foreign,
@@ -121,6 +121,21 @@ def download(client: Client, place: Place) -> None:
     assert not client.keeps_modes or (place.folder / "down").stat().st_mode & 0o777 == MODE
 
 
+def round_trip(client: Client, place: Place) -> None:
+    """As `upload` and `download` in fewer sessions: OpenSSH's sftp and the client both get what the client put."""
+    one, two, three = place.doors
+    files = [place.file(ODD_NAME, 2 * MIB + 77), place.file("empty", 0)]  # more than an SSH window
+    for local in files:
+        client.put(one, local, f"{place.remote}/{local.name}")
+    seen, down = place.folder / "seen", place.folder / "down"
+    judge._batch(two, f"get -rp {quoted(place.remote)} {quoted(seen)}")
+    assert contents(seen) == {local.name: local.read_bytes() for local in files}
+    client.get(three, f"{place.remote}/{ODD_NAME}", down)
+    assert down.read_bytes() == files[0].read_bytes()
+    assert not client.keeps_times or (seen / ODD_NAME).stat().st_mtime == down.stat().st_mtime == THEN
+    assert not client.keeps_modes or {path.stat().st_mode & 0o777 for path in (down, *seen.iterdir())} == {MODE}
+
+
 def tree(client: Client, place: Place) -> None:
     """A tree with odd names goes up at one node, and comes down at two others, by this client and by OpenSSH's."""
     one, two, three = place.doors
@@ -199,8 +214,8 @@ def password(client: Client, place: Place) -> None:
 
 
 SCENARIOS: dict[Callable[[Client, Place], None], tuple[str, ...]] = {
-    upload: ("put",), overwrite: ("put",), download: ("get",), tree: ("put_tree", "get_tree"),
-    patterns: ("get_matching",),
+    upload: ("put",), overwrite: ("put",), download: ("get",), round_trip: ("put", "get"),
+    tree: ("put_tree", "get_tree"), patterns: ("get_matching",),
     names: ("make", "rename", "names", "remove", "unmake"), resume_upload: ("go_on_putting",),
     resume_download: ("go_on_getting",), drop_box: ("put",), password: ("login",)}
 """With the verbs that each needs of a client."""
