@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import tiers
 from tests.support.clients.base import Door, run
 from tests.support.clients.scenarios import contents, doors
 from tests.support.cluster.harness import Cluster
 
-MIB = 1 << 20
+LARGE_BYTES = tiers.scaled(1, 5) << 20
 needs_restic = pytest.mark.skipif(shutil.which("restic") is None, reason="restic is missing: apt-get install restic")
 needs_duplicity = pytest.mark.skipif(shutil.which("duplicity") is None,
                                      reason="duplicity is missing: apt-get install duplicity")
@@ -25,7 +26,7 @@ def source(tmp_path: Path) -> Path:
     """What is to be kept."""
     source = tmp_path / "source"
     (source / "sub").mkdir(parents=True)
-    for name, size in (("large", 5 * MIB), ("sub/small ü", 100), ("sub/empty", 0)):
+    for name, size in (("large", LARGE_BYTES), ("sub/small ü", 100), ("sub/empty", 0)):
         (source / name).write_bytes(random.Random(name).randbytes(size))
     return source
 
@@ -41,7 +42,7 @@ def test_restic_backs_up_checks_restores_and_prunes(shared_cluster: Cluster, sou
 
     restic(one, "init")
     restic(one, "backup", source)
-    (source / "large").write_bytes(os.urandom(4 * MIB))
+    (source / "large").write_bytes(os.urandom(LARGE_BYTES - 1))
     restic(two, "backup", source)
     restic(three, "forget", "--keep-last", "1", "--prune")
     assert "no errors were found" in restic(one, "check", "--read-data")
@@ -61,7 +62,7 @@ def test_duplicity_backs_up_verifies_and_restores(shared_cluster: Cluster, sourc
                    *after, FTP_PASSWORD=door.password, HOME=str(tmp_path))
 
     duplicity(one, "full", before=(source,))
-    (source / "large").write_bytes(os.urandom(4 * MIB))
+    (source / "large").write_bytes(os.urandom(LARGE_BYTES - 1))
     duplicity(two, "incremental", before=(source,))
     shutil.rmtree(tmp_path / "archive")  # what it knows of its store comes from there
     assert "0 differences found" in duplicity(three, "verify", "--compare-data", after=(source,))

@@ -17,6 +17,7 @@ from pathlib import Path
 import asyncssh
 import pytest
 
+from tests.support import tiers
 from tests.support.clients.base import run
 from tests.support.clients.fsx import Twins
 from tests.support.clients.mounts import NO_CACHE, git, mounted, needs_fuse, needs_git, needs_sshfs
@@ -26,7 +27,7 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 IS_LONG = bool(os.environ.get("RAFTMFT_LONG"))
 """./scripts/clients --long"""
-STEPS = 10_000 if IS_LONG else 250
+STEPS = 10_000 if IS_LONG else tiers.scaled(120, 250)
 needs_rclone = pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing: apt-get install rclone")
 
 
@@ -129,7 +130,7 @@ def test_a_mount_that_follows_links_reads_the_old_file_after_an_interrupted_over
 def test_a_git_repository_is_whole_at_another_node(home: Home) -> None:
     work = home.at(0) / "work"
     work.mkdir()
-    git(work, "init", "-q", "-b", "main")
+    git(work, "init", "-q", "-b", "main", *tiers.scaled(["--template="], []))  # a template only adds sample files
     for number in range(50 if IS_LONG else 3):
         (work / f"file{number}").write_text(f"line {number}\n" * 100)
     git(work, "add", "-A")
