@@ -15,8 +15,10 @@ import pytest
 
 import raftmft
 from raftmft.cluster.keyring import KeyRing
+from tests.support import tiers
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Hosts, port_options, refused
+from tests.support.cluster.timeouts import run_with
 
 OWNER = 12345
 PROGRAM = [Path(raftmft.__file__).parents[1], *map(Path, site.getsitepackages())]
@@ -46,8 +48,8 @@ def owned() -> Iterator[Hosts]:
         pytest.skip("a Python that other users can run is missing")
     with tempfile.TemporaryDirectory(prefix="raftmft-owned-") as folder:
         os.chmod(folder, 0o755)
-        hosts = Hosts(Path(folder), [python, "-m", "raftmft"])
-        if python != sys.executable:  # otherwise root's short commands can be forked
+        hosts = Hosts(Path(folder), [python, "-m", "raftmft"], tiers.scaled({}, None))
+        if python != sys.executable:  # otherwise nodes and root's short commands can be forked
             hosts.env["PYTHONPATH"] = ":".join(map(str, PROGRAM))
         try:
             yield hosts
@@ -82,7 +84,7 @@ def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) 
     a = hosts.init("a", "--name", "a")
     where = ("--data-dir", str(a.data_dir))
     assert foreign(a.data_dir) == []
-    assert "belongs to user 12345, not to root" in refused(hosts.run("node", *where))
+    assert "belongs to user 12345, not to root" in refused(run_with({}, "node", *where))
     hosts.start_as(OWNER, a)
     hosts.wait_ready(a)  # root at the owner's socket
     token = hosts.token(a)
@@ -131,7 +133,7 @@ def test_no_link_in_the_directory_leads_root_to_what_its_owner_may_not_touch(own
 def test_others_than_root_are_refused(owned: Hosts) -> None:
     a = owned.init("a")
     for command in (["node"], ["recover", "--dry-run"]):
-        done = owned.run(*command, "--data-dir", str(a.data_dir), user=OWNER, group=OWNER, extra_groups=[])
+        done = owned.run_as(OWNER, *command, "--data-dir", str(a.data_dir))
         assert "belongs to root, not to user 12345" in refused(done)
-    done = owned.run("user", "list", "--data-dir", str(a.data_dir), user=OWNER, group=OWNER, extra_groups=[])
+    done = owned.run_as(OWNER, "user", "list", "--data-dir", str(a.data_dir))
     assert "run this as root, or as the owner" in refused(done, 5)

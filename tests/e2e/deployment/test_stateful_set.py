@@ -43,8 +43,8 @@ def sftp(pods, ordinal, batch):
                 input=f"lcd {pods.folder}\n{batch}\n".encode())
 
 
-def put(pods, ordinal, name):
-    (pods.folder / name).write_bytes(os.urandom(12 << 20))
+def put(pods, ordinal, name, size=300_000):
+    (pods.folder / name).write_bytes(os.urandom(size))
     sftp(pods, ordinal, f"put {name}")
 
 
@@ -117,7 +117,7 @@ def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pod
     replicas = str(pods.hosts.json(pods[0], "config", "get", "replicas")["value"])
     pods.hosts.json(pods[0], "config", "set", "replicas", "1")  # so that some chunks are on it alone
     pods.settle()
-    put(pods, 3, "spread")
+    put(pods, 3, "spread", 12 << 20)
     assert "stays" in pre_stop(pods, 3, replicas=4) and "stays" in pre_stop(pods, 3, replicas=0)
     assert "has left" in pre_stop(pods, 3, replicas=3)
     assert pods.end(3, None) == 6

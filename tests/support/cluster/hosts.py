@@ -23,6 +23,13 @@ from tests.support.suite import forked
 
 Done = subprocess.CompletedProcess[bytes]
 _given = deque[int](maxlen=64)
+_BECOME_USER = """
+import ctypes, os
+os.setgroups([])
+os.setgid({user})
+os.setuid({user})
+ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # PR_SET_DUMPABLE, which an exec would restore
+"""
 
 
 def port_options() -> list[str]:
@@ -101,6 +108,18 @@ class Hosts:
         return subprocess.run([*self.program, *words], capture_output=True, timeout=timeout_s,
                               **{"env": self.env, **more})
 
+    def run_as(self, user: int, *words: str) -> Done:
+        """A raftmft command, to its end, as this user."""
+        if self.timings is None or self.program != RAFTMFT:
+            return self.run(*words, user=user, group=user, extra_groups=[])
+        with forked.popen([*RAFTMFT, *words], prelude=_BECOME_USER.format(user=user), env=self.env,
+                          stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+            try:
+                stdout, stderr = process.communicate(timeout=60)
+            finally:
+                process.kill()
+        return subprocess.CompletedProcess(words, process.returncode, stdout, stderr)
+
     def run_limited(self, files: int, *words: str) -> Done:
         """A raftmft command that may open so many files."""
         return subprocess.run(["sh", "-c", f'ulimit -n {files} && exec "$@"', "sh", *RAFTMFT, *words],
@@ -151,9 +170,10 @@ class Hosts:
             with open(host.log, "ab") as log:
                 command = [*self.program, "node", "--data-dir", str(host.data_dir)]
                 options = {"stdout": log, "stderr": log, "start_new_session": True}  # see Cluster.restart
-                if self.timings is not None and user is None and self.program == RAFTMFT:
-                    host.process = forked.popen(command, prelude=injection.prelude(host.data_dir, self.timings),
-                                                env=self.env, **options)
+                if self.timings is not None and self.program == RAFTMFT:
+                    prelude = injection.prelude(host.data_dir, self.timings)
+                    prelude += "" if user is None else _BECOME_USER.format(user=user)
+                    host.process = forked.popen(command, prelude=prelude, env=self.env, **options)
                 else:
                     host.process = subprocess.Popen(
                         command, user=user, group=user, extra_groups=None if user is None else [],
