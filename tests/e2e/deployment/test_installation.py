@@ -124,12 +124,71 @@ def is_whole(document: Status) -> bool:
             and all(m["state"] == "alive" and m["role"] in ("leader", "follower") for m in document["members"]))
 
 
+def wait_unlinked(a: Machine, b: Machine, c: Machine) -> None:
+    wait_for("no link with it", lambda: not any(
+        host.run(f"ss -Htn state established dst {c.address} '( sport = 7400 or dport = 7400 )'").stdout
+        for host in (a, b)))
+
+
+def assert_service_ends(removed: Machine, client: Machine) -> None:
+    assert not sftp(client, removed, "ls"), "it serves nobody"
+    wait_for("its end, for good", lambda: not api_status(removed)
+             and removed.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
+    assert "was removed from its cluster" in removed.log
+
+
+def remove(a: Machine, b: Machine, c: Machine, client: Machine) -> None:
+    """C runs while it is removed."""
+    a.run("raftmft member remove c --force")
+    wait_unlinked(a, b, c)
+    assert_service_ends(c, client)
+
+
+def steal_and_remove(a: Machine, b: Machine, c: Machine, client: Machine) -> None:
+    """As `remove`, but the disk of C was copied before."""
+    c.run("cp -a /var/lib/raftmft /var/lib/stolen")
+    steal = f"python - /var/lib/stolen a $A b $B <<'END'\n{THIEF}\nEND"
+    since = time.monotonic()
+    assert c.run(steal).stdout == b"a LINKED\nb LINKED\n", "until it is removed, its certificate is good"
+    dialling_s = time.monotonic() - since  # what the thief's program takes on this machine, now
+    a.run("raftmft member remove c --force")
+    since = time.monotonic()
+    wait_unlinked(a, b, c)
+    links_s = time.monotonic() - since
+    tiers.assert_within(links_s, CUT_OFF_LIMIT_S + dialling_s, "closing the removed member's links")
+    told = c.run(steal).stdout.decode()
+    assert re.fullmatch(r"a .*not listed.*\nb .*not listed.*\n", told), told
+    refused_s = time.monotonic() - since
+    tiers.assert_within(refused_s, CUT_OFF_LIMIT_S + 2 * dialling_s, "refusing the removed member's certificate")
+    assert_service_ends(c, client)
+    print(f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
+          f"node ended by {time.monotonic() - since:.1f} s")
+    join = c.run("raftmft join --token-file c.token --name c2 --advertise $C --data-dir /var/lib/again", check=False)
+    # Which of the two it is told depends on whether the cluster key was changed by then.
+    assert join.returncode == 1 and re.search(rb"already used|before the cluster key was rotated", join.stderr), join
+    assert not (c.home.parent / "var/lib/again").exists()
+
+    # Run again from the copied disk, which knows nothing of the removal, it is still nobody.
+    term = a.json("raftmft status")["term"]
+    c.run("rm -r /var/lib/raftmft && mv /var/lib/stolen /var/lib/raftmft")
+    c.run("cd /; setsid runuser -u raftmft -- raftmft node >/var/lib/stolen.log 2>&1 </dev/null &")
+    log = c.home.parent / "var/lib/stolen.log"
+    wait_for("it to hear that it was removed, and to end", lambda: "was removed from its cluster" in log.read_text())
+    wait_for("its end", lambda: not api_status(c) and c.run("raftmft status", check=False).returncode == 5)
+    assert not sftp(client, c, "ls")
+    for host in (a, b):
+        document = host.json("raftmft status")
+        # With production timings a pause of a busy machine causes an election too.
+        # tests/e2e/members/test_drain_and_remove.py always checks this.
+        assert document["term"] == term or not tiers.IS_TIMED, json.dumps(document)
+
+
 @pytest.mark.timed
 def test_three_hosts_by_the_page(machines: Machines) -> None:
     a, b, c, client = follow_the_page(machines)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
-        wait_for(f"all three as {host.name} sees it", lambda host=host: status_if(host, is_whole))
+        wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(api_status(host)))
     document = wait_for("all copies", lambda: status_if(
         a, lambda status: status["verdict"] == "ok" and status["under_replicated"] == 0))
     assert document["cluster"] == "files" and document["can_lose"]["members"] == 1 and document["leader"] in hosts
@@ -150,53 +209,15 @@ def test_three_hosts_by_the_page(machines: Machines) -> None:
     wait_for("the lonely one to say so", lambda: cut.run("raftmft status", check=False).returncode == 4)
     cut.plug(True)
     wait_for("all three again", lambda: all(is_whole(api_status(host)) for host in hosts.values())
-             and all(status_if(host, is_whole) for host in hosts.values()))
+             and status_if(cut, is_whole))
     cut.run("raftmft status --wait ready")
     assert sftp(client, cut, "get while.csv back.csv")
     assert (client.home / "back.csv").read_bytes() == (client.home / "report.csv").read_bytes()
 
-    # C is stolen: its disk was copied, and it runs while it is removed.
-    c.run("cp -a /var/lib/raftmft /var/lib/stolen")
-    steal = f"python - /var/lib/stolen a $A b $B <<'END'\n{THIEF}\nEND"
-    since = time.monotonic()
-    assert c.run(steal).stdout == b"a LINKED\nb LINKED\n", "until it is removed, its certificate is good"
-    dialling_s = time.monotonic() - since  # what the thief's program takes on this machine, now
-    a.run("raftmft member remove c --force")
-    since = time.monotonic()
-    wait_for("no link with it", lambda: not any(
-        host.run(f"ss -Htn state established dst {c.address} '( sport = 7400 or dport = 7400 )'").stdout
-        for host in (a, b)))
-    links_s = time.monotonic() - since
-    tiers.assert_within(links_s, CUT_OFF_LIMIT_S + dialling_s, "closing the removed member's links")
-    told = c.run(steal).stdout.decode()
-    assert re.fullmatch(r"a .*not listed.*\nb .*not listed.*\n", told), told
-    refused_s = time.monotonic() - since
-    assert not sftp(client, c, "ls"), "it serves nobody"
-    tiers.assert_within(refused_s, CUT_OFF_LIMIT_S + 2 * dialling_s, "refusing the removed member's certificate")
-    wait_for("its end, for good", lambda: not api_status(c)
-             and c.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
-    print(f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
-          f"node ended by {time.monotonic() - since:.1f} s")
-    assert "was removed from its cluster" in c.log
-    join = c.run("raftmft join --token-file c.token --name c2 --advertise $C --data-dir /var/lib/again", check=False)
-    # Which of the two it is told depends on whether the cluster key was changed by then.
-    assert join.returncode == 1 and re.search(rb"already used|before the cluster key was rotated", join.stderr), join
-    assert not (c.home.parent / "var/lib/again").exists()
-
-    # Run again from the copied disk, which knows nothing of the removal, it is still nobody.
-    term = a.json("raftmft status")["term"]
-    c.run("rm -r /var/lib/raftmft && mv /var/lib/stolen /var/lib/raftmft")
-    c.run("cd /; setsid runuser -u raftmft -- raftmft node >/var/lib/stolen.log 2>&1 </dev/null &")
-    log = c.home.parent / "var/lib/stolen.log"
-    wait_for("it to hear that it was removed, and to end", lambda: "was removed from its cluster" in log.read_text())
-    wait_for("its end", lambda: not api_status(c) and c.run("raftmft status", check=False).returncode == 5)
-    assert not sftp(client, c, "ls")
+    # The suite has stolen disks in tests/e2e/keys/test_secrets.py and tests/e2e/members/test_drain_and_remove.py.
+    tiers.scaled(remove, steal_and_remove)(a, b, c, client)
     for host in (a, b):
-        document = host.json("raftmft status")
-        assert [m["name"] for m in document["members"]] == ["a", "b"], json.dumps(document)
-        # With production timings a pause of a busy machine causes an election too.
-        # tests/e2e/members/test_drain_and_remove.py always checks this.
-        assert document["term"] == term or not tiers.IS_TIMED, json.dumps(document)
+        assert [m["name"] for m in host.json("raftmft status")["members"]] == ["a", "b"]
     assert sftp(client, b, "put report.csv after.csv") and sftp(client, a, "get after.csv after.csv")
 
     # B serves port 22 from now on, as the service's user; what else the page names is tried here, too.
