@@ -22,9 +22,11 @@ from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.config.plans import PlanFinisher
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.export_recorder import record_key_exports
+from raftmft.node.members.faults import Faults
 from raftmft.node.runtime.state import close_state
 from raftmft.node.runtime.tasks import Task
 from raftmft.server.components import Components
+from raftmft.server.fault_injection import fault_injectors
 from raftmft.server.panel.port import AdminPort
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat
@@ -78,6 +80,7 @@ class Node(Components):
 
     def _member_tasks(self) -> list[Task]:
         """Returns the tasks that run from the start, even without a quorum."""
+        faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         return [
             essential("chunk-store", self.local_chunks.run),
             essential("chunk-index", partial(keep_index, self.storage.index)),
@@ -92,13 +95,13 @@ class Node(Components):
             essential("cluster-keys", self.keys.run),
             essential("retired-keys", self.retired_keys.run),
             essential("state-comparison", self.divergence.run),
-            essential("admin-api", AdminPort(self, self.listeners).run),
+            essential("admin-api", AdminPort(self, faults).run),
             # Until this node serves clients, the listener relays them or reports that there is no quorum.
             essential("client-listeners", self.ports.run),
             essential("bandwidth-limits", self.bandwidth.run),
             essential("load-report", self._report_load),
             essential("load-sampling", self.pressure.run),
-            essential("drill-faults", self.faults.run),
+            essential("drill-faults", faults.run),
             Task("expired-certificate", self._renew_if_expired),
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),

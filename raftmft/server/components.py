@@ -12,11 +12,9 @@
 from __future__ import annotations
 
 import secrets
-import socket
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 import trio
 
@@ -74,13 +72,10 @@ from raftmft.node.chunks.reclaimer import Reclaimer
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.references import files_of
 from raftmft.node.chunks.scrubber import Scrubber
-from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.space import DiskSpace
 from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.surplus import Surplus
-from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper
-from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.full_disk import FullDiskWait
 from raftmft.node.host.settings import Settings
@@ -98,12 +93,10 @@ from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.divergence import Divergence
-from raftmft.node.members.faults import Faults
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
-from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.roster import INTRODUCTION, Roster
@@ -141,15 +134,10 @@ from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.server.attention.symlinks import SymlinkMonitor
-from raftmft.server.doctor.doctor import Doctor
-from raftmft.server.doctor.ftp import examine as examine_ftp
-from raftmft.server.doctor.https import examine as examine_https
-from raftmft.server.fault_injection import fault_injectors
 from raftmft.server.features import FEATURES
 from raftmft.server.offline.bootstrap import bootstrap_command
 from raftmft.server.opening import NodeFiles
-from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
-from raftmft.wire.preface import Preface
+from raftmft.wire.joining import JOIN, RENEW, RETURN
 from raftmft.wire.worker.control import Greeting
 
 WINDOW_CHUNKS = 8
@@ -160,15 +148,15 @@ class Components:
     """The components of a node, and the callbacks between them. `Node` (app.py) runs them."""
 
     def __init__(self, opened: NodeFiles, state: ReplicatedState, settings: Settings, listeners: Listeners,
-                 log_fd: int | None = None, secret: Discovery | None = None) -> None:
-        self._secret, self.starts_again = secret, False
-        self.data_dir, self.settings, self.listeners, self._log_fd = opened.data_dir, settings, listeners, log_fd
+                 secret: Discovery | None) -> None:
+        self.starts_again = False
+        self.data_dir, self.settings, self.listeners = opened.data_dir, settings, listeners
         self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
         self.drain_s = float(settings.drain_timeout_s)
         self.seed, self.me = opened.seed, opened.seed.me
         self.measured, self._was_ready = Load(), False
         self.pressure = PressureMeter(lambda: self.workers.live.values())
-        self.state, self.ring, self.had_crashed = state, opened.ring, opened.had_crashed
+        self.state, self.had_crashed = state, opened.had_crashed
         self.poller = Poller()
         self._make_store(opened)
         try:
@@ -176,11 +164,11 @@ class Components:
         except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
             self.storage.close()
             raise
-        self._make_links()
+        self._make_links(opened, secret)
 
     # --- creating ---------------------------------------------------------------------------------
     def _make_raft(self, opened: NodeFiles) -> None:
-        journal, self.snapshots, self._checkpoint = opened.journal, opened.snapshots, opened.checkpoint
+        journal, self.snapshots = opened.journal, opened.snapshots
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
         self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
         journal.await_space = self.full_disk.wait
@@ -191,14 +179,14 @@ class Components:
                                  lambda: self.links.together, self.poller)
 
     def _make_store(self, opened: NodeFiles) -> None:
-        self.storage, self.run_name, self.repair_mark = opened.storage, opened.run_name, opened.repair_mark
+        self.storage, self.repair_mark = opened.storage, opened.repair_mark
         self.local_chunks = LocalChunks(self.storage)
         self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
                                lambda member: self.gossip.load_of(member),
                                lambda: max(self.local_chunks.syncing_s, self.replica.persisting_s),
                                lambda: self.storage.space.last)
 
-    def _make_links(self) -> None:
+    def _make_links(self, opened: NodeFiles, secret: Discovery | None) -> None:
         files = self.data_dir.certificates
         placeholder_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys sets the current key
         self.roster = Roster(self.seed, self.state, self._members_changed, now_ms)
@@ -221,9 +209,9 @@ class Components:
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
         self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
-        self._dial = lambda member: hello.dial(
+        self.dial = lambda member: hello.dial(
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
-        self.pool = BulkPool(self._dial, self.view.is_link_broken)
+        self.pool = BulkPool(self.dial, self.view.is_link_broken)
         self.replicator = Replicator(self.me, self.pool.chain, self.view.reaches, self.links.hears,
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
         self.restore_source = source = BackupSource(self.state, self.storage)
@@ -252,9 +240,6 @@ class Components:
             source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
             Marker(self.data_dir.stand_in_mark), self.copies_on_any, is_busy, self.placement,
             lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)
-        self.scrubs = Scrubs(self.me, self.links, self.scrubber)
-        self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
-                             self.fetcher.read, self.logged.is_here)
         self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
                                  self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
         self.presence = Presence(self.logged.is_here,
@@ -263,44 +248,47 @@ class Components:
         self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state, counts)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
-        self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, self._checkpoint,
+        self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, opened.checkpoint,
                                          self.logged.sync)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.checkpointer, self.pool.get)
         self.repairer.on_pass, self.snapshotter.on_round, self.snapshotter.on_error = note_run, note_run, note_error
-        self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
-                               shares=self.deduplicator.shares, forwarding=self.forwarding)
+        bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
+                          shares=self.deduplicator.shares, forwarding=self.forwarding)
         self.prefaces = PrefaceGuard(placeholder_key, self.me)
         self.retired_keys = RetiredKeys(self.data_dir.retired_key, lambda: self.state.machine.settings.key,
                                         self.snapshotter.save)
         self.keys = ClusterKeys(
-            self.ring, self.retired_keys, self.seed, self.state, self.links,
+            opened.ring, self.retired_keys, self.seed, self.state, self.links,
             (self.gossip.rekey, self.prefaces.rekey), leads=self.is_leader,
             voters=self.view.voters, execute=lambda command: self.epoch.execute(command))
-        join_server = JoinServer(self.seed.cluster_id, files,
-                                 {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
+        join_server = JoinServer(self.seed.cluster_id, files, {
+            JOIN: lambda table: self.admitting.join(table),
+            RENEW: lambda table: self.admitting.renew(table),
+            RETURN: lambda table: self.admitting.take_back(table)}, self.keys.present)
         self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
                                         lambda: self.workers)
         self.gossip.subscribe(self.worker_peers.gossiped)
         self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
         self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
-        self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
-                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_server=join_server,
+        relay_server = RelayServer(self.prefaces, lambda sock, preface: self.ports.arrived(sock, preface))
+        self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=bulk.serve,
+                                     on_relay=relay_server.take, join_server=join_server,
                                      on_data=self.worker_peers.take,
-                                     on_secret=None if self._secret is None else partial(
-                                         self._secret.answer, lambda: self.inviting.standing()))
+                                     on_secret=None if secret is None else partial(
+                                         secret.answer, lambda: self.inviting.standing()))
 
-    def make_services(self) -> None:
+    def make_services(self, run_name: str, log_fd: int | None) -> None:
         """Creates the remaining components. With the constructor, this would be too long a step of the event loop."""
         self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
                            lambda: self.state.machine.members.epoch(self.me), lambda: self.duties.level_due())
         self.state.subscribe(self.epoch.applied, [ExpireMember])
-        self.admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
-                                   self.keys.present, now_ms, self._is_dead, self.authority)
+        self.admitting: Admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
+                                              self.keys.present, now_ms, self._is_dead, self.authority)
         self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
                                self.authority, self._reloads, now_ms)
         self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
         self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
-                             lambda user, login: self.limit_waiter.wait(user, login))
+                             lambda user, login: limit_waiter.wait(user, login))
         self.in_use = in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current,
                                      self.fetcher.read)
         self.outgoing = OutgoingCopies(self.pool.chain, self.links.hears, self.storage.read_unverified)
@@ -318,31 +306,29 @@ class Components:
         self.count_audit = CountAudit(self.reference_counts, self.data_dir.gc_report, self.data_dir.recount,
                                       lambda: self.state.machine.options.get(GC_AUDIT_KEY), self.outages.audited)
         self.gc = GcControl(self.me, self.links, self.reference_counts, self.count_audit, self.sweeper)
-        self.unreferenced = UnreferencedCounter(self.me, self.links, self.state.machine, self.storage,
-                                                self.fetcher.read, self.data_dir.seed)
         self.vault = Vault(self.state, self.epoch, self.keys.present)
         self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
                                  self.vault.content_keys, self.presence)
-        self.reads = Reads(self.state, self.epoch, self.me)
+        reads = Reads(self.state, self.epoch, self.me)
         self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
                                    lambda: self.workers.live.values())
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
-        self.open_journals = JournalService(self.state, self.epoch, self.me, self.reads, self.data_dir, self.poller)
+        self.open_journals = JournalService(self.state, self.epoch, self.me, reads, self.data_dir, self.poller)
         self.place_cache = PlaceCache(self.storage.index)
-        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.place_cache, self.open_journals)
+        self.local_opens = LocalOpens(self.state, reads, in_use, self.place_cache, self.open_journals)
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages,
                                             self.links)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
-        self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
+        self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, reads))
         self.features = FeatureSet(self, FEATURES)
         self.inspector: Inspector = self.features.get(RulesFeature).inspector
         self.features.all()  # They add handlers to those of the HTTPS port.
-        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspector)
+        self.files = Files(self.state, self.epoch, self.chunks, reads, self.inspector)
         self.relays = Relays(lambda: self.workers, self.prefaces, self.roster.peer_addresses)
         self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
         self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
@@ -356,19 +342,17 @@ class Components:
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers: Workers = Workers(
             self.settings.worker_count, self.dispatch.handle, self._worker_gone,
-            lambda start: f"worker{self.run_name}x{start}",
+            lambda start: f"worker{run_name}x{start}",
             ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
-            self._log_fd, (self.board.descriptor,), self.poller)
+            log_fd, (self.board.descriptor,), self.poller)
         self.worker_settings: WorkerSettings = WorkerSettings(
             self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.ports: ClientPorts = ClientPorts(self)
         self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
                                  self.is_leader, self.ports.check_names, now_ms)
-        self.client_listener = self.ports.sftp
-        self.limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
+        limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
             self.me, self.state.machine, self.links, self.epoch, self.workers,
-            self.client_listener.origins.of, self._is_dead)
-        self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.ports.lasting_relays)
+            self.ports.sftp.origins.of, self._is_dead)
         self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
@@ -389,10 +373,6 @@ class Components:
         self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
                                   self.authority.for_ports)
         self.inviting: Inviting = Inviting(self.seed, self.authority, self.epoch, self.view, self.keys.present)
-        self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
-        self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
-                             self.had_crashed, lambda: self.admin_tls.end_s, partial(examine_https, self.ports),
-                             [lambda: examine_ftp(self.ports, self.settings, self.state.machine.options)])
 
     def _load(self) -> Load:
         """Returns this node's load, combining the periodic measurements with current values."""
@@ -482,15 +462,6 @@ class Components:
     def _is_dead(self, member: str) -> bool:
         return self.view.states().get(member, "dead") == "dead" and not self.links.hears(member)
 
-    async def _admit(self, table: dict[str, Any]) -> Admitted:
-        return await self.admitting.join(table)
-
-    async def _renew(self, table: dict[str, Any]) -> Admitted:
-        return await self.admitting.renew(table)
-
-    async def _take_back(self, table: dict[str, Any]) -> Admitted:
-        return await self.admitting.take_back(table)
-
     def _wants_lease(self) -> bool:
         """A node that is stopping lets its read lease expire first, so that its absence delays no commit."""
         return self.epoch.is_valid and not self.stop.is_set() and self.measured.mode != WITNESS
@@ -509,9 +480,6 @@ class Components:
         await adopt_segments(worker, self.data_dir.chunks, self.storage.index)
         if self.repair_mark.losses != losses:
             self.repairer.kick()
-
-    async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
-        await self.ports.arrived(sock, preface)
 
     def not_wanted(self) -> str | None:
         """Returns why load balancers should not send clients here, or None if they should.

@@ -5,32 +5,16 @@ from __future__ import annotations
 import signal
 import time
 from functools import partial
-from typing import Protocol
 
 import trio
 
-from raftmft.cluster.gossip import Gossip
-from raftmft.cluster.listener import PeerListener
 from raftmft.node.host import filters
 from raftmft.node.host.restart import start_again
-from raftmft.node.host.sockets import Listeners
 from raftmft.node.members import faults
-from raftmft.node.members.roster import Roster
-from raftmft.server.admin.context import NodeContext
+from raftmft.server.components import Components
 
 
-class FaultTarget(NodeContext, Protocol):
-    """The parts of a node (components.py) that faults act on."""
-
-    stop: trio.Event
-    starts_again: bool
-    listeners: Listeners
-    listener: PeerListener
-    gossip: Gossip
-    roster: Roster
-
-
-def fault_injectors(node: FaultTarget) -> dict[str, faults.Harm]:
+def fault_injectors(node: Components) -> dict[str, faults.Harm]:
     """Returns a function for each kind of fault that this node supports. Only a dev cluster supports partitions."""
     found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill}
     if node.seed.cluster == "dev" and (node.data_dir.path.parent / "dev.json").exists():
@@ -38,32 +22,32 @@ def fault_injectors(node: FaultTarget) -> dict[str, faults.Harm]:
     return {kind: partial(inject, node) for kind, inject in found.items()}
 
 
-async def _kill(node: FaultTarget, seconds: float) -> None:
+async def _kill(node: Components, seconds: float) -> None:
     if not node.stop.is_set():  # A node that was asked to stop must not restart.
         node.workers.signal_all(signal.SIGKILL)
         start_again(seconds)
 
 
-async def _restart(node: FaultTarget, seconds: float) -> None:
+async def _restart(node: Components, seconds: float) -> None:
     node.starts_again = not node.stop.is_set()
     node.stop.set()
     await trio.sleep_forever()
 
 
-async def _pause(node: FaultTarget, seconds: float) -> None:
+async def _pause(node: Components, seconds: float) -> None:
     node.workers.signal_all(signal.SIGSTOP)
     time.sleep(seconds)  # Blocks the whole event loop. Unlike SIGSTOP, it needs no other process to end it.
     node.workers.signal_all(signal.SIGCONT)
 
 
-async def _fill(node: FaultTarget, seconds: float) -> None:
+async def _fill(node: Components, seconds: float) -> None:
     """Treats the disk as full without filling it, because other programs may need the space."""
     node.space.counts_as_full = True
     await trio.sleep(seconds)
     node.space.counts_as_full = False
 
 
-async def _cut_off(node: FaultTarget, seconds: float) -> None:
+async def _cut_off(node: Components, seconds: float) -> None:
     """Cuts this node off from the other members. Clients can still connect."""
     is_filtered = filters.drop(node.listeners.peer, filters.EVERYTHING)
     node.gossip.is_cut_off = node.roster.is_cut_off = node.listener.is_cut_off = True

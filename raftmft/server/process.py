@@ -165,9 +165,9 @@ async def _serve(opened: NodeFiles, settings: Settings, listeners: Listeners, dr
     # Opening the state removes the clean-stop marker, so from here on a signal must lead to a clean stop.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         state = await trio.to_thread.run_sync(open_state, opened.data_dir)
-        node = Node(opened, state, settings, listeners, None if log_file is None else log_file.fd, secret)
+        node = Node(opened, state, settings, listeners, secret)
         await trio.lowlevel.checkpoint()
-        node.make_services()
+        node.make_services(opened.run_name, None if log_file is None else log_file.fd)
         if drain_timeout_s is not None:
             node.drain_s = float(drain_timeout_s)
         async with trio.open_nursery() as nursery:

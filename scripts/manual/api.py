@@ -19,7 +19,8 @@ _SOURCE = "the operations in `raftmft/server` and `raftmft/features`"
 
 def api_pages() -> dict[str, str]:
     """Returns the overview and one page for each resource, by their paths in docs/reference."""
-    operations, open_routes = admin_api(stand_in_node())
+    node = stand_in_node()
+    operations, open_routes = admin_api(node, node.faults)
     by_resource: dict[str, list[Operation]] = {}
     for operation in operations:
         by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)

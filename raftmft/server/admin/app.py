@@ -11,6 +11,11 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.options import SCRUB_KEY
 from raftmft.node.api.openapi import with_document
 from raftmft.node.api.operations import Call, Operation
+from raftmft.node.chunks.scrubs import Scrubs
+from raftmft.node.chunks.survey import Survey
+from raftmft.node.chunks.unreferenced import UnreferencedCounter
+from raftmft.node.members.faults import Faults
+from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.server.admin.admin_tokens import TokensApi
 from raftmft.server.admin.admins import AdminsApi
@@ -20,7 +25,6 @@ from raftmft.server.admin.check import CheckApi
 from raftmft.server.admin.cluster import NodeApi
 from raftmft.server.admin.collectors import measure
 from raftmft.server.admin.config import ConfigApi
-from raftmft.server.admin.context import NodeContext
 from raftmft.server.admin.doctor import doctor_operation
 from raftmft.server.admin.documents import DocumentsApi
 from raftmft.server.admin.drills import DrillsApi
@@ -36,17 +40,25 @@ from raftmft.server.admin.members import MembersApi
 from raftmft.server.admin.metrics import Metrics
 from raftmft.server.admin.resume import ResumeApi
 from raftmft.server.admin.scrub import ScrubApi
-from raftmft.server.admin.status import status_of
 from raftmft.server.admin.tasks import TasksApi
 from raftmft.server.admin.usage import UsageApi
+from raftmft.server.components import Components
 
 
-def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
-    """Returns a node's operations, and the routes that need no authentication."""
+def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[Route]]:
+    """Returns a node's operations, and the routes that need no authentication.
+
+    Some operations also answer other members, so this must be called before the node's peer links start.
+    """
     state, machine, epoch = node.state, node.state.machine, node.epoch
-    about = NodeApi(lambda: status_of(node), node.not_ready, node.view.members, node.not_wanted, epoch.barrier,
-                    node.view.states, node.ports.urls)
-    members = MembersApi(state, epoch, node.handover, node.redundancy)
+    me, links = node.me, node.links
+    redundancy = RedundancyCheck(me, links, node.view.facts, node.ports.lasting_relays)
+    survey = Survey(me, links, state, node.repairer, node.placing, node.locator.who_holds, node.fetcher.read,
+                    node.logged.is_here)
+    scrubs = Scrubs(me, links, node.scrubber)
+    unreferenced = UnreferencedCounter(me, links, machine, node.storage, node.fetcher.read, node.data_dir.seed)
+    about = NodeApi(node)
+    members = MembersApi(state, epoch, node.handover, redundancy)
     features = node.features.all()
     operations = [
         *about.operations(),
@@ -62,16 +74,16 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *LogoApi(state, epoch).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *ClusterPreviews(state, epoch, node.view.facts).operations(),
-        *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
-        *TasksApi(node.seed.me, node.links, machine, node.tasks).operations(),
+        *CheckApi(epoch, survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
+        *TasksApi(me, links, machine, node.tasks).operations(),
         *GcApi(node.gc, machine).operations(),
-        *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
+        *ScrubApi(scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
         *TokensApi(state, epoch).operations(),
         *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),
-        *ResumeApi(machine, epoch, node.unreferenced).operations(),
+        *ResumeApi(machine, epoch, unreferenced).operations(),
         *JoiningApi(node.inviting).operations(),
-        *DrillsApi(epoch, node.faults, members.named).operations(),
-        doctor_operation(node.doctor, machine, features),
+        *DrillsApi(epoch, faults, members.named).operations(),
+        doctor_operation(node),
         *(operation for feature in features for operation in feature.operations()),
     ]
     metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name, features)

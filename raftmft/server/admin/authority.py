@@ -15,8 +15,8 @@ from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.rollover import MAX_OVERLAP_MS, due_ms
 from raftmft.node.runtime.errors import Rejected
-from raftmft.server.admin.context import NodeContext
 from raftmft.server.attention.authority import authority_attention, awaited_names
+from raftmft.server.components import Components
 
 AUTHORITY = {"fingerprint": str, "state": str, "expires": str, "used_by_members": bool, "used_for_clients": bool}
 STATUS = {"authorities": [AUTHORITY], "rotates": str, "overlap_ends": (str, None), "awaited_members": [str],
@@ -28,7 +28,7 @@ ADOPTION_WAIT_S, REOPEN_S, POLL_S = 6.0, 1.0, 0.05
 class AuthorityApi:
     """The operations behind `raftmft ca`. Each returns the resulting status, which is available without a quorum."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: Components) -> None:
         self._node = node
 
     def operations(self) -> list[Operation]:

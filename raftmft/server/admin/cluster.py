@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -13,7 +12,6 @@ from starlette.routing import Route
 
 from raftmft import __version__
 from raftmft.core import levels
-from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.health import TARGET_HEALTH
 from raftmft.features.backup.key_export import KEY_EXPORT
@@ -21,6 +19,8 @@ from raftmft.features.backup.restore.service import LAST_RESTORE, RESTORE
 from raftmft.node.api.attention import ENTRY
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.members.paused import SHAPE as PAUSED
+from raftmft.server.admin.status import status_of
+from raftmft.server.components import Components
 
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""
@@ -47,19 +47,10 @@ STATUS = {
 
 
 class NodeApi:
-    """Reports on this node and its cluster.
+    """Reports on this node and its cluster."""
 
-    `status()` returns the status document. `ready()` returns why this node is not ready, and `wanted()` why load
-    balancers should not send it clients; both return None if there is no such reason. `barrier()` waits until this node
-    has applied every acknowledged change. `states()` returns each member's liveness by ID, and `https_urls()` its URL.
-    """
-
-    def __init__(self, status: Callable[[], dict[str, Any]], ready: Callable[[], str | None],
-                 members: Callable[[], Sequence[MemberRow]], wanted: Callable[[], str | None],
-                 barrier: Callable[[], Awaitable[None]], states: Callable[[], Mapping[str, str]] = dict,
-                 https_urls: Callable[[], Mapping[str, str]] = dict) -> None:
-        self._status, self._ready, self._members, self._wanted = status, ready, members, wanted
-        self._barrier, self._states, self._https_urls = barrier, states, https_urls
+    def __init__(self, node: Components) -> None:
+        self._node = node
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
@@ -80,25 +71,25 @@ class NodeApi:
         return PlainTextResponse("ok\n")
 
     async def _readyz(self, _: Request) -> Response:
-        reason = self._ready()
+        reason = self._node.not_ready()
         return PlainTextResponse(f"{reason or 'ready'}\n", 503 if reason else 200)
 
     async def _servingz(self, _: Request) -> Response:
-        reason = self._wanted()
+        reason = self._node.not_wanted()
         return PlainTextResponse(f"{reason or 'serving'}\n", 503 if reason else 200)
 
     async def _get_status(self, _: Call) -> Any:
-        return self._status()
+        return status_of(self._node)
 
     async def _get_version(self, _: Call) -> Any:
         return {"version": __version__, "feature_level": levels.CURRENT.newest}
 
     async def _get_members(self, _: Call) -> Any:
         with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
-            await self._barrier()
-        states, urls = self._states(), self._https_urls()
+            await self._node.epoch.barrier()
+        states, urls = self._node.view.states(), self._node.ports.urls()
         return {"members": [
             {"name": m.name, "id": m.id, "mode": m.mode, "weight": m.weight, "zone": m.zone, "host": m.host,
              "sftp_port": m.sftp_port, "peer_port": m.peer_port, "gossip_port": m.gossip_port, "version": m.version,
              "feature_level": m.supports, "state": states.get(m.id, "dead"), "https": urls.get(m.id)}
-            for m in sorted(self._members(), key=lambda m: m.name)]}
+            for m in sorted(self._node.view.members(), key=lambda m: m.name)]}

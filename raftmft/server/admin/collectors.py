@@ -13,18 +13,18 @@ from raftmft.core.members.certificates import LISTED
 from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.node.api.attention import count_of
 from raftmft.node.runtime.tasks import FAILING
-from raftmft.server.admin.context import NodeContext
 from raftmft.server.admin.status import status_of
+from raftmft.server.components import Components
 from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIMED_OUT
 
 
-def measure(node: NodeContext) -> dict[str, float]:
+def measure(node: Components) -> dict[str, float]:
     """Returns the current value of every metric, by its name without the prefix."""
     return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_expiries(node),
             **_of_state_file(node.state.machine.path)}
 
 
-def _of_cluster(node: NodeContext) -> dict[str, float]:
+def _of_cluster(node: Components) -> dict[str, float]:
     facts, machine = node.view.facts(), node.state.machine
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
     load = Load(**facts.loads[node.seed.me])
@@ -47,7 +47,7 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         **{name: value for feature in node.features.all() for name, value in feature.measure(status).items()}}
 
 
-def _of_raft(node: NodeContext) -> dict[str, float]:
+def _of_raft(node: Components) -> dict[str, float]:
     raft = node.driver.status()
     return {
         "raft_term": raft.term, "raft_commit_index": raft.commit_index, "raft_applied_index": node.state.applied,
@@ -71,7 +71,7 @@ def _file_size(path: str) -> int:
         return 0
 
 
-def _of_clients(node: NodeContext) -> dict[str, float]:
+def _of_clients(node: Components) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
     https, ftp = node.ports.https, node.ports.ftp.values()
     protocols = node.state.machine.sessions.count_by_protocol(node.seed.me)
@@ -79,7 +79,7 @@ def _of_clients(node: NodeContext) -> dict[str, float]:
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
         "https_sessions": protocols[HTTPS], "ftp_sessions": protocols[FTPS],
-        "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
+        "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.ports.sftp.accepted,
         "https_connections": https.accepted, "https_relayed_connections": https.begun_relays,
         "https_refused_connections": https.unserved + https.counts.total(),
         "https_waiting_connections": sum(worker.https_waiting for worker in workers),
@@ -94,7 +94,7 @@ def _of_clients(node: NodeContext) -> dict[str, float]:
         "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
 
 
-def _of_content(node: NodeContext) -> dict[str, float]:
+def _of_content(node: Components) -> dict[str, float]:
     return {
         **node.space.numbers(), "missing_chunks": node.repairer.missing,
         "repair_queue_length": node.repairer.lacking + node.stand_ins.lacking,
@@ -106,7 +106,7 @@ def _of_content(node: NodeContext) -> dict[str, float]:
         "damaged_chunks": node.storage.damaged, **node.gc.numbers()}
 
 
-def _expiries(node: NodeContext) -> dict[str, float]:
+def _expiries(node: Components) -> dict[str, float]:
     mine = [row.not_after_ms for row in node.state.machine.certificates.list()
             if row.member == node.seed.me and row.state == LISTED]
     due = [key.due_ms for key in node.host_keys.list() if key.due_ms]

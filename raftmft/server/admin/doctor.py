@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
-from raftmft.core.machine.state_machine import Machine
-from raftmft.features.base import Feature
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
+from raftmft.server.components import Components
+from raftmft.server.doctor import ftp, https
 from raftmft.server.doctor.clock import clock_findings
 from raftmft.server.doctor.doctor import Doctor
 
 
-def doctor_operation(doctor: Doctor, machine: Machine, features: Sequence[Feature]) -> Operation:
+def doctor_operation(node: Components) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
+    machine, features = node.state.machine, node.features.all()
+    doctor = Doctor(node.me, node.settings, node.data_dir, node.view, node.links, node.gossip, node.dial,
+                    node.had_crashed, lambda: node.admin_tls.end_s, lambda: https.examine(node.ports),
+                    [lambda: ftp.examine(node.ports, node.settings, machine.options)])
+
     async def examine(_: Call) -> Any:
         findings = [*await doctor.examine(), *clock_findings(machine, now_ms()),
                     *(one for feature in features for one in feature.findings(now_ms()))]

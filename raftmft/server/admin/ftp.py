@@ -15,7 +15,7 @@ from raftmft.node.config.proposing import arrange
 from raftmft.node.listener.client_cas import check_client_cas, describe
 from raftmft.node.listener.ftp_members import MemberFtp
 from raftmft.node.runtime.errors import BadRequest, Rejected
-from raftmft.server.admin.context import NodeContext
+from raftmft.server.components import Components
 from raftmft.text import certificate_lists
 from raftmft.text.addresses import address_text
 
@@ -30,7 +30,7 @@ FTP = {"members": [{"name": str, "is_known": bool, "explicit": _TEXT, "implicit"
 class FtpApi:
     """The operations behind `raftmft ftp`. `ftp show` works without a quorum."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: Components) -> None:
         self._node = node
 
     def operations(self) -> list[Operation]:

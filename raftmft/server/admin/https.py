@@ -6,7 +6,7 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.node.api.operations import V1, Call, Operation
-from raftmft.server.admin.context import NodeContext
+from raftmft.server.components import Components
 
 HTTPS = {"public_url": str, "ca": str, "problem": str,
          "certificate": ({"source": str, "names": [str], "expires": str}, None),
@@ -16,7 +16,7 @@ HTTPS = {"public_url": str, "ca": str, "problem": str,
 class HttpsApi:
     """The operation behind `raftmft https`. It works without a quorum."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: Components) -> None:
         self._node = node
 
     def operations(self) -> list[Operation]:

@@ -9,12 +9,12 @@ from raftmft.features.rules.feature import RulesFeature
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
-from raftmft.server.admin.context import NodeContext
 from raftmft.server.attention.authority import authority_attention
 from raftmft.server.attention.entries import attention
+from raftmft.server.components import Components
 
 
-def status_of(node: NodeContext) -> dict[str, Any]:
+def status_of(node: Components) -> dict[str, Any]:
     """Describes the members and their content, and adds what is wrong with the configuration and what needs
     attention.
     """

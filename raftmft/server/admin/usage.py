@@ -16,7 +16,7 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.host.usage import disk_busy_s, host_busy_s, process_cpu_s
-from raftmft.server.admin.context import NodeContext
+from raftmft.server.components import Components
 
 OPERATION, ASK_LIMIT_S = "usage", 2.0
 MAX_WORKERS, MAX_COUNTER = 1024, 1e15
@@ -29,7 +29,7 @@ USAGE = {"members": [{"name": str, "clock_s": float, "node_cpu_s": float, **dict
 class UsageApi:
     """Collects the counters of all members, and answers the other members' requests for those of this node."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: Components) -> None:
         self._node = node
         node.links.handle(OPERATION, self._answer)
 

@@ -17,8 +17,8 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.members.certificates import LISTED
 from raftmft.node.api.operations import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.host.clock import now_ms
-from raftmft.server.admin.context import NodeContext
 from raftmft.server.admin.status import status_of
+from raftmft.server.components import Components
 from raftmft.server.panel.history import LoadHistory
 from raftmft.server.panel.tickets import Tickets
 
@@ -32,7 +32,7 @@ LONGEST_S = 600.0
 class Live:
     """Serves event streams to signed-in browsers. A stream ends when its sign-in does."""
 
-    def __init__(self, node: NodeContext, history: LoadHistory, tickets: Tickets) -> None:
+    def __init__(self, node: Components, history: LoadHistory, tickets: Tickets) -> None:
         self._node, self._history, self._tickets = node, history, tickets
         self._open: set[_Stream] = set()
 

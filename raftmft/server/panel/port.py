@@ -14,9 +14,9 @@ from raftmft.node.api.guard import Guard
 from raftmft.node.api.operations import ANYBODY, MANAGER, Call, Operation, build
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth.sign_in_attempts import Attempts
-from raftmft.node.host.sockets import Listeners
+from raftmft.node.members.faults import Faults
 from raftmft.server.admin.app import admin_api
-from raftmft.server.admin.context import NodeContext
+from raftmft.server.components import Components
 from raftmft.server.panel import pages
 from raftmft.server.panel.downloads import Downloads
 from raftmft.server.panel.history import LoadHistory
@@ -34,8 +34,8 @@ from raftmft.text.amounts import duration_of, size_of
 class AdminPort:
     """The server of the admin port. It must be created before the node's peer links start."""
 
-    def __init__(self, node: NodeContext, listeners: Listeners) -> None:
-        self._node, self._listeners = node, listeners
+    def __init__(self, node: Components, faults: Faults) -> None:
+        self._node = node
         state, epoch, url = node.state, node.epoch, node.admin_tls.url
         self._tokens = Tokens(node.data_dir.admin_token.read_bytes().strip(), state, epoch.barrier)
         tickets = self._tickets = Tickets(state, epoch, self._tokens, node.seed.cluster_id, url.startswith("https"))
@@ -46,7 +46,7 @@ class AdminPort:
         # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
         attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
         oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)
-        api, open_routes = admin_api(node)
+        api, open_routes = admin_api(node, faults)
         self._operations = [
             *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
@@ -66,8 +66,8 @@ class AdminPort:
         app = await trio.to_thread.run_sync(lambda: build(self._operations, [*self._open_routes, *pages.open_routes()]))
         guarded = Guard(app, self._tokens.authenticate, self._tickets.recognise)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(server.run, Guard(app, None), self._listeners.admin_unix)
-            nursery.start_soon(server.run, guarded, self._listeners.admin, self._node.admin_tls)
+            nursery.start_soon(server.run, Guard(app, None), self._node.listeners.admin_unix)
+            nursery.start_soon(server.run, guarded, self._node.listeners.admin, self._node.admin_tls)
             nursery.start_soon(self._node.admin_tls.run)
             nursery.start_soon(self._history.run)
 

@@ -12,7 +12,8 @@ from raftmft.server.admin.cluster import CATCH_UP_S, NodeApi
 
 
 async def weights(row, barrier) -> list[int]:
-    api = NodeApi(dict, lambda: None, lambda: [row], lambda: None, barrier)
+    api = NodeApi(SimpleNamespace(epoch=SimpleNamespace(barrier=barrier), ports=SimpleNamespace(urls=dict),
+                                  view=SimpleNamespace(members=lambda: [row], states=dict)))
     (listing,) = (operation for operation in api.operations() if operation.path.endswith("/members"))
     return [member["weight"] for member in (await listing.handler(None))["members"]]
 

@@ -77,7 +77,8 @@ def _build_admin_api() -> None:
     from raftmft.server.admin.app import admin_api
     from scripts.manual.stand_in import stand_in_node
 
-    operations, routes = admin_api(stand_in_node())
+    node = stand_in_node()
+    operations, routes = admin_api(node, node.faults)
     build(operations, routes)
     for operation in operations:
         if operation.path.split("/")[3] in ("users", "config", "audit", "sessions", "files", "members"):  # used most
