@@ -14,6 +14,7 @@ from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.chunks.gc_control import AUDIT, CANCEL, REBUILD, STATUS, GcControl
 from raftmft.node.runtime.errors import Rejected
+from raftmft.server.admin.members import select_members
 from raftmft.text.display import clipped
 
 _NUMBERS = ("queued", "queue_age_s", "deleted_bytes", "counted", "disagreements")
@@ -46,9 +47,7 @@ class GcApi:
         return await self._ask(action, call.body.get("member"))
 
     async def _ask(self, action: str, name: str | None) -> dict[str, Any]:
-        ids = {row.name: row.id for row in self._machine.members.list() if name in (None, row.name, row.id)}
-        if name is not None and not ids:
-            raise Rejected(Code.NOT_FOUND, f"there is no member {name[:64]!r}; see raftmft member list")
+        ids = {row.name: row.id for row in select_members(self._machine.members.list(), name)}
         answers = await self._control.ask(action, ids.values())
         return {"audit_days": self._machine.options.get(GC_AUDIT_KEY),
                 "members": [{"name": name, **_status(answers[ids[name]])} for name in sorted(ids)]}

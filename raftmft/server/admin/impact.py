@@ -6,9 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS
-from raftmft.core.outcome import Code
 from raftmft.core.retention.keepers import TOKEN
 from raftmft.features.audit import impact as audit
 from raftmft.node.api.fields import Field
@@ -19,8 +17,8 @@ from raftmft.node.config.options import respelt
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.status import Facts
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.admin.members import select_members
 from raftmft.server.impact import cluster
 
 _CA_CLIENTS = "HTTPS, FTPS and admin port clients that trust only the old CA will refuse to connect"
@@ -63,19 +61,20 @@ class ClusterPreviews(Previews):
 
     async def _member_remove(self, call: Call) -> Impact:
         facts = self._facts()
-        return cluster.member_removal(facts, _member(facts, call.query["name"]), self._stored(),
-                                      call.query.get("force", False))
+        member = select_members(facts.members, call.query["name"])[0]
+        return cluster.member_removal(facts, member, self._stored(), call.query.get("force", False))
 
     async def _member_mode(self, call: Call) -> Impact:
         facts = self._facts()
-        member = _member(facts, call.query["name"])
+        member = select_members(facts.members, call.query["name"])[0]
         return cluster.witness_change(facts, member, self._stored()) if call.query["mode"] == "witness" else Impact()
 
     async def _cert_revoke(self, call: Call) -> Impact:
         facts, which = self._facts(), call.query["which"]
         owners = [row.member for row in self._machine.certificates.list()
                   if len(which) >= 16 and row.fingerprint.startswith(which)]
-        return cluster.member_removal(facts, _member(facts, owners[0] if owners else which), self._stored(), True)
+        member = select_members(facts.members, owners[0] if owners else which)[0]
+        return cluster.member_removal(facts, member, self._stored(), True)
 
     async def _ca_rotate(self, call: Call) -> Impact:
         when = "immediately" if call.query.get("overlap_s") == 0 else "when the overlap ends"
@@ -113,10 +112,3 @@ class ClusterPreviews(Previews):
 
     def _stored(self) -> Amount:
         return Amount(*self._machine.catalog.totals())
-
-
-def _member(facts: Facts, name: str) -> MemberRow:
-    for member in facts.members:
-        if name in (member.name, member.id):
-            return member
-    raise Rejected(Code.NOT_FOUND, f"there is no member {name[:64]!r}; see raftmft member list")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
@@ -130,8 +130,12 @@ class MembersApi:
     async def named(self, call: Call) -> MemberRow:
         """Returns the member that the request's path names. Raises Rejected if there is none."""
         await self._epoch.barrier()
-        name = call.path["name"]
-        for row in self._state.machine.members.list():
-            if name in (row.name, row.id):
-                return row
+        return select_members(self._state.machine.members.list(), call.path["name"])[0]
+
+
+def select_members(members: Iterable[MemberRow], name: str | None) -> list[MemberRow]:
+    """Returns the member with this name or id, or all members if `name` is None. Raises Rejected if there is none."""
+    selected = [row for row in members if name in (None, row.name, row.id)]
+    if name is not None and not selected:
         raise Rejected(Code.NOT_FOUND, f"there is no member {name[:64]!r}; see raftmft member list")
+    return selected

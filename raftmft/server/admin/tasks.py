@@ -8,12 +8,11 @@ from typing import Any
 from raftmft.cluster.links import PeerLinks
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.runtime.asking import MemberRequest
-from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.tasks import TaskRunner
+from raftmft.server.admin.members import select_members
 from raftmft.text.display import clipped
 
 OPERATION = "tasks.list"
@@ -38,10 +37,7 @@ class TasksApi:
                           self._list, TASKS, query=(Field("member", "text", "a member's name or id; default: all"),))]
 
     async def _list(self, call: Call) -> Any:
-        wanted = call.query.get("member")
-        ids = {row.name: row.id for row in self._machine.members.list() if wanted in (None, row.name, row.id)}
-        if wanted is not None and not ids:
-            raise Rejected(Code.NOT_FOUND, f"there is no member {wanted[:64]!r}; see raftmft member list")
+        ids = {row.name: row.id for row in select_members(self._machine.members.list(), call.query.get("member"))}
         answers = await self._request.ask_all(ids.values(), {}, ASK_LIMIT_S)
         return {"members": [{"name": name, **_report(answers[ids[name]])} for name in sorted(ids)]}
 
