@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import UTC, datetime
 from functools import partial
 from itertools import product
 
@@ -26,6 +25,7 @@ from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWOUND, SCHEDULE
 from raftmft.features.backup.health import PROBLEMS, health_of
+from raftmft.node.members.paused import time_text
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.jobs import dead_members, lost_members
@@ -135,7 +135,7 @@ class RuleScheduler:
         await self._report(self._expiries(ends, "", now), walk)
         users = paged(machine.catalog.rows, _EXPIRIES, now + SOON_MS) if leads else ()
         async for user, until, keys in walk.over(users, 4):
-            ends = {f"the account {user}": moment_ms(until)} if until and until <= _text(now + SOON_MS) else {}
+            ends = {f"the account {user}": moment_ms(until)} if until and until <= time_text(now + SOON_MS) else {}
             ends |= {f"the key {key} of {user}": end for key, end in json.loads(keys).items()}
             if ends:
                 await self._report(self._expiries(ends, user, now), walk)
@@ -145,7 +145,7 @@ class RuleScheduler:
         for what, end in ends.items():
             if 0 < end - now < SOON_MS:
                 for rule in rules.matching(EXPIRY, rules.facts(user=user)):
-                    yield Happened(rule.name, EXPIRY, what, end, f"{what} ends at {_text(end)}", user)
+                    yield Happened(rule.name, EXPIRY, what, end, f"{what} ends at {time_text(end)}", user)
 
     async def _reassign_events(self, gone: set[str]) -> None:
         here = [row for row in self._machine.members.list() if row.id not in gone]
@@ -163,7 +163,7 @@ def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
     last = schedules.last_run(rule.spec["schedule"], now)
     if last <= _mark(machine, rule) or (now > last + ON_TIME_MS and last == machine.events.mark(rule.name, REWOUND)):
         return None
-    return Happened(rule.name, SCHEDULE, f"{SCHEDULE} {rule.version}", last, _text(last))
+    return Happened(rule.name, SCHEDULE, f"{SCHEDULE} {rule.version}", last, time_text(last))
 
 
 def rewind(machine: Machine, rule: Rule, now: int) -> RuleRewind | None:
@@ -175,7 +175,3 @@ def rewind(machine: Machine, rule: Rule, now: int) -> RuleRewind | None:
 
 def _mark(machine: Machine, rule: Rule) -> int:
     return max(rule.since_ms, machine.events.mark(rule.name, f"{SCHEDULE} {rule.version}"))
-
-
-def _text(moment: int) -> str:
-    return f"{datetime.fromtimestamp(moment // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

@@ -112,7 +112,7 @@ class ClientListener:
         self._logs = {what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING)
                       for what in _CLOSE_MESSAGES}
         self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
-        self.accepted = self.refused = self.relayed = 0
+        self.accepted = 0
         self.counts: Counter[str] = Counter()
         """The number of closed connections by reason. The reasons are the keys of _CLOSE_MESSAGES."""
 
@@ -231,13 +231,11 @@ class ClientListener:
             if target is None or target == self._me:
                 break
             tried.add(target)
-            self.relayed += 1
             self._relayed_at[scope] = trio.current_time()
             try:
                 await self._relay(connection, client, target, left_s)
                 return
             except OSError as error:
-                self.relayed -= 1
                 scope.deadline = deadline
                 self._untaken.say("member %s did not accept a connection (%s); trying another", target, error,
                                   extra=fields(member=target, address=client))
@@ -371,7 +369,6 @@ class ClientListener:
 
     async def refuse(self, connection: socket.socket, text: str = NO_QUORUM) -> None:
         """Sends the reason and closes the connection. A client that does not read costs at most REFUSAL_LIMIT_S."""
-        self.refused += 1
         with trio.move_on_after(self.refusal_limit_s):
             try:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(connection))

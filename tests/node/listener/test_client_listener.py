@@ -125,7 +125,7 @@ async def test_a_relay_that_fails_before_the_first_byte_is_served_here() -> None
 
     door = make(workers, lambda tried: next(m for m in ("other", "third", "me") if m not in tried), relay)
     await knock(door, everything)
-    assert asked == ["other", "third"] and len(workers.taken) == 1 and door.relayed == 0
+    assert asked == ["other", "third"] and len(workers.taken) == 1
 
 
 async def test_a_relayed_client_keeps_the_time_it_has_used_and_is_not_cut_here() -> None:
@@ -180,13 +180,13 @@ async def test_an_election_is_waited_out() -> None:
     workers = FakeWorkers()
     door = make(workers, lambda _: answers.pop(0))
     await knock(door, everything)
-    assert len(workers.taken) == 1 and door.refused == 0
+    assert len(workers.taken) == 1
 
 
 async def test_without_a_quorum_the_client_is_notified_before_authentication() -> None:
     door = make(FakeWorkers(), lambda _: None, timings={"patience_s": 0.1})
     answer = await knock(door, everything)
-    assert answer.startswith(b"SSH-2.0-raftmft_") and b"no quorum" in answer and door.refused == 1
+    assert answer.startswith(b"SSH-2.0-raftmft_") and b"no quorum" in answer
 
 
 async def test_a_client_that_never_reads_nor_closes_is_dropped() -> None:
@@ -356,7 +356,10 @@ async def test_a_banned_client_that_was_relayed_is_closed_too() -> None:
 
 
 async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> None:
+    relaying = trio.Event()
+
     async def relay(connection: socket.socket, address: str, target: str, left_s: Any) -> None:
+        relaying.set()
         try:
             await trio.sleep_forever()
         finally:
@@ -365,8 +368,7 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
     door = make(FakeWorkers(), lambda _: "other", relay)
 
     async def talk(stream: trio.SocketStream) -> bytes:
-        while not door.relayed:
-            await trio.testing.wait_all_tasks_blocked()
+        await relaying.wait()
         door.cut(parse_network("203.0.113.0/24"))
         with trio.move_on_after(0.1) as held:
             await stream.receive_some(10)

@@ -14,7 +14,7 @@ from raftmft.protocols.https.access.credentials import SIGN_IN_COOKIE, Credentia
 from raftmft.protocols.https.access.pool import PooledSession, SessionPool
 from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request
 from raftmft.text.wording import reworded
-from raftmft.wire.worker.https_logins import API_KEY, PASSWORD, SIGN_IN, UNAUTHENTICATED, UNAVAILABLE, HttpsLogin
+from raftmft.wire.worker.https_logins import API_KEY, PASSWORD, SIGN_IN, UNAUTHENTICATED, UNAVAILABLE
 
 NO_CREDENTIAL = "log in with a user name and password (Basic), or with an API key (Bearer)"
 _SESSION_ENDED = (Code.NO_SESSION, Code.STALE_EPOCH, Code.DISABLED)
@@ -27,7 +27,6 @@ class Access:
 
     def __init__(self, host: Host) -> None:
         self._pool = SessionPool(host)
-        self._logins: dict[FileSession, HttpsLogin] = {}
 
     def credential_of(self, request: Request) -> Credential | None:
         """Returns the credential that a request presents, without verifying it. The Authorization header wins."""
@@ -35,10 +34,6 @@ class Access:
             return parse_authorization(header)
         ticket = request.cookie(SIGN_IN_COOKIE)
         return Credential(SIGN_IN, "", ticket) if ticket and ticket.isascii() else None
-
-    def login_of(self, files: FileSession) -> HttpsLogin:
-        """Returns the login of the file operations that `serve` has passed to a running `work`."""
-        return self._logins[files]
 
     async def serve(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
                     credential: Credential | None = None) -> _Result:
@@ -69,12 +64,11 @@ class Access:
     async def _serve_once(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
                           credential: Credential) -> _Result:
         session, files = await self._begin(request, credential)
-        self._logins[files], request.is_authenticated = session.login, True
+        request.is_authenticated = True
         request.on_abort(files.connection_lost)
         try:
             return await work(files)
         finally:
-            del self._logins[files]
             await session.end(files)
 
     async def _begin(self, request: Request, credential: Credential) -> tuple[PooledSession, FileSession]:
