@@ -89,6 +89,10 @@ class Members:
         row = self._state.db.execute(f"{self._select()} WHERE id = ?", (member,)).fetchone()
         return None if row is None else MemberRow(*row)
 
+    def names(self) -> dict[str, str]:
+        """Returns the name of each member, by its id."""
+        return {row.id: row.name for row in self.list()}
+
     def epoch(self, member: str) -> int:
         """Returns the member's current boot epoch, or 0 if it has never booted or does not exist."""
         row = self._state.db.execute("SELECT epoch FROM members WHERE id = ?", (member,)).fetchone()

@@ -80,7 +80,7 @@ def failing_directories(machine: Machine, outages: Outages) -> Iterator[Entry]:
 def _directory_text(machine: Machine, name: str, by_member: Mapping[str, Outage]) -> str:
     """Omits servers and errors, because only the admin role may see how a directory is configured."""
     down = [member for member, outage in by_member.items() if not outage.is_partial]
-    names = {row.id: row.name for row in machine.members.list()}
+    names = machine.members.names()
     members = named("member", sorted(names.get(member, member) for member in down or by_member))
     if down:
         return f"The LDAP directory {name} is unavailable to {members}, so its users cannot log in there."

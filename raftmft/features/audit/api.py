@@ -112,7 +112,7 @@ class AuditApi:
         return await self._reader.scan(filtered)
 
     def _shown(self, records: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        names = {m.id: m.name for m in self._state.machine.members.list()}
+        names = self._state.machine.members.names()
         return [{**record, "time": iso(record["time"]), "member": names.get(record["member"], record["member"])}
                 for record in records]
 

@@ -81,7 +81,7 @@ class TransfersApi:
         if "folder" in query:
             query["folder"] = query["folder"].strip("/:")
         page = await self._transfers.page(TransferQuery(**query))
-        members = self._member_names()
+        members = self._machine.members.names()
         return {"transfers": [_row(transfer, members) for transfer in page.transfers], "next": page.next,
                 **_completeness(page.completeness), **removal(self._machine.audit.removed, query)}
 
@@ -90,12 +90,10 @@ class TransfersApi:
             raise no_such_transfer(call.path["id"], self._machine.audit.removed)
         # A download's timeline lacks the upload if that was removed.
         removed = self._machine.audit.removed if timeline.steps[0].step == "downloaded" else Removed()
-        return {**_row(timeline.transfer, self._member_names()), "locations": timeline.locations, "more": timeline.more,
+        members = self._machine.members.names()
+        return {**_row(timeline.transfer, members), "locations": timeline.locations, "more": timeline.more,
                 "timeline": [_step(step) for step in timeline.steps], **_completeness(timeline.completeness),
                 **removal(removed, {})}
-
-    def _member_names(self) -> dict[str, str]:
-        return {member.id: member.name for member in self._machine.members.list()}
 
 
 def _row(transfer: Transfer, members: dict[str, str]) -> dict[str, Any]:

@@ -57,6 +57,6 @@ class ResumeApi:
                 return {"done": value["done"], "dropped_events": dropped}
 
     async def _count(self, *, only_former: bool) -> resume.Counts:
-        names = {member.id: member.name for member in self._machine.members.list()}
+        names = self._machine.members.names()
         counts = await self._unreferenced.count(names, only_former=only_former)
         return {names[member]: count for member, count in counts.items()}

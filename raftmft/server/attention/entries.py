@@ -35,7 +35,7 @@ def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator
 
 def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[Entry]:
     if failing := dict(sorted(outages.of(TASK).items())):
-        names = {row.id: row.name for row in machine.members.list()}
+        names = machine.members.names()
         members = sorted({names.get(member, member) for by_member in failing.values() for member in by_member})
         outage = next(iter(next(iter(failing.values())).values()))
         yield Entry("failing-tasks", len(failing), f"The background {named('task', failing)} failed on "

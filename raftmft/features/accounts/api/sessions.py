@@ -42,7 +42,8 @@ class SessionsApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        names, machine = self._names(), self._state.machine
+        machine = self._state.machine
+        names = machine.members.names()
         part = machine.managers.part_of(call.actor)
         sort, first = call.query.pop("sort", ""), call.query.pop("offset", 0)
         most = call.query.pop("limit", None)
@@ -67,7 +68,5 @@ class SessionsApi:
             if refusal.code != Code.NO_SESSION:
                 raise
             raise Rejected(Code.NO_SESSION, f"there is no session {session}; see raftmft sessions list") from None
-        return {"user": value["user"], "member": self._names().get(value["member"], value["member"])}
-
-    def _names(self) -> dict[str, str]:
-        return {member.id: member.name for member in self._state.machine.members.list()}
+        names = self._state.machine.members.names()
+        return {"user": value["user"], "member": names.get(value["member"], value["member"])}
