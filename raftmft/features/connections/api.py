@@ -157,5 +157,6 @@ class ConnectionsApi:
                 "problems": problems_of(connection, self._machine, self._vault),
                 "used_by": [{"kind": one.kind, "name": one.name}
                             for one in self._machine.connections.references(connection.name)],
-                "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose, "member": use.member,
+                "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose,
+                                     "member": self._machine.members.names().get(use.member, use.member),
                                      "error": use.error}}

@@ -260,6 +260,13 @@ async def test_a_connection_stays_while_a_rule_or_its_waiting_events_need_it(clu
     assert audit_texts(cluster)[-1] == f"connection remove bank: {SFTP['url']}"
 
 
+@pytest.mark.parametrize(("stored", "shown"), [("id-n2", "n2"), ("n1", "n1"), ("id-removed", "id-removed")])
+async def test_the_last_use_shows_the_name_of_its_member(cluster: Cluster, stored: str, shown: str) -> None:
+    """Jobs and rules record a member's id, and tests record its name."""
+    cluster.ok(c.ConnectionUsed("bank", (await add(cluster, SFTP))["version"], "job j", stored))
+    assert (await cluster.do("GET", "/connections/bank"))["last_use"]["member"] == shown
+
+
 async def test_the_result_of_a_test_does_not_apply_to_a_changed_connection(cluster: Cluster) -> None:
     version = (await add(cluster, SFTP))["version"]
     cluster.ok(c.ConnectionUsed("bank", version, "test", "n1"))
