@@ -59,6 +59,7 @@ class Fetcher:
                  idle: IdleProcesses | None = None) -> None:
         self._endpoint, self._slots, self._progress, self._idle = endpoint, slots, progress, idle
         self._process: FetchProcess | None = None
+        self._address = ""
 
     async def entries(self, directory: bytes, limit: int) -> list[Entry]:
         """Returns the entries of a directory. If there are more than `limit`, some may be missing."""
@@ -78,7 +79,7 @@ class Fetcher:
         process = await self._connected()
         if process.for_worker is not None:
             process.is_reusable = False
-            await open_session(process.for_worker, address_text(process.endpoint.addresses[0], process.endpoint.port))
+            await open_session(process.for_worker, self._address)
             process.for_worker.close()
             process.for_worker = None
         result, offset = await self._call("fetch", file, offer)
@@ -123,11 +124,11 @@ class Fetcher:
                 self._slots.release()
                 raise
             try:
-                await self._call("connect", asdict(endpoint))
+                answered = await self._call("connect", asdict(endpoint))
             except FileError as error:
                 await self.close()
                 raise RemoteError(Step.CONNECT, str(error)) from None
-            self._progress.phase = phase
+            self._progress.phase, self._address = phase, answered or address_text(endpoint.addresses[0], endpoint.port)
         assert self._process is not None
         return self._process
 

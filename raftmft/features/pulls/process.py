@@ -89,9 +89,11 @@ class Calls:
     def __init__(self, node: Link, worker: Stream) -> None:
         self._node, self._worker, self._reported_s = node, worker, 0.0
 
-    def connect(self, endpoint: dict[str, Any]) -> None:
-        """Logs in. This is the first call, and the next one after `close` and `check`."""
-        self._remote = connect(Endpoint(**endpoint))
+    def connect(self, endpoint: dict[str, Any]) -> str | None:
+        """Logs in, and returns the address that answered. This is the first call, and the next one after `check`."""
+        passed: dict[Step, str] = {}
+        self._remote = connect(Endpoint(**endpoint), passed.__setitem__)
+        return passed.get(Step.CONNECT)
 
     def close(self) -> None:
         """Logs out."""

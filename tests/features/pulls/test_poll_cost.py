@@ -1,5 +1,6 @@
 """A poll starts no interpreter and imports nothing, whatever kind of server it lists, and can reuse a process."""
 
+import socket
 from dataclasses import asdict, replace
 from unittest.mock import AsyncMock
 
@@ -96,6 +97,18 @@ async def test_a_process_that_has_touched_a_file_is_not_reused(sftp_partner, pol
     await polls(sftp_partner.endpoint, read)
     await polls(sftp_partner.endpoint)
     assert len(polls.forked) == 2
+
+
+async def test_a_session_has_the_address_that_answered(sftp_partner, polls):
+    async def fetch(poll):
+        with pytest.raises(ConnectionError):
+            await poll.fetch(RemoteFile(b"a", 1, 1), None, open_session)
+
+    open_session, port = AsyncMock(side_effect=ConnectionError), sftp_partner.endpoint.port
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.2", port))
+        await polls(replace(sftp_partner.endpoint, addresses=["127.0.0.2", "127.0.0.1"]), fetch)
+    assert open_session.call_args.args[1] == f"127.0.0.1:{port}"
 
 
 async def test_an_idle_process_that_has_died_is_replaced(sftp_partner, polls):
