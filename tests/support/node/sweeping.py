@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 import trio
 import trio.testing
 
+from raftmft.node.chunks import count_file
 from raftmft.node.chunks.contents import Contents
+from raftmft.node.host.clock import now_ms
 
 SETTLED_S = 600.0
 """Virtual seconds after which all must be as it should be."""
@@ -20,11 +24,14 @@ def contents_of(member) -> Contents:
 
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):
-    """Threads' work is done at once, so that a seed replays."""
+    """Threads' work is done at once, so that a seed replays. For the same reason, no two additions to the deletion
+    queue have the same time: its order would depend on which of them fall into one millisecond.
+    """
 
     async def run_sync(work, *args, **_):
         await trio.lowlevel.checkpoint()
         return work(*args)
 
+    monkeypatch.setattr(count_file, "now_ms", itertools.count(now_ms()).__next__)
     monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
     monkeypatch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
