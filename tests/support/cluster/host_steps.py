@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import json
 
 import asyncssh
@@ -49,7 +50,9 @@ def put_everywhere(hosts: Hosts, host: Host, name: str, data: bytes) -> None:
 
 
 def get(host: Host, name: str) -> bytes:
-    return asyncio.run(_get(host, name))
+    content = io.BytesIO()  # asyncio.run builds the repr of a coroutine's result, which is slow for large bytes
+    asyncio.run(_get(host, name, content))
+    return content.getvalue()
 
 
 async def _put(host: Host, name: str, data: bytes) -> None:
@@ -59,11 +62,11 @@ async def _put(host: Host, name: str, data: bytes) -> None:
             await file.write(data)
 
 
-async def _get(host: Host, name: str) -> bytes:
+async def _get(host: Host, name: str, content: io.BytesIO) -> None:
     async with asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
                                 config=None, client_keys=None) as connection, connection.start_sftp_client() as sftp:
         async with sftp.open(name, "rb") as file:
-            return bytes(await file.read())
+            content.write(await file.read())
 
 
 def recover(hosts: Hosts, host: Host, *options: str) -> dict[str, object]:
