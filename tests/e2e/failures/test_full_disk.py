@@ -23,6 +23,8 @@ MIB = 1 << 20
 DISK_MIB = tiers.scaled(150, 300)
 FILE_MIB = tiers.scaled(8, 16)
 """The size of each file with which clients fill the disks."""
+PAUSE_S = tiers.scaled(1.0, 0)
+"""Between two uploads through a node, except while the test waits for uploads."""
 
 
 class SmallDisk(PowerDisk):
@@ -63,12 +65,14 @@ class Uploads(threading.Thread):
         self.done: dict[str, str] = {}
         self.failed: list[str] = []
         self.longest_s = 0.0
+        self.wanted = 0
+        """Until so many are done, it does not pause."""
         self._over = threading.Event()
         self.start()
 
     def run(self) -> None:
         number = 0
-        while not self._over.is_set():
+        while not self._over.wait(0 if len(self.done) < self.wanted else PAUSE_S):
             number += 1
             name = f"{self.node}-{number}"
             content = os.urandom(700_000)
@@ -90,8 +94,10 @@ class Uploads(threading.Thread):
 
 def wait_for_uploads(loads: list[Uploads], count: int) -> None:
     """Returns when each of these has had `count` more uploads acknowledged."""
-    for load, wanted in [(load, len(load.done) + count) for load in loads]:
-        wait_for(f"{count} uploads through {load.node}", lambda load=load, wanted=wanted: len(load.done) >= wanted, 60)
+    for load in loads:
+        load.wanted = len(load.done) + count
+    for load in loads:
+        wait_for(f"{count} uploads through {load.node}", lambda load=load: len(load.done) >= load.wanted, 60)
 
 
 @pytest.fixture
