@@ -38,6 +38,7 @@ def begin(clusters: Clusters, tmp_path: Path) -> Iterator[Begin]:
         yield start
 
 
+@pytest.mark.soak
 def test_a_power_cut_of_all_hosts_loses_nothing_acknowledged(begin: Begin) -> None:
     rounds = begin("")
     found = rounds.run(0)
@@ -45,15 +46,16 @@ def test_a_power_cut_of_all_hosts_loses_nothing_acknowledged(begin: Begin) -> No
     assert found.acknowledged >= 20 and found.under_way >= 3
 
 
-def test_nor_while_snapshots_are_made_or_installed_and_the_log_is_dropped(begin: Begin) -> None:
+def test_nothing_is_lost_while_snapshots_are_made_or_installed_and_the_log_is_dropped(begin: Begin) -> None:
     rounds = begin(SMALL_SNAPSHOTS)
     for seed, when in enumerate((while_a_snapshot_is_made, while_one_is_installed)):
         found = rounds.run(seed, when)
         assert not found.lost
         assert found.acknowledged >= 20
+        assert found.under_way >= 3 or when is while_one_is_installed  # the clients may finish while a member is away
 
 
-def test_nor_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin) -> None:
+def test_nothing_is_lost_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin) -> None:
     rounds = begin(SWEEPING)
     for seed, is_cut in enumerate(tiers.scaled([True], [True, False])):  # test_space_reclamation.py kills too
         found = rounds.run(seed, while_space_is_reclaimed, is_cut=is_cut)
