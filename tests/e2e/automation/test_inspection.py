@@ -34,7 +34,7 @@ def held(cluster, node=None):
     return json.loads(cluster.run("inspection", "list", "-o", "json", node=node).stdout)
 
 
-def test_a_client_that_waits_gets_in_only_what_is_accepted_in_time(cluster, scanner, tmp_path):
+def test_only_accepted_files_are_published_whether_clients_wait_or_files_are_held(cluster, scanner, tmp_path):
     scanner.may_answer.set()
     cluster.sftp("n2", "\n".join((
         f"lcd {tmp_path}", "mkdir waited", "cd waited", "put -f good a.doc", "put good b", "rename b b.doc",
@@ -55,9 +55,9 @@ def test_a_client_that_waits_gets_in_only_what_is_accepted_in_time(cluster, scan
     assert {one.name: one.stat().st_size for one in (tmp_path / "back").iterdir()} == {
         "a.doc": 1_500_000, "b.doc": 1_500_000}
 
-
-def test_held_files_outlive_their_member(cluster, scanner, tmp_path):
-    cluster.run("rule", "set", "scan", "--hold")
+    # Held files outlive their member.
+    scanner.may_answer.clear()
+    cluster.run("rule", "set", "scan", "--hold", "--do", scanner.action + " timeout=5m")
     cluster.settle()
     said = cluster.sftp("n1", f"lcd {tmp_path}\nput good h.doc\nchmod 600 h.doc\nrename h.doc held.doc\n"
                               "ls -l held.doc\nput bad sick.doc\n").stdout
@@ -68,5 +68,5 @@ def test_held_files_outlive_their_member(cluster, scanner, tmp_path):
     wait_for("the verdicts", lambda: cluster.run(
         "inspection", "list", "-o", "json", node=other, check=False).stdout.strip() == b"[]")
     cluster.settle()
-    assert cluster.sftp(other, f"get held.doc {tmp_path}/back\nrm held.doc\nls sick.doc\n", check=False).returncode
-    assert (tmp_path / "back").read_bytes() == (tmp_path / "good").read_bytes()
+    assert cluster.sftp(other, f"get held.doc {tmp_path}/held\nrm held.doc\nls sick.doc\n", check=False).returncode
+    assert (tmp_path / "held").read_bytes() == (tmp_path / "good").read_bytes()

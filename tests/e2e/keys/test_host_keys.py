@@ -7,7 +7,10 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from raftmft.cluster.keyring import KeyRing
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 
 PASSPHRASE = "sesame"
@@ -39,33 +42,9 @@ class Client:
 
 def keygen(folder: Path, kind: str, passphrase: str = "") -> tuple[Path, str]:
     path = folder / kind
-    subprocess.run(["ssh-keygen", "-q", "-t", kind, "-N", passphrase, "-f", path], check=True)
+    subprocess.run(["ssh-keygen", "-q", "-t", kind, "-b", {"rsa": "2048", "ecdsa": "256"}[kind], "-N", passphrase,
+                    "-f", path], check=True)
     return path, " ".join(path.with_suffix(".pub").read_text().split()[:2])
-
-
-def test_an_old_servers_identity_is_taken_over(cluster: Cluster, tmp_path: Path) -> None:
-    (rsa, rsa_line), (ecdsa, ecdsa_line) = keygen(tmp_path, "rsa"), keygen(tmp_path, "ecdsa", PASSPHRASE)
-    passphrase = tmp_path / "pass"
-    passphrase.write_text(PASSPHRASE + "\n")
-    passphrase.chmod(0o600)
-    first = next(line for line in host_keys(cluster) if line.startswith("ssh-ed25519"))
-    with cluster.sftp_process("n2") as there:
-        assert there.stdin is not None
-        there.stdin.write(f"put {__file__} before\n".encode())
-        there.stdin.flush()
-        wait_for("the session", lambda: b"before" in cluster.sftp("n1", "ls").stdout)
-        assert b"--passphrase-file" in cluster.run("hostkey", "import", str(ecdsa), check=False).stderr
-        cluster.run("hostkey", "import", "-", input=rsa.read_bytes())
-        cluster.run("hostkey", "import", str(ecdsa), "--passphrase-file", str(passphrase), node="n3")
-        assert set(host_keys(cluster)) == {first, rsa_line, ecdsa_line}
-        cluster.settle()
-        for line in (rsa_line, ecdsa_line, first):
-            client = Client(cluster, tmp_path / "known", [line])
-            for node in cluster.names:
-                assert client.connects(node), (line, node)
-        there.stdin.write(f"put {__file__} after\n".encode())
-        there.stdin.close()
-        assert there.wait(60) == 0, "a session that was there goes on"
 
 
 def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster, tmp_path: Path) -> None:
@@ -110,7 +89,40 @@ def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster,
         assert Client(cluster, tmp_path / "known", [line]).connects(here)
 
 
-def test_algorithms_hold_on_every_node(cluster: Cluster, tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def reconfigured(module_clusters: Clusters) -> Cluster:
+    """For tests that leave it with one current key of each type, and with the default algorithms."""
+    return module_clusters(3)
+
+
+def test_an_old_servers_identity_is_taken_over(reconfigured: Cluster, tmp_path: Path) -> None:
+    cluster = reconfigured
+    (rsa, rsa_line), (ecdsa, ecdsa_line) = keygen(tmp_path, "rsa"), keygen(tmp_path, "ecdsa", PASSPHRASE)
+    passphrase = tmp_path / "pass"
+    passphrase.write_text(PASSPHRASE + "\n")
+    passphrase.chmod(0o600)
+    first = next(line for line in host_keys(cluster) if line.startswith("ssh-ed25519"))
+    with cluster.sftp_process("n2") as there:
+        assert there.stdin is not None
+        there.stdin.write(f"put {__file__} before\n".encode())
+        there.stdin.flush()
+        wait_for("the session", lambda: b"before" in cluster.sftp("n1", "ls").stdout)
+        assert b"--passphrase-file" in cluster.run("hostkey", "import", str(ecdsa), check=False).stderr
+        cluster.run("hostkey", "import", "-", input=rsa.read_bytes())
+        cluster.run("hostkey", "import", str(ecdsa), "--passphrase-file", str(passphrase), node="n3")
+        assert set(host_keys(cluster)) == {first, rsa_line, ecdsa_line}
+        cluster.settle()
+        for line in (rsa_line, ecdsa_line, first):
+            client = Client(cluster, tmp_path / "known", [line])
+            for node in cluster.names:
+                assert client.connects(node), (line, node)
+        there.stdin.write(f"put {__file__} after\n".encode())
+        there.stdin.close()
+        assert there.wait(60) == 0, "a session that was there goes on"
+
+
+def test_algorithms_hold_on_every_node(reconfigured: Cluster, tmp_path: Path) -> None:
+    cluster = reconfigured
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
 
     def everywhere(is_in: bool, *options: str) -> None:

@@ -7,20 +7,29 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import tiers
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster
 from tests.support.cluster.stored_copies import assert_added, stored
 from tests.support.cluster.timeouts import STEADY_COPIES
 
 MIB = 1 << 20
+CHUNKS = tiers.scaled(4, 12)
 
 pytestmark = pytest.mark.timings(STEADY_COPIES)
 
 
+@pytest.fixture(scope="module")
+def cluster(module_clusters: Clusters) -> Cluster:
+    """For both tests. What one home stores does not depend on dedup.scope."""
+    return module_clusters(3)
+
+
 @pytest.fixture
 def dump(tmp_path: Path) -> Path:
-    """12 MiB and some that nobody has."""
+    """New content of CHUNKS full chunks and a short one."""
     path = tmp_path / "dump"
-    path.write_bytes(os.urandom(12 * MIB + 77))
+    path.write_bytes(os.urandom(CHUNKS * MIB + 77))
     return path
 
 
@@ -34,14 +43,14 @@ def test_what_the_home_has_is_stored_and_sent_once(cluster: Cluster, dump: Path,
     one, two, three = cluster.names
     start = stored(cluster)
     cluster.sftp(one, f"mkdir dd\nput {dump} dd/monday\n")
-    assert_added(cluster, start, 12)
+    assert_added(cluster, start, CHUNKS)
     before = stored(cluster)
     for node, name in ((two, "tuesday"), (one, "monday"), (three, "wednesday")):
         cluster.sftp(node, f"put {dump} dd/{name}\n")
         everywhere(cluster, f"dd/{name}", dump.read_bytes(), tmp_path)
         assert_added(cluster, before, 0)
     changed = bytearray(dump.read_bytes())
-    changed[5 * MIB + 1] ^= 1
+    changed[2 * MIB + 1] ^= 1
     dump.write_bytes(changed)
     cluster.sftp(two, f"put {dump} dd/thursday\n")
     everywhere(cluster, "dd/thursday", bytes(changed), tmp_path)
@@ -56,10 +65,10 @@ def test_what_only_another_home_has_is_stored_again_unless_the_setting_says_othe
         cluster.run("user", "add", user, "--key", str(public))
     start = stored(cluster)
     cluster.sftp(one, f"put {dump} theirs\n")
-    assert_added(cluster, start, 12)
+    assert_added(cluster, start, CHUNKS)
     before = stored(cluster)
     cluster.sftp(two, f"put {dump} mine\n", user="other")
-    assert_added(cluster, before, 12)
+    assert_added(cluster, before, CHUNKS)
     everywhere(cluster, "mine", dump.read_bytes(), tmp_path, "other")
     cluster.run("config", "set", "dedup.scope", "cluster")
     cluster.settle()

@@ -16,6 +16,7 @@ from tests.support.cluster.injection import FAST_SWEEP
 from tests.support.cluster.stored_files import MIB, PROMISED_S, on_disk
 
 pytestmark = [pytest.mark.timed, pytest.mark.timings(FAST_SWEEP)]
+BIG_MIB, FILES, FILE_BYTES = tiers.scaled(12, 24), tiers.scaled(100, 200), 300_000
 
 
 def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:
@@ -32,10 +33,10 @@ def test_space_is_back_on_every_node_within_two_minutes(cluster: Cluster, tmp_pa
     cluster.sftp(one, f"mkdir space\nput {kept} space/kept\n")
     big = tmp_path / "big"
     for _ in range(tiers.scaled(2, 4)):
-        big.write_bytes(os.urandom(24 * MIB))
+        big.write_bytes(os.urandom(BIG_MIB * MIB))
         cluster.sftp(two, f"put {big} space/big\n")
     cluster.settle()
-    assert min(on_disk(cluster)) >= 28 * MIB
+    assert min(on_disk(cluster)) >= (4 + BIG_MIB) * MIB
     cluster.sftp(one, "rm space/big\n")
     wait_as_promised("space is back", lambda: max(on_disk(cluster)) <= before + 1.25 * 4 * MIB + 4 * MIB)
     for name in cluster.names:
@@ -48,23 +49,24 @@ def test_a_node_that_is_killed_while_it_gives_space_back_goes_on_afterwards(clus
     before = max(on_disk(cluster))
     folder = tmp_path / "many"
     folder.mkdir()
-    for number in range(200):
-        (folder / f"{number:03}").write_bytes(os.urandom(300_000))
+    for number in range(FILES):
+        (folder / f"{number:03}").write_bytes(os.urandom(FILE_BYTES))
     cluster.sftp(one, f"mkdir again\nput -r {folder} again/many\n")
     cluster.settle()
     full = on_disk(cluster)
-    assert min(full) >= 60_000_000
+    assert min(full) >= FILES * FILE_BYTES
     cluster.sftp(one, "rm again/many/??[1-9]\n")
     wait_as_promised("space begins to come back", lambda: any(
-        now < then - 20 * MIB for now, then in zip(on_disk(cluster), full, strict=True)))
+        now < then - FILES // 10 * MIB for now, then in zip(on_disk(cluster), full, strict=True)))
     cluster.kill(two)
     cluster.restart(two)
     cluster.wait_ready(two)
-    wait_as_promised("space is back", lambda: max(on_disk(cluster)) <= before + 1.25 * 6_000_000 + 4 * MIB)
+    kept_bytes = FILES // 10 * FILE_BYTES
+    wait_as_promised("space is back", lambda: max(on_disk(cluster)) <= before + 1.25 * kept_bytes + 4 * MIB)
     (tmp_path / "got").mkdir()
     cluster.sftp(two, f"get -r again/many {tmp_path}/got\n")
     got = {path.name: path.read_bytes() for path in (tmp_path / "got" / "many").iterdir()}
-    assert got == {f"{number:03}": (folder / f"{number:03}").read_bytes() for number in range(0, 200, 10)}
+    assert got == {f"{number:03}": (folder / f"{number:03}").read_bytes() for number in range(0, FILES, 10)}
     assert cluster.run("gc", "audit", "--member", "nobody", check=False).returncode == 1
     cluster.run("gc", "rebuild", "--member", one)
     cluster.run("gc", "cancel")

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import os
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.host_steps import add_user, get, put
 from tests.support.cluster.hosts import Hosts
@@ -19,14 +18,14 @@ MIB = 1 << 20
 ZONES = {"n1": "a", "n2": "a", "n3": "b", "n4": "b", "n5": "c"}
 
 
-def chunks(shown: bytes | dict[str, Any]) -> list[set[str]]:
+def chunks(data_dir: Path, path: str) -> list[set[str]]:
     """Who holds each chunk, of those who should."""
-    told = json.loads(shown) if isinstance(shown, bytes) else shown
+    told = Client(str(data_dir), None).get("/api/v1/file", path=path)
     return [set(chunk["owners"]) & set(chunk["holders"]) for chunk in told["chunks"]]
 
 
 def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, tmp_path: Path) -> None:
-    content = {name: os.urandom(size) for name, size in {"large": 12 * MIB + 5, "small": 9, "old": 3 * MIB}.items()}
+    content = {name: os.urandom(size) for name, size in {"large": 6 * MIB + 5, "small": 9, "old": 3 * MIB}.items()}
     for name, data in content.items():
         (tmp_path / name).write_bytes(data)
     five.sftp("n1", f"put {tmp_path}/old old")  # before there are zones
@@ -36,7 +35,7 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
 
     def spread() -> bool:
         return all({ZONES[name] for name in holders} == {"a", "b", "c"} for file in content
-                   for holders in chunks(five.run("file", "show", f"/demo/{file}", "-o", "json").stdout))
+                   for holders in chunks(five.folder / "n1", f"/demo/{file}"))
 
     wait_for("a copy of every chunk in each zone", spread, 60)
     told = wait_for("all zones to be safe to lose", lambda: [
@@ -72,7 +71,7 @@ def test_a_fourth_member_gets_its_share_of_old_files_and_more_by_more_weight(hos
     put(first, "old", content)
 
     def stored_by(name: str) -> int:
-        holders = chunks(hosts.json(first, "file", "show", "/ann/old"))
+        holders = chunks(first.data_dir, "/ann/old")
         assert len(holders) == 40
         return sum(name in who for who in holders) if all(len(who) == 3 for who in holders) else 0
 
