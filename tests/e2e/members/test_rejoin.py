@@ -91,8 +91,9 @@ def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> N
         put(a, f"between-{number}", b"x")
     hosts.settle(a, b, c)
     from_spare = tiers.scaled(["keys/node.key"], ["seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key"])
+    once_more = tiers.scaled([], ["raft/journal.*"])
     for kind in ("raft/snapshot.*", ONLY_SNAPSHOT, "raft/journal.*", "state/state.db", "state/clean", "repair.mark",
-                 *from_spare, "keys/cluster.key", "keys/spare", "chunks/*.hint", "raft/journal.*"):
+                 *from_spare, "keys/cluster.key", "keys/spare", "chunks/*.hint", *once_more):
         before = member_id(b)
         wait_for("the spare copy", (b.data_dir / "keys" / "spare").exists)
         hosts.end(b, signal.SIGKILL if kind.startswith("raft/snapshot") else signal.SIGTERM)
@@ -113,7 +114,8 @@ def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> N
         was.add(member_id(b))
     hosts.settle(a, b, c)
     assert names(hosts, a) == ["a", "b", "c"]
-    assert len(was) == 4 and not (was - {member_id(b)}) & {member["id"] for member in hosts.members(a)}
+    assert len(was) == 3 + len(once_more)
+    assert not (was - {member_id(b)}) & {member["id"] for member in hosts.members(a)}
 
 
 def damage_journal(host: Host, dice: random.Random) -> None:
