@@ -4,25 +4,45 @@ from __future__ import annotations
 
 import json
 import os
+import signal
+import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from types import SimpleNamespace
 
 import pytest
 
+from raftmft.cli.load import drill_scratch
+from raftmft.cli.main import main
+from tests.support import command_line
 from tests.support.cluster.hosts import snapshot
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.suite import forked
 
 
 @pytest.fixture
-def scratch() -> Iterator[Path]:
-    """A directory whose path is short enough for the admin socket of the drill's node, unlike a test's own."""
-    with TemporaryDirectory() as name:
+def scratch(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The temporary directory of a drill in this process. Its path is short enough for the admin socket of the drill's
+    node, unlike a test's own. The drill's processes are forks; test_graceful_stop.py starts them as in production.
+    """
+    def run(command: list[str], **_: object) -> object:
+        return command_line.run(*command[len(forked.RAFTMFT):])
+
+    def popen(command: list[str], **options: object) -> object:
+        return forked.popen([*command[:-1], *command[-1].split("=", 1)], **options)  # forked.py looks for --data-dir
+
+    monkeypatch.setattr(drill_scratch, "RAFTMFT", forked.RAFTMFT)
+    monkeypatch.setattr(drill_scratch, "subprocess", SimpleNamespace(run=run, Popen=popen, DEVNULL=None))
+    monkeypatch.setattr("raftmft.cli.load.drill.signal", SimpleNamespace(**vars(signal) | {"signal": lambda *_: None}))
+    with tempfile.TemporaryDirectory() as name:
+        monkeypatch.setattr(tempfile, "tempdir", name)
         yield Path(name)
 
 
-def test_the_drill_passes_only_while_the_target_is_intact(lone: ForkedCluster, tmp_path: Path, scratch: Path) -> None:
+def test_the_drill_passes_only_while_the_target_is_intact(
+        lone: ForkedCluster, tmp_path: Path, scratch: Path, monkeypatch: pytest.MonkeyPatch,
+        capfd: pytest.CaptureFixture[str]) -> None:
     target, phrase = tmp_path / "target", tmp_path / "phrase"
 
     def back_up(batch: str) -> Path:
@@ -34,11 +54,14 @@ def test_the_drill_passes_only_while_the_target_is_intact(lone: ForkedCluster, t
 
     def drill(*options: str) -> tuple[int, str]:
         before = snapshot(target)
-        done = forked.run(["drill", "restore-backup", "--from", str(target), "--passphrase-file", str(phrase),
-                           "--report-dir", str(tmp_path / "reports"), *options],
-                          timeout=180, env={**os.environ, "TMPDIR": str(scratch)})
-        assert snapshot(target) == before and not list(scratch.iterdir()) and not done.stderr
-        return done.returncode, done.stdout.decode()
+        monkeypatch.setattr(sys, "argv", [
+            "raftmft", "drill", "restore-backup", "--from", str(target), "--passphrase-file", str(phrase),
+            "--report-dir", str(tmp_path / "reports"), *options])
+        with pytest.raises(SystemExit) as ended:
+            main()
+        output, errors = capfd.readouterr()
+        assert snapshot(target) == before and not list(scratch.iterdir()) and not errors
+        return ended.value.code, output
 
     target.mkdir()
     phrase.touch(0o600)
