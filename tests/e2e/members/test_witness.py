@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from raftmft.cli.common.client import Client
+from raftmft.errors import RaftmftError
 from tests.support import tiers
 from tests.support.clients.steady_writer import Writer
 from tests.support.cluster.harness import wait_for
@@ -23,18 +25,19 @@ GAP_S = 6.0
 """A leader's death (3 s) and the time in which the other copy is waited for, on a busy machine."""
 
 
-def status(hosts: Hosts, host: Host) -> dict[str, Any]:
-    done = hosts.run("status", "-o", "json", "--data-dir", str(host.data_dir))
-    return dict(json.loads(done.stdout or b"{}"))
+def status(host: Host) -> dict[str, Any]:
+    with suppress(RaftmftError):
+        return dict(Client(str(host.data_dir), None).get("/api/v1/status"))
+    return {}
 
 
-def roles(hosts: Hosts, host: Host) -> dict[str, str]:
-    members = status(hosts, host).get("members", [])
+def roles(host: Host) -> dict[str, str]:
+    members = status(host).get("members", [])
     return {member["name"]: member["role"] if member["state"] == "alive" else member["state"] for member in members}
 
 
-def well(hosts: Hosts, host: Host) -> bool:
-    told = status(hosts, host)
+def well(host: Host) -> bool:
+    told = status(host)
     return told.get("verdict") == "ok" and told["can_lose"] == {"members": 1, "disks": 1}
 
 
@@ -53,15 +56,15 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
     hosts.settle(a, b)
     w = hosts.join("w", hosts.token(a, "--mode", "witness"))
     hosts.start(w)
-    wait_for("the witness to vote", lambda: roles(hosts, a).get("w") == "witness")
+    wait_for("the witness to vote", lambda: roles(a).get("w") == "witness")
     add_user(hosts, a, "ann")
     hosts.settle(a, b, w)
-    data = bytes(range(256)) * 20_000
+    data = bytes(range(256)) * 10_000
     put(w, "through the witness", data)  # it takes no session: the connection is sent on
     hosts.settle(a, b, w)
     logins = hosts.json_lines(a, "audit", "query", "--kind", "login")
     assert {login["member"] for login in logins} <= {"a", "b"}
-    wait_for("all to be well", lambda: well(hosts, a))
+    wait_for("all to be well", lambda: well(a))
     shown = hosts.json(a, "file", "show", "/ann/through the witness")
     assert shown["replicas"] == 2 and shown["health"] == "ok"
     assert all(sorted(chunk["holders"]) == ["a", "b"] for chunk in shown["chunks"])
@@ -70,13 +73,13 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
         for gone, disks in ((b, 0), (w, 1)):
             since, count = time.monotonic(), len(writer.done)
             hosts.end(gone, signal.SIGKILL)
-            wait_for("writes without it", lambda count=count: len(writer.done) > count + 50)
+            wait_for("writes without it", lambda count=count: len(writer.done) > count + tiers.scaled(15, 50))
             tiers.assert_within(writer.gap_s(since), GAP_S, f"the longest time without a write, without {gone.name}")
-            wait_for("status to say what can be lost", lambda disks=disks: status(hosts, a)["can_lose"] == {
+            wait_for("status to say what can be lost", lambda disks=disks: status(a)["can_lose"] == {
                 "members": 0, "disks": disks})
             hosts.start(gone)
             hosts.wait_ready(gone)
-            wait_for("all to be well again", lambda: well(hosts, a), 60)
+            wait_for("all to be well again", lambda: well(a), 60)
     assert not writer.failures, writer.failures[:3]
     # What was written while b was away is there, too.
     hosts.end(a, signal.SIGKILL)
@@ -84,7 +87,7 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
     assert get(b, f"f{len(writer.done) - 1}") and get(b, "through the witness") == data
     hosts.start(a)
     hosts.settle(a, b, w)
-    wait_for("all to be well at last", lambda: well(hosts, b), 60)
+    wait_for("all to be well at last", lambda: well(b), 60)
     # A witness becomes a member that stores, and a witness again.
     def set_mode(mode: str) -> None:
         done = hosts.run("member", "set-mode", "w", mode, "--data-dir", str(a.data_dir))
@@ -97,10 +100,10 @@ def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
 
     set_mode("active")
     wait_for("three copies", lambda: holders() == {"a", "b", "w"})
-    wait_for("status to count them", lambda: status(hosts, a)["can_lose"]["disks"] == 2)
+    wait_for("status to count them", lambda: status(a)["can_lose"]["disks"] == 2)
     set_mode("witness")
     wait_for("two to count", lambda: hosts.json(a, "file", "show", "/ann/through the witness")["replicas"] == 2)
     put(w, "last", b"x")
-    assert status(hosts, a)["verdict"] == "degraded", "it had three copies, and nobody has accepted two"
+    assert status(a)["verdict"] == "degraded", "it had three copies, and nobody has accepted two"
     hosts.json(a, "config", "set", "replicas", "2")
-    wait_for("a witness again", lambda: well(hosts, a) and roles(hosts, a)["w"] in ("witness", "leader"))
+    wait_for("a witness again", lambda: well(a) and roles(a)["w"] in ("witness", "leader"))

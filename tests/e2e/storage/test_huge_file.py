@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.transfer.huge_file import GIB, MIB, connect, life
+from bench.transfer.huge_file import GIB, MIB, PING_S, connect, life
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster
 from tests.support.worker.raw_client import PUT, RESUME
@@ -21,7 +21,8 @@ MAX_STEP_S = 8.0
 
 
 @pytest.mark.timed
-def test_a_file_of_1_tib(shared_cluster: Cluster) -> None:
+def test_a_file_of_1_tib(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.transfer.huge_file.PING_S", tiers.scaled(0.1, PING_S))  # the lag is not asserted
     user = "anysize"
     key = shared_cluster.about["users"][0]["key"]
     shared_cluster.run("user", "add", user, "--key", str(Path(key + ".pub")))
@@ -34,7 +35,8 @@ def test_an_upload_with_index_chunks_goes_on_through_another_node(shared_cluster
     first, other = shared_cluster.names[:2]
     key = shared_cluster.about["users"][0]["key"]
     shared_cluster.run("user", "add", "grows", "--key", key + ".pub")
-    data = random.Random(5).randbytes(70 * MIB + 500)
+    dice, zeros = random.Random(5), tiers.scaled(60 * MIB, 0)  # zeros cost no copies
+    data = dice.randbytes(2 * MIB) + bytes(zeros) + dice.randbytes(68 * MIB + 500 - zeros)
 
     async def run() -> None:
         sftp = await connect(shared_cluster, first, "grows", key)

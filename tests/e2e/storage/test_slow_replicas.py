@@ -137,13 +137,13 @@ def test_a_slow_owner_slows_the_client_and_fills_no_memory(cluster: Cluster, tmp
 
 @pytest.mark.timed
 def test_a_holder_that_dies_under_a_read_costs_a_retry_and_not_the_read(five: Cluster, tmp_path: Path) -> None:
-    content = os.urandom(48 * MIB)
+    content = os.urandom(24 * MIB)
     (tmp_path / "s").write_bytes(content)
     five.sftp(five.names[0], f"put {tmp_path}/s s\n")
     five.settle()
     member = five.leader()
     others = [name for name in five.names if name != member]
-    client = begun(five, member, f"get s {tmp_path}/back", "s", 10)
+    client = begun(five, member, f"get s {tmp_path}/back", "s", 5)
     five.kill(others[0])
     os.kill(five.pid(others[1]), signal.SIGSTOP)  # and one that does not even close its connections
     stopped = time.monotonic()

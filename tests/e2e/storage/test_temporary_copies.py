@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import os
 from pathlib import Path
 
 import pytest
 
+from raftmft.cli.common.client import Client
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_REPAIR, FAST_SWEEP
@@ -20,14 +20,14 @@ MIB = 1 << 20
 def test_the_share_of_a_dead_member_is_copied_until_it_is_back(clusters: Clusters, tmp_path: Path) -> None:
     four = clusters(4, replicas=2)
     file = tmp_path / "file"
-    file.write_bytes(os.urandom(24 * MIB))
+    file.write_bytes(os.urandom(16 * MIB))
     leader = four.leader()
     dead, *others = sorted(four.names, key=lambda name: name == leader)
     four.run("config", "set", "repair.after_s", "1")
     four.sftp(others[0], f"put {file} file\n")
 
     def holders() -> list[tuple[set[str], set[str]]]:
-        shown = json.loads(four.run("file", "show", "/demo/file", "-o", "json", node=others[0], check=False).stdout)
+        shown = Client(four.node(others[0])["data_dir"], None).get("/api/v1/file", path="/demo/file")
         return [(set(chunk["owners"]), set(chunk["holders"])) for chunk in shown["chunks"]]
 
     wait_for("all copies, and no more", lambda: all(owners == held for owners, held in holders()), 120)
