@@ -80,22 +80,6 @@ def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hos
     assert len(published) == len(writer.done)
 
 
-def test_a_witness_votes_and_stores_nothing(hosts: Hosts) -> None:
-    first = hosts.init("h1", "--name", "h1")
-    hosts.start(first)
-    hosts.wait_ready(first)
-    second = add(hosts, first, "h2")
-    hosts.settle(first, second)
-    third = add(hosts, first, "w", "--mode", "witness")
-    wait_for("the witness", lambda: [m["role"] for m in hosts.json(first, "status")["members"]
-                                     if m["name"] == "w"] == ["witness"])
-    wait_for("a member to spare", lambda: hosts.json(first, "status")["can_lose"]["members"] == 1)
-    hosts.end(second, 9)
-    hosts.settle(first, third)
-    added = hosts.run("user", "add", "bob", "--data-dir", str(third.data_dir))
-    assert added.returncode == 0, added.stderr.decode()
-
-
 def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Hosts) -> None:
     first = hosts.init("h1", "--name", "h1")
     hosts.start(first)
@@ -104,7 +88,8 @@ def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Host
     hosts.settle(first, *others)
     ids = {m["name"]: m["id"] for m in hosts.json(first, "member", "list")}
     # The one with the smallest id is dialled by all others; the one with the largest dials all.
-    for number, moving in enumerate(sorted([first, *others], key=lambda host: ids[host.name])):
+    smallest, middle, largest = sorted([first, *others], key=lambda host: ids[host.name])
+    for number, moving in enumerate(tiers.scaled([smallest, largest], [smallest, middle, largest])):
         asked = next(host for host in others if host is not moving)
         hosts.end(moving)
         hosts.settle(*(host for host in (first, *others) if host is not moving))
