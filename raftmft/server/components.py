@@ -361,7 +361,7 @@ class Components:
         self.duties: LeaderDuties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
         self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer, self.view.states,
-                                 self.features.get(BackupFeature).restoring.lacks_share, self.duties.nominate)
+                                 self.features.get(BackupFeature).lacks_share, self.duties.nominate)
         self.confirmation = Confirmation(
             self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
             lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import nullcontext
 from typing import Any
 
-from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pause import Pause
 from raftmft.features.audit import document
 from raftmft.features.audit.api import AuditApi, OpenPackFilter
 from raftmft.features.audit.evidence_api import EvidenceApi
@@ -20,7 +18,6 @@ from raftmft.features.audit.syslog import Sender
 from raftmft.features.base import Feature, Node
 from raftmft.node.api.attention import Entry, clipped_error, count_of
 from raftmft.node.api.operations import Operation
-from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import SECRETS, Export, Section
 from raftmft.node.runtime.tasks import Task
 
@@ -38,6 +35,7 @@ class AuditFeature(Feature):
     exported_tables = ("syslog",)
     gauges = GAUGES
     plan = staticmethod(document.plan_all)
+    preview_resume = staticmethod(add_resumed_work)
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -73,7 +71,3 @@ class AuditFeature(Feature):
             yield f"the client certificate and key for syslog: for another cluster, provide {SECRETS}/syslog"
         if export.stored.settings.get("sealed_audit_key", b""):
             yield "the key that signs audit checkpoints: another cluster generates its own"
-
-    @staticmethod
-    async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
-        add_resumed_work(impact, machine, pause)

@@ -36,7 +36,7 @@ def add_due(impact: Impact, view: StateView, period_s: int, now_ms: int) -> None
                             f"{duration_text(period_s)} once there is no legal hold.")
 
 
-def add_resumed_work(impact: Impact, machine: Machine, pause: Pause) -> None:
+async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
     """Adds what happens to the audit log when the pause after a restore ends."""
     if (receiver := machine.audit_archive.receiver()) is not None:
         impact.warnings.append(

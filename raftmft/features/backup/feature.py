@@ -22,8 +22,10 @@ from raftmft.features.backup.checks import backup_findings, pause_findings
 from raftmft.features.backup.health import describe_targets, has_good_backup
 from raftmft.features.backup.key_export import key_export_status
 from raftmft.features.backup.restore.api import RestoreApi
+from raftmft.features.backup.restore.copier import Copier
+from raftmft.features.backup.restore.read_ahead import ReadAhead
+from raftmft.features.backup.restore.service import RestoreService
 from raftmft.features.backup.restore.source import BackupSource
-from raftmft.features.backup.restore.wiring import Restoring
 from raftmft.features.backup.run import RunServices
 from raftmft.features.backup.service import BackupService
 from raftmft.features.backup.sources.api import RecreationApi
@@ -40,6 +42,7 @@ from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.chunks.references import files_of
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission
 from raftmft.node.runtime.tasks import Task
@@ -72,7 +75,7 @@ class StorageNode(Node, Protocol):
 
 
 class BackupFeature(Feature):
-    """`restoring` copies the content of a restored cluster from its backup."""
+    """The `restore-` tasks copy the content of a restored cluster from its backup, and are idle otherwise."""
 
     omissions = (Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
                           "add them with raftmft backup target add, which needs their passphrases", FULL_BACKUPS),)
@@ -88,9 +91,11 @@ class BackupFeature(Feature):
         self._service = BackupService(node, RunServices(node.me, machine, epoch, node.driver, view, node.keys,
                                                         node.in_use, uploader, node.snapshotter, node.checkpointer),
                                       access)
-        self.restoring = Restoring(node.me, node.state, epoch, node.links, view, node.restore_source, node.storage,
-                                   node.space, node.fetcher, node.repair_mark, access, node.vault, node.logged.is_here,
-                                   node.copies_on_any, node.repairer.check_all)
+        self._copier = Copier(node.me, node.state, view, node.restore_source, node.storage, node.fetcher,
+                              node.repair_mark, is_here=node.logged.is_here, copies=node.copies_on_any,
+                              has_space=node.space.has_space, recheck=node.repairer.check_all)
+        self._restore = RestoreService(node.me, node.state, epoch, node.links, view, node.restore_source, self._copier,
+                                       node.space.takes, lambda ids: files_of(ids, node.state, node.fetcher.read))
         sources = BackupSources(machine, access, ChunkImport(
             node.me, machine, epoch, node.fetcher, node.coverage, node.in_use, node.locator,
             lambda: [member.id for member in view.members() if view.alive(member.id)], node.vault.content_keys))
@@ -98,7 +103,14 @@ class BackupFeature(Feature):
         self._recreation = Recreation(node.state, epoch, node.vault, sources.open_tree)
 
     def tasks(self) -> list[Task]:
-        return [*self._service.tasks(), *self.restoring.tasks()]
+        node, source = self._node, self._node.restore_source
+        return [*self._service.tasks(), Task("restore-source", lambda: source.run(self._service.access, node.vault)),
+                Task("restore-copy", self._copier.run), Task("restore-progress", self._restore.run),
+                Task("restore-read-ahead", ReadAhead(node.fetcher, node.logged.is_here, lambda: source.is_active).run)]
+
+    def lacks_share(self) -> bool:
+        """Returns whether this member is still copying its share of a restored cluster's content."""
+        return self._node.restore_source.is_active and not self._copier.share.is_done
 
     def operations(self) -> list[Operation]:
         node = self._node
@@ -111,7 +123,7 @@ class BackupFeature(Feature):
     def extend_status(self, status: dict[str, Any], now_ms: int) -> None:
         status["backups"] = describe_targets(self._machine, now_ms)
         status["key_export"] = key_export_status(self._machine.settings, has_good_backup(self._machine))
-        status |= self.restoring.describe()
+        status |= self._restore.describe()
         if status["restore"]:
             status["reasons"].append(status["restore"]["text"])
             status["can_lose"]["disks"] = 0  # without the backup
