@@ -197,13 +197,15 @@ def test_users(hosts: Hosts) -> None:
     run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}),
             "docs/accounts/users.md")
     hosts.run("a", "echo secret > secret.txt")
-    run_all(hosts.terminal("a"), "docs/accounts/web-accounts.md")
+    for page in ("web-accounts", "links", "limits"):
+        run_all(hosts.terminal("a"), f"docs/accounts/{page}.md")
 
 
-@pytest.mark.parametrize("page", [f"docs/{name}.md" for name in (
-    "accounts/sharing", "recovery/retention", "accounts/limits", "automation/rules", "operations/configuration")])
-def test_partners(hosts: Hosts, page: str) -> None:
-    run_all(hosts.terminal("a"), page)
+def test_partners(hosts: Hosts) -> None:
+    hosts.run("a", "raftmft group add carriers; echo secret > secret.txt")
+    for page in ("accounts/sharing", "accounts/import", "recovery/retention", "automation/rules",
+                 "operations/configuration", "operations/panel"):
+        run_all(hosts.terminal("a"), f"docs/{page}.md")
 
 
 def test_evidence(hosts: Hosts) -> None:
@@ -255,22 +257,10 @@ def interrupt_an_upload(hosts: Hosts) -> None:
             os.killpg(client.pid, signal.SIGKILL)
 
 
-def test_import(hosts: Hosts) -> None:
-    hosts.run("a", "raftmft group add carriers")
-    run_all(hosts.terminal("a"), "docs/accounts/import.md")
-
-
-def test_panel(hosts: Hosts) -> None:
-    hosts.run("a", "echo secret > secret.txt")
-    run_all(hosts.terminal("a"), "docs/operations/panel.md")
-
-
-def test_upgrade(members: Members) -> None:
-    run_all(members("abc").terminal("b"), "docs/operations/upgrade.md")
-
-
-def test_availability(members: Members) -> None:
+def test_upgrade_and_availability(members: Members) -> None:
     hosts = members("abc")
+    run_all(hosts.terminal("b"), "docs/operations/upgrade.md")
+    hosts.settle()
     wait_for("all to serve", lambda: "go to a, b, c" in hosts.run("a", "raftmft status || true"))
     run_all(hosts.terminal("a"), "docs/operations/availability.md")
 
