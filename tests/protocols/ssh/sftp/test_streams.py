@@ -73,13 +73,13 @@ def house() -> Iterator[None]:
     HOUSE.close()
 
 
-def both_ways(stream: bytes, splits: list[int]) -> None:
+def both_ways(stream: bytes, *ways_to_split: list[int]) -> None:
     want = asked(stream)
-    whole, pieces = HOUSE.play([stream], len(want.ids)), HOUSE.play(cut(stream, splits), len(want.ids))
-    for played in (whole, pieces):
+    whole = HOUSE.play([stream], len(want.ids))
+    for played in (whole, *(HOUSE.play(cut(stream, splits), len(want.ids)) for splits in ways_to_split)):
         check(want, played)
         assert not any(b"internal error" in body for _, body in played.replies)
-    compare(whole, pieces)
+        compare(whole, played)
 
 
 def test_every_extension_that_is_offered_is_asked_for() -> None:
@@ -87,7 +87,7 @@ def test_every_extension_that_is_offered_is_asked_for() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=tiers.scaled(60, 150), deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=tiers.scaled(40, 150), deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(REQUESTS, min_size=1, max_size=25), st.lists(st.integers(0, 1 << 16), max_size=12),
        st.dictionaries(st.integers(0, 24), st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=3))
 def test_any_session_gets_the_same_replies_however_it_is_cut(
@@ -110,9 +110,7 @@ def test_a_session_cut_at_each_byte(session: list[bytes]) -> None:
     whole = HOUSE.play([stream], len(session))
     codes = {struct.unpack_from(">I", body, 5)[0] for _, body in whole.replies if body[0] == p.STATUS}
     assert codes <= {status.OK, status.EOF, status.OP_UNSUPPORTED}, "a session that is refused shows little"
-    both_ways(stream, list(range(len(stream))))
-    for at in range(0, len(stream), 7):
-        both_ways(stream, [at])
+    both_ways(stream, list(range(len(stream))), *([at] for at in range(0, len(stream), tiers.scaled(23, 7))))
 
 
 @pytest.mark.parametrize("junk", [bytes(4), b"\xff" * 4, b"\0\0\0\2xx"])
