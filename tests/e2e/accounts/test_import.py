@@ -50,20 +50,20 @@ def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: 
     assert imported(cluster, stranger, "--dry-run")["disabled"] == ["imp-other"], "its folder may be a namesake"
 
 
-def test_one_weak_password_keeps_the_whole_table_out(cluster: Cluster, tmp_path: Path) -> None:
+def test_one_weak_password_keeps_the_whole_table_out(lone: Cluster, tmp_path: Path) -> None:
     table = write(tmp_path / "t.csv", f"User;Password\nimp-1;{PASSWORD}\nimp-2;{SECRET}\n".encode("cp1252"))
-    cluster.run("config", "set", "password.min_length", "10")
-    refused = cluster.run("user", "import", str(table), check=False)
+    lone.run("config", "set", "password.min_length", "10")
+    refused = lone.run("user", "import", str(table), check=False)
     assert "t.csv, line 3: a password must have at least 10" in without_secrets(refused.stderr.decode())
-    assert refused.returncode != 0 and not ours(cluster)
-    cluster.run("config", "set", "password.min_length", "")
-    assert cluster.run("user", "import", str(table)).stdout.endswith(b"2 users added\n")
+    assert refused.returncode != 0 and not ours(lone)
+    lone.run("config", "set", "password.min_length", "")
+    assert lone.run("user", "import", str(table)).stdout.endswith(b"2 users added\n")
     again = write(table, "user,password\nimp-1,another one\n")
-    assert cluster.run("user", "import", str(again)).stdout.endswith(b"0 users added; 1 already present\n")
-    assert cluster.sftp_with_password(cluster.names[1], "pwd\n", PASSWORD, "imp-1").returncode == 0
+    assert lone.run("user", "import", str(again)).stdout.endswith(b"0 users added; 1 already present\n")
+    assert lone.sftp_with_password(lone.names[0], "pwd\n", PASSWORD, "imp-1").returncode == 0
 
 
-def test_partners_get_only_their_own_subdirectory(cluster: Cluster, tmp_path: Path) -> None:
+def test_partners_get_only_their_own_subdirectory(lone: Cluster, tmp_path: Path) -> None:
     private, public = make_ssh_key()
     key = write(tmp_path / "key", private)
     key.chmod(0o600)
@@ -73,15 +73,15 @@ def test_partners_get_only_their_own_subdirectory(cluster: Cluster, tmp_path: Pa
     users = [{"username": name, "status": 1, "public_keys": [public], "permissions": {"/": ["*"]},
               "groups": [{"name": "imp-partners", "type": 2}]} for name in ("imp-a", "imp-b")]
     dump = {"users": users, "folders": [folder], "groups": [{"name": "imp-partners", "virtual_folders": mounts}]}
-    assert imported(cluster, write(tmp_path / "dump", json.dumps(dump)))["disabled"] == []
+    assert imported(lone, write(tmp_path / "dump", json.dumps(dump)))["disabled"] == []
 
     def succeeds(user: str, command: str) -> bool:
-        return cluster.sftp(cluster.names[0], f"{command}\n", user=user, key=str(key), check=False).returncode == 0
+        return lone.sftp(lone.names[0], f"{command}\n", user=user, key=str(key), check=False).returncode == 0
 
     assert succeeds("imp-a", f"put {key} /data/prices")
-    assert b"prices" in cluster.run("file", "list", "/:imp-tenants/imp-a").stdout
+    assert b"prices" in lone.run("file", "list", "/:imp-tenants/imp-a").stdout
     for path in ("/data/prices", "/data/imp-a/prices", "/new/imp-a/prices"):
         assert not succeeds("imp-b", f"get {path} {tmp_path}/copy")
 
     table = write(tmp_path / "t.csv", "user,groups\nimp-c,IMP-Partners\n")
-    assert imported(cluster, table)["changes"] == ["add user imp-c: groups imp-partners"]
+    assert imported(lone, table)["changes"] == ["add user imp-c: groups imp-partners"]

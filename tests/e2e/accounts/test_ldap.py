@@ -75,11 +75,12 @@ def test_expiry_ends_a_session_and_a_lockout_does_not(lone: Cluster, tmp_path: P
         assert [client.returncode == 0 for client in clients.values()] == [True, False]
 
 
-def test_keys_offered_before_a_password_that_nobody_can_judge_are_no_guess(cluster: Cluster, slapd: Slapd) -> None:
-    cluster.run("directory", "set", "corp", "--bind-dn", "", "--bind-pattern", f"uid={{user}},{PEOPLE}")
-    cluster.settle()
-    slapd.stop()
-    cluster.sftp_with_password(cluster.names[0], "", "right", "dirk", "-i", cluster.about["users"][0]["key"],
-                               "-oIdentitiesOnly=yes", "-oPreferredAuthentications=publickey,keyboard-interactive")
-    records = wait_for("the refusal", lambda: cluster.audit("--user", "dirk"))
+def test_keys_offered_before_a_password_that_nobody_can_judge_are_no_guess(lone: Cluster, tmp_path: Path) -> None:
+    with Slapd(tmp_path) as slapd:
+        slapd.add_to(lone, "corp")
+        lone.run("directory", "set", "corp", "--bind-dn", "", "--bind-pattern", f"uid={{user}},{PEOPLE}")
+        lone.settle()
+    lone.sftp_with_password(lone.names[0], "", "right", "dirk", "-i", lone.about["users"][0]["key"],
+                            "-oIdentitiesOnly=yes", "-oPreferredAuthentications=publickey,keyboard-interactive")
+    records = wait_for("the refusal", lambda: lone.audit("--user", "dirk"))
     assert [record["outcome"] for record in records] == ["no answer"]

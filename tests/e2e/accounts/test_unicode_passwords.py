@@ -9,6 +9,7 @@ from pathlib import Path
 import paramiko
 import pytest
 
+from tests.support import tiers
 from tests.support.cluster.harness import Cluster
 
 APART = "cafe\u0301"
@@ -48,9 +49,10 @@ def test_unicode_passwords_work_by_each_method_and_client(shared_cluster: Cluste
     for number, (as_set, as_sent) in enumerate(PASSWORDS.items()):
         user = f"odd{number}"
         shared_cluster.run("user", "add", user, "--password-stdin", input=f"{as_set}\n".encode())
-        for method in METHODS:
-            assert openssh(shared_cluster, "n2", user, as_sent, method, tmp_path) == 0, (as_set, method)
-            by_paramiko(shared_cluster, "n3", user, as_sent, method)
+        pairs = [METHODS, METHODS[::-1]]
+        for of_openssh, of_paramiko in tiers.scaled([pairs[number % 2]], pairs):
+            assert openssh(shared_cluster, "n2", user, as_sent, of_openssh, tmp_path) == 0, (as_set, of_openssh)
+            by_paramiko(shared_cluster, "n3", user, as_sent, of_paramiko)
     assert openssh(shared_cluster, "n1", "odd1", "qm2x", "password", tmp_path) == 255, "another password"
 
 
