@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import requests
 import schemathesis
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
@@ -30,7 +31,10 @@ from tests.support.cluster.fixtures import Clusters
 EXAMPLES = tiers.scaled(2, 30)
 """For each route, right and wrong."""
 CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance,
-          negative_data_rejection, unsupported_method, ignored_auth]
+          negative_data_rejection, unsupported_method, *tiers.scaled([], [ignored_auth])]
+"""In the suite, tests/panel/test_guards.py asks each route without credentials."""
+BODY_STRIDE = tiers.scaled(4, 1)
+"""In the suite, each route gets every fourth malformed body, and the routes take turns."""
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +49,14 @@ def api(module_clusters: Clusters) -> Iterator[Any]:
     assert cluster.status()["verdict"] == "ok"
 
 
-def test_no_request_is_answered_wrongly(api: Any) -> None:
+@pytest.fixture
+def session() -> Iterator[requests.Session]:
+    with requests.Session() as session:
+        session.trust_env = False  # else each request searches the environment for proxies
+        yield session
+
+
+def test_no_request_is_answered_wrongly(api: Any, session: requests.Session) -> None:
     schema, headers, _ = api
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():
@@ -60,7 +71,7 @@ def test_no_request_is_answered_wrongly(api: Any) -> None:
                       suppress_health_check=list(HealthCheck), database=None, phases=[Phase.explicit, Phase.generate])
             @given(cases)
             def ask(case: Any) -> None:
-                response = case.call(headers=headers, timeout=60)
+                response = case.call(session=session, headers=headers, timeout=60)
                 asked[response.status_code] += 1
                 case.validate_response(response, checks=CHECKS, headers=headers)
                 if response.status_code >= 400 and response.content:
@@ -82,8 +93,8 @@ def test_malformed_bodies_get_one_line_everywhere(api: Any) -> None:
     with_body = [(path, method) for path, methods in schema.raw_schema["paths"].items()
                  for method, told in methods.items() if "requestBody" in told]
     assert len(with_body) >= 5
-    for path, method in with_body:
-        for body in bodies:
+    for number, (path, method) in enumerate(with_body):
+        for body in bodies[number % BODY_STRIDE::BODY_STRIDE]:
             connection = http.client.HTTPConnection(host, int(port), timeout=60)
             try:
                 connection.request(method.upper(), path.replace("{", "").replace("}", ""), body, headers)

@@ -3,12 +3,30 @@
 from __future__ import annotations
 
 import json
+import os
+import subprocess
 from pathlib import Path
 
 from tests.support.cluster.harness import Cluster
 from tests.support.cluster.templates import ForkedCluster
+from tests.support.suite import forked
 
 WORDS = "bench", "--sessions", "4", "--sizes", "4k:8,3m:1", "--duration", "3s", "-o", "json"
+
+
+def bench(cluster: Cluster, *words: object) -> subprocess.CompletedProcess[bytes]:
+    """Runs the command as a fork, for the cases in which it measures nothing."""
+    env = {**os.environ, "RAFTMFT_DATA_DIR": cluster.node("n1")["data_dir"]}
+    with forked.popen([*forked.RAFTMFT, "bench", *words], env=env, stdout=subprocess.PIPE,
+                      stderr=subprocess.PIPE) as process:
+        output = process.communicate()
+    return subprocess.CompletedProcess(words, process.returncode, *output)
+
+
+def compared(cluster: Cluster, *words: object) -> bytes:
+    done = bench(cluster, "--compare", *words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 def names(cluster: Cluster) -> bytes:
@@ -41,13 +59,13 @@ def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster
         assert found["busiest_process"]["cpu_ms_per_file"] > 0 and found["bottleneck"]["kind"] != "unknown"
     assert names(cluster) == before
     assert accounts(cluster) == users
-    rows = json.loads(cluster.run("bench", "--compare", *map(str, results), "-o", "json").stdout)
+    rows = json.loads(compared(cluster, *results, "-o", "json"))
     assert rows[0]["name"] == "MB/s up" and rows[0]["ratio"] == round(rows[0]["b"] / rows[0]["a"], 2)
-    assert b"B/A" in cluster.run("bench", "--compare", *map(str, results)).stdout
+    assert b"B/A" in compared(cluster, *results)
     assert "busiest process, CPU ms/file" in [row["name"] for row in rows]
     added = ("usage", "busiest_process", "bottleneck", "unfinished", "sessions_at_start")
     results[0].write_text(json.dumps({key: value for key, value in found.items() if key not in added}))
-    assert b"uploads/s" in cluster.run("bench", "--compare", *map(str, results)).stdout, "a result of version 0.2.0"
+    assert b"uploads/s" in compared(cluster, *results), "a result of version 0.2.0"
 
 
 def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None:
@@ -68,5 +86,5 @@ def test_what_cannot_be_measured_gets_one_line(lone: Cluster, tmp_path: Path) ->
                         ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is not a result of raftmft bench",
                         ("--sizes", "4k:x"): b"is not a valid weight",
                         ("--cipher", "rot13"): b"rot13"}.items():
-        done = lone.run("bench", *words, check=False)
+        done = bench(lone, *words)
         assert done.returncode in (1, 2) and said in done.stderr and done.stderr.count(b"\n") == 1, done.stderr
