@@ -3,18 +3,27 @@ tests/support/cluster/fixtures.py.
 """
 
 import asyncio
+from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.support.browser.people import CHROMIUM, PATIENCE_MS, Person, chromium
+from tests.support.browser.steps import visit
 
 expect.set_options(timeout=PATIENCE_MS)
 
 
+def shared_by(request):
+    return request.getfixturevalue("shared_tab") if "shared_tab" in request.fixturenames else None
+
+
 @pytest.fixture
 def cluster(request, clusters):
-    """Three nodes for this test alone, or one if the test is marked with `steps.ONE_NODE`."""
+    """Three nodes for this test alone, unless it is marked with `steps.ONE_NODE` or `steps.SHARED_TAB`."""
+    if shared := shared_by(request):
+        return shared.cluster
     return clusters(getattr(request, "param", 3))
 
 
@@ -47,23 +56,45 @@ def browser(parked_browser):
         asyncio._set_running_loop(None)
 
 
-@pytest.fixture
-def stranger(browser, cluster):
-    """A tab in India, whose offset is no whole hour. A script that fails, or breaks the policy, fails the test."""
-    troubles = []
+@contextmanager
+def panel_tab(browser, cluster):
+    """A tab in India, whose offset is no whole hour, and the list of its script errors and violations of the policy."""
+    errors = []
     with browser.new_context(base_url=cluster.node("n1")["admin"], timezone_id="Asia/Kolkata", locale="en-GB",
                              viewport={"width": 1280, "height": 800}) as context:
         context.set_default_timeout(PATIENCE_MS)
         page = context.new_page()
-        page.on("pageerror", lambda error: troubles.append(error.stack))
-        page.on("console", lambda line: "Content Security" in line.text and troubles.append(line.text))
-        yield page
-    assert not troubles
+        page.on("pageerror", lambda error: errors.append(error.stack))
+        page.on("console", lambda line: "Content Security" in line.text and errors.append(line.text))
+        yield page, errors
+
+
+@pytest.fixture(scope="module")
+def shared_tab(browser, module_clusters):
+    """One node, administrator and tab for the module, because loading the panel takes seconds of CPU time."""
+    cluster = module_clusters(1)
+    with panel_tab(browser, cluster) as (page, errors):
+        yield SimpleNamespace(cluster=cluster, ann=Person(cluster, "ann").enrolled(), page=page, errors=errors)
 
 
 @pytest.fixture
-def ann(cluster):
-    return Person(cluster, "ann").enrolled()
+def stranger(request, browser, cluster):
+    """A tab. A script that fails, or breaks the policy, fails the test."""
+    if shared := shared_by(request):
+        errors = shared.errors
+        errors.clear()
+        yield shared.page
+        shared.page.keyboard.press("Escape")  # closes any dialog
+        visit(shared.page, "documents")  # shows no data, so the next test loads all that it sees
+    else:
+        with panel_tab(browser, cluster) as (page, errors):
+            yield page
+    assert not errors
+
+
+@pytest.fixture
+def ann(request, cluster):
+    return shared.ann if (shared := shared_by(request)) else Person(cluster, "ann").enrolled()
 
 
 @pytest.fixture

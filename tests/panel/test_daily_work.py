@@ -15,7 +15,18 @@ from raftmft.core.audit.log import KINDS
 from raftmft.features.rules.model import Rule
 from tests.support.browser.people import PASSWORD, Person, invite
 from tests.support.browser.pictures import picture_busy_cluster, picture_user
-from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, tab_to, visit
+from tests.support.browser.steps import (
+    FAST_STATUS,
+    MAKES_PICTURES,
+    ONE_NODE,
+    SHARED_TAB,
+    begin,
+    client,
+    do,
+    row,
+    tab_to,
+    visit,
+)
 from tests.support.cluster.harness import wait_for
 from tests.support.command_line import LEAVES
 from tests.support.core.machine_world import key_line
@@ -69,60 +80,7 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     expect(page.get_by_text("You have been signed out.")).to_be_visible()
 
 
-def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
-    key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
-    visit(page, "users")
-    dialog = begin(page, "Add user", {"Name": "acme", "Public keys": key, "Password": "sesame", "Quota": "lots"})
-    dialog.locator(".primary").click()
-    expect(dialog.get_by_role("alert")).to_contain_text("is not a size")
-    dialog.get_by_label("Quota").fill("1,5 GiB")
-    expect(dialog.locator("code")).to_have_text("raftmft user add acme --key FILE --password-stdin --quota '1,5 GiB'")
-    dialog.locator(".primary").click()
-    expect(row(page, "acme")).to_contain_text("1.5 GiB")
-    assert cluster.sftp_with_password("n2", "mkdir in\n", "sesame", "acme").returncode == 0
-    wait_for("its end", lambda: not told(cluster, "sessions", "list", "--user", "acme"))
-
-    with client(cluster, user="acme") as session:
-        (found,) = wait_for("the session", lambda: told(cluster, "sessions", "list", "--user", "acme"))
-        visit(page, "sessions")
-        page.get_by_label("User, address or member").fill("ACM")
-        page.keyboard.press("Enter")
-        expect(row(page, "")).to_have_text([re.compile(r"acme.*\+05:30")])
-        do(page, f"Disconnect: acme ({found['id']})")
-        expect(page.get_by_text("No matches")).to_be_visible()
-        expect(page.get_by_label("User, address or member")).to_have_value("ACM")
-        page.go_back()
-        expect(page.get_by_label("User, address or member")).to_have_value("")
-        session.communicate(b"mkdir late\n", timeout=60)
-        assert session.returncode
-
-    visit(page, "user?name=acme")
-    dialog = begin(page, "Remove user: acme", {"Type acme to confirm": "acm"})
-    expect(dialog).to_contain_text("cannot be undone")
-    expect(dialog.locator(".primary")).to_be_disabled()
-    page.keyboard.press("Escape")
-    do(page, "Remove user: acme", {"Type acme to confirm": "acme"})
-    assert cluster.sftp("n1", "ls\n", user="acme", check=False).returncode
-    assert {"user add acme", "user remove acme"} <= set(deeds(cluster))
-
-
-def test_a_member_is_drained_and_takes_part_again(page, cluster):
-    visit(page, "cluster")
-    do(page, "Drain: n2")
-    expect(page.get_by_text("n2 is drained and accepts no new sessions")).to_be_visible()
-    assert [member["mode"] for member in told(cluster, "member", "list")] == ["active", "draining", "active"]
-    do(page, "Undrain: n2")
-    expect(row(page, "n2")).to_contain_text("active")
-
-
-@ONE_NODE
-def test_the_host_is_checked(page):
-    visit(page, "cluster")
-    found = do(page, "Run diagnostics")
-    assert "checks passed" in found or " \N{EN DASH} " in found  # advice, where the machine is slow
-
-
-def test_files_their_copies_uploads_and_charts(page, cluster, ann, tmp_path):
+def test_files_their_copies_uploads_charts_and_a_drained_member(page, cluster, ann, tmp_path):
     (tmp_path / "may.csv").write_bytes(os.urandom(2_500_000))
     with open(tmp_path / "big.iso", "wb") as file:
         file.truncate(1 << 30)
@@ -152,8 +110,60 @@ def test_files_their_copies_uploads_and_charts(page, cluster, ann, tmp_path):
         picture_busy_cluster(page, cluster, ann)
         picture_user(page, ann)
 
+    visit(page, "cluster")
+    do(page, "Drain: n2")
+    expect(page.get_by_text("n2 is drained and accepts no new sessions")).to_be_visible()
+    assert [member["mode"] for member in told(cluster, "member", "list")] == ["active", "draining", "active"]
+    do(page, "Undrain: n2")
+    expect(row(page, "n2")).to_contain_text("active")
 
-@ONE_NODE
+
+@SHARED_TAB
+def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
+    key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
+    visit(page, "users")
+    dialog = begin(page, "Add user", {"Name": "acme", "Public keys": key, "Password": "sesame", "Quota": "lots"})
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("is not a size")
+    dialog.get_by_label("Quota").fill("1,5 GiB")
+    expect(dialog.locator("code")).to_have_text("raftmft user add acme --key FILE --password-stdin --quota '1,5 GiB'")
+    dialog.locator(".primary").click()
+    expect(row(page, "acme")).to_contain_text("1.5 GiB")
+    assert cluster.sftp_with_password("n1", "mkdir in\n", "sesame", "acme").returncode == 0
+    wait_for("its end", lambda: not told(cluster, "sessions", "list", "--user", "acme"))
+
+    with client(cluster, user="acme") as session:
+        (found,) = wait_for("the session", lambda: told(cluster, "sessions", "list", "--user", "acme"))
+        visit(page, "sessions")
+        page.get_by_label("User, address or member").fill("ACM")
+        page.keyboard.press("Enter")
+        expect(row(page, "")).to_have_text([re.compile(r"acme.*\+05:30")])
+        do(page, f"Disconnect: acme ({found['id']})")
+        expect(page.get_by_text("No matches")).to_be_visible()
+        expect(page.get_by_label("User, address or member")).to_have_value("ACM")
+        page.go_back()
+        expect(page.get_by_label("User, address or member")).to_have_value("")
+        session.communicate(b"mkdir late\n", timeout=60)
+        assert session.returncode
+
+    visit(page, "user?name=acme")
+    dialog = begin(page, "Remove user: acme", {"Type acme to confirm": "acm"})
+    expect(dialog).to_contain_text("cannot be undone")
+    expect(dialog.locator(".primary")).to_be_disabled()
+    page.keyboard.press("Escape")
+    do(page, "Remove user: acme", {"Type acme to confirm": "acme"})
+    assert cluster.sftp("n1", "ls\n", user="acme", check=False).returncode
+    assert {"user add acme", "user remove acme"} <= set(deeds(cluster))
+
+
+@SHARED_TAB
+def test_the_host_is_checked(page):
+    visit(page, "cluster")
+    found = do(page, "Run diagnostics")
+    assert "checks passed" in found or " \N{EN DASH} " in found  # advice, where the machine is slow
+
+
+@SHARED_TAB
 def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
     for place, link, check in (("backups", "Download backup", ("backup", "verify")),
                                ("audit", "Full log", ("audit", "verify", "--file"))):
@@ -165,7 +175,7 @@ def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
     assert "is intact" in do(page, "Verify log")
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_the_less_usual_actions(page, cluster):
     visit(page, "authorities")
     do(page, "Add CA", {"Name": "ca", "Public key": key_line(7)})
@@ -219,7 +229,7 @@ def test_the_less_usual_actions(page, cluster):
     assert do(page, "Recover cluster", {"Type dev to confirm": "dev"}).endswith("--i-accept-data-loss dev")
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_real_command(page, ann):
     visit(page, "cluster")
     actions = page.evaluate("""async () => {

@@ -159,16 +159,3 @@ def disable_a_selection(page, ann):
     page.get_by_role("dialog").locator(".primary").click()
     expect(page.locator(".badge[data-is=disabled]")).to_have_count(3)
     assert [rule["name"] for rule in ann.ask("GET", "/api/v1/rules").json["rules"] if rule["enabled"]] == ["orders"]
-
-
-@ONE_NODE
-def test_the_period_of_downloaded_files_is_edited_and_ends_without_a_policy(page, cluster, ann, tmp_path):
-    cluster.run("rule", "add", "collected", "--on", "download", "--do", "delete", "--restorable", "off")
-    visit(page, "rule?name=collected")
-    page.get_by_role("link", name="Edit").click()
-    expect(field := page.get_by_label("Restorable after a download")).to_have_value("off")
-    field.fill("1s")
-    save(page)
-    cluster.sftp("n1", f"put {__file__} a.txt\nget a.txt {tmp_path}\n")
-    wait_for("the purge", lambda: [one["outcome"].split()[0] for one in cluster.audit("--kind", "retention")]
-             == ["kept", "purged"])

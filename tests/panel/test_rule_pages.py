@@ -5,13 +5,14 @@ import re
 from playwright.sync_api import expect
 
 from tests.support.browser.accessibility import faults
-from tests.support.browser.steps import ONE_NODE, do, row, visit
+from tests.support.browser.steps import SHARED_TAB, do, row, visit
 from tests.support.cluster.harness import wait_for
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_a_failed_event_is_seen_and_dropped(page, cluster):
-    cluster.run("rule", "add", "r", "--on", "upload", "--do", "copy to=/:nowhere/", "--attempts", "1")
+    cluster.run("rule", "add", "r", "--on", "upload", "--names", "*ruled", "--do", "copy to=/:nowhere/",
+                "--attempts", "1")
     cluster.sftp("n1", f"put {__file__} '<b>ruled'\nrm '<b>ruled'\n")
     wait_for("it to fail", lambda: b"nowhere" in cluster.run("event", "list", "--failed").stdout)
     visit(page, "rules")
@@ -21,3 +22,17 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")
     do(page, "Drop all failed", {"Rule": "r"})
+
+
+@SHARED_TAB
+def test_the_period_of_downloaded_files_is_edited_and_ends_without_a_policy(page, cluster, tmp_path):
+    cluster.run("rule", "add", "collected", "--on", "download", "--do", "delete", "--restorable", "off")
+    visit(page, "rule?name=collected")
+    page.get_by_role("link", name="Edit").click()
+    expect(field := page.get_by_label("Restorable after a download")).to_have_value("off")
+    field.fill("1s")
+    page.get_by_role("button", name="Save rule").click()
+    expect(page.get_by_role("heading", name="Conditions")).to_be_visible()
+    cluster.sftp("n1", f"put {__file__} a.txt\nget a.txt {tmp_path}\n")
+    wait_for("the purge", lambda: [one["outcome"].split()[0] for one in cluster.audit("--kind", "retention")]
+             == ["kept", "purged"])

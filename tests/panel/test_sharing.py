@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from raftmft.core.options import ALWAYS_KEY
 from tests.support.browser.accessibility import faults
 from tests.support.browser.people import Person
-from tests.support.browser.steps import FAST_STATUS, ONE_NODE, begin, do, enter, row, visit
+from tests.support.browser.steps import FAST_STATUS, ONE_NODE, SHARED_TAB, begin, do, enter, row, visit
 from tests.support.cluster.harness import wait_for
 
 
@@ -63,6 +63,7 @@ def check_that_partials_are_shown(page, cluster, ann):
     expect(row(page, "/:inbox/big.iso")).to_have_count(0)
 
 
+@SHARED_TAB
 def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     team = "<img src=x> & #1"
     visit(page, "groups")
@@ -76,7 +77,7 @@ def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     do(page, "Grant to group: inbox", {"Group": team, "Rights": "none", "Path in folder": "closed"})
     do(page, f"Revoke: inbox/closed at /in for group {team}")
     expect(row(page, team)).to_have_text([re.compile("drop-box")])
-    cluster.sftp("n2", f"put {__file__} /in/may.csv\n")
+    cluster.sftp("n1", f"put {__file__} /in/may.csv\n")
     for name in ("Files", "may.csv", "Audit log"):
         page.get_by_role("main").get_by_role("link", name=name, exact=True).first.click()
     expect(row(page, "upload").first).to_contain_text("may.csv")
@@ -100,7 +101,7 @@ def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     assert ann.ask("GET", "/api/v1/folders/inbox").status == 404
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
     apply(ann, users={"edited": {"quota_bytes": 1537, "names": "*.csv", "max_files": 7, "read_only": True,
                                  "expires": "2099-01-01T23:59:59Z"}})
@@ -113,7 +114,7 @@ def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
     assert sent.value.ok and sent.value.request.post_data_json == {"read_only": False, "names": "", "max_files": 0}
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_a_document_is_applied_only_as_it_was_tried(page, cluster, ann):
     visit(page, "documents")
     dialog = begin(page, "Apply configuration", {"Document": "groups: ["})
@@ -151,13 +152,13 @@ def test_a_document_is_applied_only_as_it_was_tried(page, cluster, ann):
     expect(dialog.locator(".trial")).to_contain_text("Destructive effects")
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_a_directory_is_added_changed_and_tested(page, ann):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
         visit(page, "directories")
-        apply(ann, groups={"staff": {}}, folders={"inbox": {}})
+        apply(ann, groups={"staff": {}}, folders={"forms": {}})
         do(page, "Add directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
                                      "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
         page.get_by_role("link", name="corp").click()
@@ -173,7 +174,7 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
             enter(setting_row, "Setting", setting)
             enter(setting_row, label, value)
         dialog.get_by_role("button", name="Add setting").click()
-        for label, value in (("Setting", "grants"), ("Folder", "inbox"), ("Rights", "pick-up")):
+        for label, value in (("Setting", "grants"), ("Folder", "forms"), ("Rights", "pick-up")):
             enter(dialog.get_by_role("group", name="Account template, row 3"), label, value)
         assert not faults(page)
         dialog.locator(".primary").click()
@@ -182,7 +183,7 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
         begin(page, "Edit: corp", {"Note": "", "File limit": "6"}).locator(".primary").click()
         expect(dialog).to_have_count(0)
         expect(page.get_by_label("Account template", exact=True)).to_have_text(
-            'grants=[{"at": "/inbox", "folder": "inbox", "path": "/", "rights": "pick-up"}] groups=["staff"] '
+            'grants=[{"at": "/forms", "folder": "forms", "path": "/", "rights": "pick-up"}] groups=["staff"] '
             'max_files=6')
         assert ann.ask("GET", "/api/v1/directories/corp").json["group_map"] == ["staff=cn=staff,dc=example"]
         assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)

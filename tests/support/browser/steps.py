@@ -18,6 +18,8 @@ FAST_STATUS = {} if MAKES_PICTURES else {"server.panel.live.EVERY_S": 0.5, "serv
 """Timings for tests that wait for the live status or the charts. Pictures use the real timings."""
 ONE_NODE = pytest.mark.parametrize("cluster", [1], indirect=True, ids=["one node"])
 """For tests that involve no other member."""
+SHARED_TAB = pytest.mark.usefixtures("shared_tab")
+"""For tests that share one node and one tab with others in their file. They use their own names, and never sign out."""
 
 
 def visit(page: Page, place: str) -> None:
