@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol, TypeVar
 
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
-from raftmft.files.write.checkpoint import TICK_S, CheckpointTimings
 from raftmft.wire.worker.logins import Proof, Verdict
 from raftmft.wire.worker.message import Request
 
@@ -19,13 +18,9 @@ _Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
-class WorkerTimings:
-    """The intervals and time limits that a worker hands to its parts. Only tests use other values."""
+class ProtocolTimings:
+    """The time limits that a worker hands to its protocol servers. Only tests use other values."""
 
-    checkpoints: CheckpointTimings = field(default_factory=CheckpointTimings)
-    tick_s: float = TICK_S
-    load_every_s: float = 1.0
-    kill_limit_s: float = 4.5
     ssh_offer_wait_s: float = 0.1
     ssh_nearby_round_trip_s: float = 0.03
     https_idle_s: float = 30.0
@@ -73,7 +68,10 @@ class Host(Protocol):
     """Keeps track of connections, and gives them access to files."""
 
     memory: WorkerBudget
-    timings: WorkerTimings
+
+    @property
+    def timings(self) -> ProtocolTimings:
+        """The time limits for connections."""
 
     def connected(self, connection: ClientConnection) -> None:
         """Registers a new connection."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from raftmft.core.outcome import Code
@@ -24,9 +25,10 @@ from raftmft.files.session import FileServices, FileSession
 from raftmft.files.traffic import Traffic
 from raftmft.files.user_session import SessionFields, UserSession
 from raftmft.files.write.buffers import WorkerBudget
+from raftmft.files.write.checkpoint import TICK_S, CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Client, ClientConnection, WorkerTimings
+from raftmft.protocols.host import Client, ClientConnection, ProtocolTimings
 from raftmft.wire.worker.logins import ConnectionEnded, EndSession
 from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.uploads import PING_LIMIT_S
@@ -38,6 +40,16 @@ MAX_LOGGING_IN = 1024
 """Limits the connections that have not logged in. Further ones are closed, but the listener normally prevents that."""
 
 _Result = TypeVar("_Result")
+
+
+@dataclass(frozen=True, slots=True)
+class WorkerTimings(ProtocolTimings):
+    """Adds the intervals and time limits of the worker itself."""
+
+    checkpoints: CheckpointTimings = field(default_factory=CheckpointTimings)
+    tick_s: float = TICK_S
+    load_every_s: float = 1.0
+    kill_limit_s: float = 4.5
 
 
 class Connections:

@@ -40,7 +40,7 @@ from raftmft.files.read.serving import ChunkServer
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
-from raftmft.protocols.host import Client, WorkerTimings
+from raftmft.protocols.host import Client
 from raftmft.protocols.ssh.options import ServerOptions, server_options
 from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
@@ -64,7 +64,7 @@ from raftmft.wire.worker.relays import CutRelay
 from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
 from raftmft.wire.worker.uploads import PingClient, RevokeUpload
-from raftmft.worker.connections import Connections
+from raftmft.worker.connections import Connections, WorkerTimings
 from raftmft.worker.copy_receiver import CopyReceiver
 from raftmft.worker.copy_sender import CopySender
 from raftmft.worker.link import Link

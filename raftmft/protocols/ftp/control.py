@@ -15,7 +15,7 @@ from raftmft.protocols.ftp import limits
 from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.parser import Command, CommandParser, LineTooLong
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
-from raftmft.protocols.host import WorkerTimings
+from raftmft.protocols.host import ProtocolTimings
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, NotTls, TlsStream
 
 KEEPALIVE_PROBES = 3
@@ -39,7 +39,7 @@ class Control:
     """One control connection. Only one task at a time may wait in its methods, and those raise ConnectionLost."""
 
     def __init__(self, connection: socket.socket, stream: TlsStream, login_limit_s: float,
-                 timings: WorkerTimings) -> None:
+                 timings: ProtocolTimings) -> None:
         self._socket, self.stream, self._timings = connection, stream, timings
         self._parser = CommandParser()
         self._queued: deque[Command] = deque()
@@ -52,7 +52,7 @@ class Control:
 
     @classmethod
     async def open(cls, connection: socket.socket, login_limit_s: float, keepalive_s: float,
-                   context: ssl.SSLContext | None, timings: WorkerTimings) -> Control:
+                   context: ssl.SSLContext | None, timings: ProtocolTimings) -> Control:
         """Takes over an accepted socket. With a context, it uses implicit TLS. Raises OSError."""
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is None:  # some clients send ABOR as urgent data

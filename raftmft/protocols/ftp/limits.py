@@ -5,7 +5,7 @@ MAX_LINE_BYTES = 4096 + 256
 MAX_COMMANDS_BEFORE_LOGIN = 32
 MAX_PASSWORDS = 3
 MAX_IDLE_COMMANDS = 1000
-"""Limits consecutive commands that concern no file, such as NOOP, per `WorkerTimings.ftp_idle_commands_period_s`."""
+"""Limits consecutive commands that concern no file, such as NOOP, per `ProtocolTimings.ftp_idle_commands_period_s`."""
 MAX_QUEUED_COMMANDS = 64
 """Limits the commands that wait for the end of a transfer."""
 MAX_CLOSING = 8

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 import asyncssh
 from asyncssh.packet import SSHPacket
 
-from raftmft.protocols.host import WorkerTimings
+from raftmft.protocols.host import ProtocolTimings
 from raftmft.protocols.ssh.negotiation import NegotiatingConnection
 from raftmft.protocols.ssh.options import ServerOptions
 
@@ -51,7 +51,7 @@ def _key_bits(cipher: bytes) -> int:
 class GcmPreferringConnection(NegotiatingConnection):
     """A connection that offers only AES-GCM to an OpenSSH client that lists it."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, timings: WorkerTimings) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, timings: ProtocolTimings) -> None:
         super().__init__(loop, options)
         self._allowed_ciphers, self._timings = self._enc_algs, timings
         self._offer_timer: asyncio.TimerHandle | None = None

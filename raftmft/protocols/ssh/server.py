@@ -24,7 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Authenticator, Client, Host, WorkerTimings
+from raftmft.protocols.host import Authenticator, Client, Host, ProtocolTimings
 from raftmft.protocols.ssh import channel, cipher_offer, encryption, hardening, negotiation, quirks
 from raftmft.protocols.ssh.channel import WINDOW_BYTES, WindowedChannel
 from raftmft.protocols.ssh.cipher_offer import GcmPreferringConnection
@@ -80,7 +80,7 @@ class Connection(GcmPreferringConnection):
     """One SSH connection. `is_clear` is set while no key exchange is in progress and the peer is reading."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client,
-                 timings: WorkerTimings) -> None:
+                 timings: ProtocolTimings) -> None:
         self.client, self.address = client, client.address
         self.is_clear = asyncio.Event()
         self._is_full = False

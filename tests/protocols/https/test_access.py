@@ -11,11 +11,12 @@ from raftmft.core.identity.credentials.api_key_format import render_api_key
 from raftmft.core.outcome import Code
 from raftmft.files.errors import FileError, Refused
 from raftmft.node.runtime.errors import Rejected
-from raftmft.protocols.host import Client, WorkerTimings
+from raftmft.protocols.host import Client
 from raftmft.protocols.https.access import Access, Credential, pool
 from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.http.messages import HttpError
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, ConfirmLogin, HttpsLogin, LogInByCredential
+from raftmft.worker.connections import WorkerTimings
 from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
 

@@ -14,7 +14,7 @@ from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
 from raftmft.files.write.checkpoint import CheckpointTimings
-from raftmft.protocols.host import WorkerTimings
+from raftmft.worker.connections import WorkerTimings
 from tests.support.session_model.entities import Handle, Session
 from tests.support.session_model.model import Model
 from tests.support.session_model.play import Actor, Play, Synced
@@ -26,8 +26,9 @@ WHO = (("w", "ann", 0), ("o", "ann", 1), ("u", "bob", 1))
 
 NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62}
 EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MAX_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA}
-NEVER_TIMINGS = WorkerTimings(CheckpointTimings(every_s=1e9, late_s=1e9, last_s=HANG_LIMIT_S))
-EAGER_TIMINGS = WorkerTimings(CheckpointTimings(every_s=0.004, late_s=0.007, last_s=HANG_LIMIT_S), tick_s=0.002)
+NEVER_TIMINGS = WorkerTimings(checkpoints=CheckpointTimings(every_s=1e9, late_s=1e9, last_s=HANG_LIMIT_S))
+EAGER_TIMINGS = WorkerTimings(checkpoints=CheckpointTimings(every_s=0.004, late_s=0.007, last_s=HANG_LIMIT_S),
+                              tick_s=0.002)
 
 
 @dataclass

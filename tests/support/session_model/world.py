@@ -26,7 +26,6 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
-from raftmft.protocols.host import WorkerTimings
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
@@ -42,14 +41,14 @@ from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.routing import Routes
 from raftmft.wire.worker.uploads import BeginUpload, ProbeWriter, PutFile
 from raftmft.wire.worker.whole_files import CheckUpload
-from raftmft.worker.connections import Connections
+from raftmft.worker.connections import Connections, WorkerTimings
 from tests.support.core.machine_world import World
 from tests.support.node.serving import CallbackEpoch, served
 from tests.support.worker.raw_client import RawSftp, Status
 from tests.support.worker.worker_changes import HANG_LIMIT_S
 
 SEGMENT_BYTES = 64 << 20
-PATIENT = WorkerTimings(CheckpointTimings(last_s=HANG_LIMIT_S))
+PATIENT = WorkerTimings(checkpoints=CheckpointTimings(last_s=HANG_LIMIT_S))
 """A slow disk does not cost an upload its last checkpoint."""
 
 

@@ -16,9 +16,9 @@ from asyncssh.connection import SSHConnection
 from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.logs.rate_limit import PERIOD_S, LimitedLog
 from raftmft.protocols import tls_failures
-from raftmft.protocols.host import WorkerTimings
 from raftmft.protocols.ssh import server
 from raftmft.protocols.ssh.sftp import engine
+from raftmft.worker.connections import WorkerTimings
 
 HANG_LIMIT_S = 120.0
 CLOCK_POLL_S = 0.005
@@ -32,7 +32,7 @@ def timings_for_tests(*, timed_checkpoints: bool, **fields: float) -> WorkerTimi
     checkpoints = CheckpointTimings(last_s=HANG_LIMIT_S)
     if not timed_checkpoints:
         checkpoints = replace(checkpoints, every_s=math.inf, late_s=math.inf)
-    return replace(WorkerTimings(checkpoints, kill_limit_s=HANG_LIMIT_S, load_every_s=0), **fields)
+    return replace(WorkerTimings(checkpoints=checkpoints, kill_limit_s=HANG_LIMIT_S, load_every_s=0), **fields)
 
 
 def log_each_tls_failure() -> None:
