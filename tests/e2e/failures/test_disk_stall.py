@@ -20,10 +20,10 @@ from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.power import ForkedPoweredCluster, PoweredCluster, StallingDisk, why_not
-from tests.support.cluster.timeouts import STEADY_LEADER
+from tests.support.cluster.timeouts import STEADY_GOSSIP, STEADY_LEADER
 
 pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timed,
-              pytest.mark.timings(FAST_REPAIR)]
+              pytest.mark.timings(FAST_REPAIR, STEADY_LEADER, STEADY_GOSSIP)]
 SHORT_S, LONG_S, MOST_S = 2.5, 10.0, 5.0
 
 
@@ -43,7 +43,7 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
     cluster.run("user", "add", name, "--key", f"{cluster.about['users'][0]['key']}.pub", node=node)
 
 
-@pytest.mark.timings(STEADY_LEADER, {"raft.timing.Timing.stall_s": 6.0})  # a busy machine prolongs the short stall
+@pytest.mark.timings({"raft.timing.Timing.stall_s": 6.0})  # a busy machine prolongs the short stall
 def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
     other = next(name for name in cluster.names if name != leader)
@@ -94,6 +94,7 @@ def test_clients_of_other_nodes_hardly_notice_it(cluster: ForkedPoweredCluster, 
         while time.monotonic() < begun + tiers.scaled(MOST_S, LONG_S) or len(took_s) < 4:
             took_s.append(upload(100 + len(took_s)))
     print(f"usually {usual_s:.1f} s, with a stalled {role} {max(took_s):.1f} s", failed)
-    assert len(failed) <= 1
+    assert len(failed) <= 1, "\n".join(
+        f"{name}: {line}" for name in cluster.names for line in cluster.log(name).splitlines()[-30:])
     tiers.assert_within(max(took_s), MOST_S + usual_s, "an upload during the stall")
     cluster.wait_ready()

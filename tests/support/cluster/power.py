@@ -16,6 +16,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 from typing import Any
 
 from tests.support.cluster import injection
@@ -122,18 +123,19 @@ _FREEZE = 'trap "" INT TERM HUP; fsfreeze --freeze "$1" && echo frozen; read _; 
 
 
 class StallingDisk(PowerDisk):
-    """A PowerDisk that can stop answering: its image lies on a file system of its own, which can be frozen. Whoever
-    writes to files still fills the page cache; what must reach the disk waits.
+    """A PowerDisk that can stop responding: its image is on a file system of its own, which can be frozen. Writes to
+    the page cache then still succeed, but syncs wait.
+
+    That file system is in memory. On the machine's disk, the writes of other tests would stall it as well.
     """
 
     def __init__(self, image: Path, folder: Path) -> None:
         self._below = folder.with_name(folder.name + ".below")
-        self._below_image = image.with_suffix(".below.img")
         self._below.mkdir(parents=True)
-        with open(self._below_image, "wb") as file:
+        with NamedTemporaryFile(dir="/dev/shm") as file:  # the loop device keeps its content until it is unmounted
             file.truncate(DISK_BYTES * 3 // 2)
-        subprocess.run(["mkfs.ext4", "-q", str(self._below_image)], check=True)
-        subprocess.run(["mount", "-t", "ext4", "-o", "loop", str(self._below_image), str(self._below)], check=True)
+            subprocess.run(["mkfs.ext4", "-q", file.name], check=True)
+            subprocess.run(["mount", "-t", "ext4", "-o", "loop", file.name, str(self._below)], check=True)
         super().__init__(self._below / "disk.img", folder)
 
     @contextmanager
@@ -156,7 +158,6 @@ class StallingDisk(PowerDisk):
         super().remove()
         subprocess.run(["umount", str(self._below)], check=True)
         self._below.rmdir()
-        self._below_image.unlink()
 
 
 class PoweredCluster(Cluster):
