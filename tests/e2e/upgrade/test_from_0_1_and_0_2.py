@@ -24,8 +24,6 @@ FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(tiers.scaled(
 REFUSE_BYTES = 24 * MIB
 NODES = tiers.scaled(2, 3)
 """Two are enough for a mixed cluster. The latest release is always tested with three (test_from_0_3.py)."""
-NODES_OF_0_2 = tiers.scaled(1, 3)
-"""The suite has mixed clusters with the releases before and after this one."""
 
 
 def fetched(cluster, node, tmp_path, directory="d"):
@@ -75,12 +73,12 @@ def assert_inline_uploads_are_opt_in(cluster, tmp_path):
 
 @needs_release(RELEASED_0_2)
 def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):
-    old.start_release(RELEASED_0_2, NODES_OF_0_2)
+    old.start_release(RELEASED_0_2, NODES)
     old.settle()
     for name, data in FILES.items():
         (tmp_path / name).write_bytes(data)
     (tmp_path / "key").write_bytes(gpg("-a --export"))
-    push, server = push_to_itself(old, "partner/", old.names[-1])
+    push, server = push_to_itself(old, "partner/")
     old.run("rule", "add", "send", "--on", "upload", "--names", "small", "--attempts", "1",
             "--do", f"encrypt key=@{tmp_path}/key to=/demo/encrypted", "--do", push)
     old.sftp("n1", f"lcd {tmp_path}\nmkdir d\ncd d\nput empty\nput small\nput large\n")
@@ -88,7 +86,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     records, wanted = old.run("audit", "export").stdout, dict(FILES)
     assert old.status()["feature_level"] == 5
     assert_versions(old, upgraded=[])
-    for name, end in zip(old.names, ENDS[:NODES_OF_0_2], strict=True):
+    for name, end in zip(old.names, ENDS[:NODES], strict=True):
         upgrade(old, name, end, wanted, tmp_path)
     old.wait_upgraded()
     assert_inline_uploads_are_opt_in(old, tmp_path)
@@ -96,7 +94,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     old.run("config", "set", "rules.allowed_hosts", server)
     old.run("event", "retry", "--rule", "send")
     events(old, "send", "done")
-    assert gpg("--decrypt", fetched(old, old.names[-1], tmp_path, "partner")["encrypted"]) == FILES["small"]
+    assert gpg("--decrypt", fetched(old, "n2", tmp_path, "partner")["encrypted"]) == FILES["small"]
     assert old.run("audit", "export").stdout.startswith(records) and b'"publish"' in records
     old.run("audit", "verify")
 

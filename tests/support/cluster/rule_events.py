@@ -15,8 +15,8 @@ def events(cluster, rule, *states):
     return wait_for(f"events of {rule} that are {states}", look)
 
 
-def push_to_itself(cluster, to, node="n2"):
+def push_to_itself(cluster, to):
     """The action, and the host that must be allowed for it."""
-    server = cluster.node(node)["sftp"]
+    server = cluster.node("n2")["sftp"]
     return (f"push server={server} user=demo key=@{cluster.about['users'][0]['key']} "
             f"host_key=@{cluster.about['known_hosts']} to={to}"), server
