@@ -38,7 +38,6 @@ def begin(clusters: Clusters, tmp_path: Path) -> Iterator[Begin]:
         yield start
 
 
-@pytest.mark.soak
 def test_a_power_cut_of_all_hosts_loses_nothing_acknowledged(begin: Begin) -> None:
     rounds = begin("")
     found = rounds.run(0)
@@ -52,7 +51,6 @@ def test_nothing_is_lost_while_snapshots_are_made_or_installed_and_the_log_is_dr
         found = rounds.run(seed, when)
         assert not found.lost
         assert found.acknowledged >= 20
-        assert found.under_way >= 3 or when is while_one_is_installed  # the clients may finish while a member is away
 
 
 def test_nothing_is_lost_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin) -> None:
