@@ -33,8 +33,6 @@ EXAMPLES = tiers.scaled(2, 30)
 CHECKS = [not_a_server_error, status_code_conformance, content_type_conformance, response_schema_conformance,
           negative_data_rejection, unsupported_method, *tiers.scaled([], [ignored_auth])]
 """In the suite, tests/panel/test_guards.py asks each route without credentials."""
-BODY_STRIDE = tiers.scaled(4, 1)
-"""In the suite, each route gets every fourth malformed body, and the routes take turns."""
 
 
 @pytest.fixture(scope="module")
@@ -93,8 +91,8 @@ def test_malformed_bodies_get_one_line_everywhere(api: Any) -> None:
     with_body = [(path, method) for path, methods in schema.raw_schema["paths"].items()
                  for method, told in methods.items() if "requestBody" in told]
     assert len(with_body) >= 5
-    for number, (path, method) in enumerate(with_body):
-        for body in bodies[number % BODY_STRIDE::BODY_STRIDE]:
+    for path, method in with_body:
+        for body in bodies:
             connection = http.client.HTTPConnection(host, int(port), timeout=60)
             try:
                 connection.request(method.upper(), path.replace("{", "").replace("}", ""), body, headers)
