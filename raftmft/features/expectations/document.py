@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
+from raftmft.core.expectations import records
 from raftmft.core.expectations.commands import ExpectationSet
-from raftmft.core.expectations.records import Terms
+from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.levels import EXPECTED_FILES, not_yet
 from raftmft.features.expectations import references
@@ -14,6 +15,7 @@ from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
 from raftmft.node.config.sections import Export, without_defaults
+from raftmft.node.config.stored import Stored
 from raftmft.node.runtime import schedules
 from raftmft.text.display import counted
 
@@ -22,26 +24,30 @@ KIND, SECTION = "expectation", "expectations"
 
 def plan_all(plan: Plan) -> None:
     """Needs `plan.names`. Also reports each expectation that names something that is missing afterwards."""
-    stored = plan.stored.expectations
+    stored = {one.name: one for one in _store(plan.stored).all()}
     listed = plan.entries(SECTION, KIND, stored, partial(new_name, KIND))
     remaining = {name: one.spec for name, one in stored.items() if name in listed or not plan.prunes(SECTION)}
     for name, given in listed.items():
         with about(KIND, name):
             if given is not None:
-                remaining[name] = _plan_one(plan, name, given)
+                remaining[name] = _plan_one(plan, name, given, stored.get(name))
     for name in sorted(stored.keys() - remaining.keys()):
         plan.add(Phase.DEPENDENTS, ExpectationSet(name, "", stored[name].version, actor=plan.actor))
         plan.describe("remove", KIND, name)
         if misses := plan.stored.view.total("misses WHERE name = ?", name).number:
             plan.lose(f"remove {KIND} {name}", [f"its history of {counted(misses, 'miss', 'misses')} is deleted"])
     for name, spec in sorted(remaining.items()):
-        _report_missing(plan, name, Terms.of(spec), is_listed=listed.get(name) is not None)
+        _report_missing(plan, name, records.Terms.of(spec), is_listed=listed.get(name) is not None)
 
 
-def _plan_one(plan: Plan, name: str, given: Fields) -> Fields:
+def _store(stored: Stored) -> ExpectationStore:
+    return ExpectationStore(stored.state, stored.settings)
+
+
+def _plan_one(plan: Plan, name: str, given: Fields, present: records.Expectation | None) -> Fields:
     if plan.stored.level < EXPECTED_FILES:
         raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
-    present, spec = plan.stored.expectations.get(name), changed({}, given)
+    spec = changed({}, given)
     schedules.check_level(spec["schedule"], plan.stored.level)
     if present is None or spec != present.spec:
         plan.add(Phase.DEPENDENTS, set_command(name, spec, present.version if present else 0, plan.now_ms,
@@ -51,7 +57,7 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> Fields:
     return spec
 
 
-def _report_missing(plan: Plan, name: str, terms: Terms, *, is_listed: bool) -> None:
+def _report_missing(plan: Plan, name: str, terms: records.Terms, *, is_listed: bool) -> None:
     for kind, missing in references.references(terms) if terms.enabled else ():
         if plan.exists(kind, missing):
             continue
@@ -65,4 +71,4 @@ def _report_missing(plan: Plan, name: str, terms: Terms, *, is_listed: bool) -> 
 def export_expectations(export: Export) -> Fields:
     """Returns the section."""
     defaults = Expectation.defaults()
-    return {name: without_defaults(defaults | one.spec, defaults) for name, one in export.stored.expectations.items()}
+    return {one.name: without_defaults(defaults | one.spec, defaults) for one in _store(export.stored).all()}

@@ -9,8 +9,6 @@ from typing import NamedTuple
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.connections.store import Connection, ConnectionStore
-from raftmft.core.expectations.records import Expectation
-from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
 from raftmft.core.levels import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
@@ -32,18 +30,21 @@ class Ban(NamedTuple):
 
 
 class Stored:
-    """Each part is read when it is first needed. Parts above the cluster's feature level are empty."""
+    """Each part is read when it is first needed. Parts above the cluster's feature level are empty.
+
+    A feature reads its own tables through `state` and `settings`.
+    """
 
     def __init__(self, view: StateView) -> None:
         self.view, self.catalog, self.level = view, view.catalog, view.level
-        self._state = State(view.db)
-        self._audit = AuditWriter(self._state)
-        self.settings = Settings(self._state)
+        self.state = State(view.db)
+        self._audit = AuditWriter(self.state)
+        self.settings = Settings(self.state)
 
     @cached_property
     def option_rows(self) -> tuple[OptionRow, ...]:
         """All options."""
-        return Options(self._state, self.settings, self._audit).list()
+        return Options(self.state, self.settings, self._audit).list()
 
     @cached_property
     def options(self) -> dict[str, str]:
@@ -75,17 +76,12 @@ class Stored:
     @cached_property
     def connection_store(self) -> ConnectionStore:
         """Reads the connections, and the rules that refer to them."""
-        return ConnectionStore(self._state, self.settings)
+        return ConnectionStore(self.state, self.settings)
 
     @cached_property
     def connections(self) -> dict[str, Connection]:
         """The connections, by name."""
         return {one.name: one for one in self.connection_store.all()}
-
-    @cached_property
-    def expectations(self) -> dict[str, Expectation]:
-        """The expectations, by name."""
-        return {one.name: one for one in ExpectationStore(self._state, self.settings).all()}
 
     @cached_property
     def policies(self) -> dict[str, Policy]:
@@ -95,12 +91,12 @@ class Stored:
     @cached_property
     def keepers(self) -> dict[str, bool]:
         """Whether each keeper counts now."""
-        return Keepers(self._state, self.view.policies, self._audit).all()
+        return Keepers(self.state, self.view.policies, self._audit).all()
 
     @cached_property
     def user_cas(self) -> dict[str, UserCaRow]:
         """The user certificate authorities, by name."""
-        return {row.name: row for row in UserCas(self._state, self._audit).list()}
+        return {row.name: row for row in UserCas(self.state, self._audit).list()}
 
     def revocations(self, fingerprint: str) -> set[str]:
         """Returns what is revoked for an authority's key, also if that authority was removed."""
@@ -121,7 +117,7 @@ class Stored:
     @cached_property
     def user_provider(self) -> Provider | None:
         """The users' OpenID Connect provider."""
-        return UserProvider(self._state, self.settings, self._audit).get()
+        return UserProvider(self.state, self.settings, self._audit).get()
 
     @cached_property
     def own_seeds(self) -> set[str]:
