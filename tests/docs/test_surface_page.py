@@ -7,7 +7,8 @@ import re
 from pathlib import Path
 from typing import Any
 
-from raftmft.core.audit.log import FIELDS, KINDS
+from raftmft.core.audit.kinds import KINDS
+from raftmft.core.audit.log import FIELDS
 from raftmft.server.admin.cluster import STATUS
 
 PAGE = (Path(__file__).parents[2] / "docs" / "surface.md").read_text()

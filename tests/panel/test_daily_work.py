@@ -11,7 +11,6 @@ import pytest
 import trustme
 from playwright.sync_api import expect
 
-from raftmft.core.audit.log import KINDS
 from raftmft.features.rules.model import Rule
 from tests.support.browser.people import PASSWORD, Person, invite
 from tests.support.browser.pictures import picture_busy_cluster, picture_user
@@ -269,4 +268,3 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
         if not route.startswith("get"):
             body = about.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema", {})
             assert sent[route] == set(body.get("properties", ())), route
-    assert page.evaluate("async () => (await import('/static/pages/audit.js')).KINDS") == list(KINDS)

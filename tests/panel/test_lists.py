@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from playwright.sync_api import expect
 
 from raftmft.cli.audit.audit import query
-from raftmft.core.audit.log import KINDS
+from raftmft.core.audit.kinds import KINDS
 from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, begin, row, visit
 
@@ -90,8 +90,8 @@ def check_audit_page(page, cluster):
     expect(page.get_by_label(re.compile("^Since"))).to_have_value("2020-02-29T00:00")
 
     commands = page.evaluate("""async () => {
-      const { commandFor, KINDS } = await import("/static/pages/audit.js");
-      return KINDS.map((kind) => commandFor({ kind }));
+      const { commandFor } = await import("/static/pages/audit.js");
+      return (await import("/static/definitions.js")).AUDIT_KINDS.map((kind) => commandFor({ kind }));
     }""")
     assert [query.make_context("query", shlex.split(line)[2:]).params["kind"] for line in commands] == list(KINDS)
 

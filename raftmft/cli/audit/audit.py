@@ -14,7 +14,8 @@ from raftmft.cli.audit.syslog import syslog
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment, combined
 from raftmft.cli.common.output import exit_if_json, note_removed, print_json, print_table, progress, say
-from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, KINDS, MAX_QUERY_RECORDS, stored_kind
+from raftmft.core.audit.kinds import KINDS
+from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, MAX_QUERY_RECORDS, stored_kind
 from raftmft.errors import NoQuorum
 from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted

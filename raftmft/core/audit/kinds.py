@@ -1,6 +1,6 @@
-"""The kinds of audit records that feature levels 10 to 12 add, and the structured texts in their fields.
+"""The kinds of audit records, and the structured texts in their fields.
 
-A record has a fixed set of fields, which are hashed. These kinds therefore put their further details into `target` and
+A record has a fixed set of fields, which are hashed. The kinds below therefore put further details into `target` and
 `outcome`. Each format is defined here once, for the handler that writes it and for the readers that parse it. The texts
 are part of the hash chain, so they must not change.
 
@@ -35,7 +35,9 @@ SHARE_LINK = "share_link"
 PULL = "pull"
 """Says where a pull job has fetched a file. It follows the record of the publication or inspection in its entry."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
-LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION, LOCATIONS)
+KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
+         "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
+         "admin", *FAILURE_KINDS, CLIENT, ACTION, EXPECTATION, LOCATIONS, PROTOCOL, SHARE_LINK, PULL)
 
 REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
            "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")

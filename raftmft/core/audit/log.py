@@ -18,7 +18,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.kinds import LEVEL_10_KINDS, PROTOCOL, PULL, SHARE_LINK
+from raftmft.core.audit.kinds import KINDS
 from raftmft.core.audit.merkle import root_of
 from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.audit.protocols import RecordProtocols
@@ -30,9 +30,6 @@ from raftmft.text.display import clipped
 
 FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address", "session", "size", "digest",
           "outcome")
-KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
-         "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-         "admin", *LEVEL_10_KINDS, PROTOCOL, SHARE_LINK, PULL)
 KIND_WORDS = {"upload": "publish", "download": "read_end", "partial-upload": "partial", "inspection": "inspect",
               "directory-created": "mkdir", "directory-removed": "rmdir", "attributes-changed": "setstat",
               "session-terminated": "session_killed",

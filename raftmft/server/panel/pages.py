@@ -15,6 +15,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from raftmft.core.audit.kinds import KINDS as AUDIT_KINDS
 from raftmft.node.api.guard import STATIC
 from raftmft.server.features import FEATURES
 from raftmft.server.panel.forms import definitions
@@ -29,7 +30,9 @@ def static_files() -> dict[str, tuple[bytes, str]]:
     """Returns the content and the media type of each file, by its name."""
     files = {path.relative_to(FOLDER).as_posix(): (path.read_bytes(), KINDS[path.suffix])
              for path in FOLDER.rglob("*") if path.suffix in KINDS}
-    files["definitions.js"] = f"export const DEFINITIONS = {json.dumps(definitions())};\n".encode(), KINDS[".js"]
+    constants = {"DEFINITIONS": definitions(), "AUDIT_KINDS": AUDIT_KINDS}
+    exports = "".join(f"export const {name} = {json.dumps(value)};\n" for name, value in constants.items())
+    files["definitions.js"] = exports.encode(), KINDS[".js"]
     folders = [feature.panel for feature in FEATURES if feature.panel]
     for name in ("pages.js", "actions.js", "texts.js"):
         files[f"features/{name}"] = _list_of_modules([f"./{folder}/{name}" for folder in folders]), KINDS[".js"]

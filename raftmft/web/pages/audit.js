@@ -1,6 +1,7 @@
 // The Audit log page. A search reads the log backward in steps and shows its results as they arrive.
 
 import { ask, queryText, useLoaded } from "../api.js";
+import { AUDIT_KINDS } from "../definitions.js";
 import { Picker } from "../forms/controls.js";
 import { html } from "../preact.js";
 import { quoted, size } from "../shared/format.js";
@@ -9,11 +10,6 @@ import {
   buttons, command, emptyState, Filter, Input, Loaded, PAGE_ROWS, pageActions, pager, Table, text, TimeRange,
   timeRange, tonedBadge, when, word,
 } from "../widgets.js";
-
-export const KINDS = ["login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove",
-  "mkdir", "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-  "admin", "upload_failed", "download_failed", "operation_failed", "client", "action", "expectation", "locations",
-  "protocol", "share_link", "pull"];
 
 /** Returns "bad" for a record of a failure, and "warn" for one of something that is tried again. */
 function toneOf({ kind, outcome }) {
@@ -68,7 +64,7 @@ export function Audit({ query }) {
     <${Filter}>
       <${Picker} name="user" of="users" value=${user} />
       <${Input} name="kind" value=${kind}
-        choices=${["", ...KINDS.toSorted((a, b) => word(a).localeCompare(word(b)))]} />
+        choices=${["", ...AUDIT_KINDS.toSorted((a, b) => word(a).localeCompare(word(b)))]} />
       <${Input} name="text" value=${contains} label=${T.findRecord} />
       <${TimeRange} query=${query} />
     <//>

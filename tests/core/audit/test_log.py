@@ -8,7 +8,8 @@ import json
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.audit.log import FIELDS, KINDS, AuditLog
+from raftmft.core.audit.kinds import KINDS
+from raftmft.core.audit.log import FIELDS, AuditLog
 from raftmft.core.machine.state_machine import open_reader
 from tests.support.core.machine_world import World, key_line, path
 

@@ -18,7 +18,8 @@ from raftmft.cli.audit.audit import audit
 from raftmft.cli.transfers import transfer
 from raftmft.coordination.swim import Disk
 from raftmft.core.audit.formats import iso
-from raftmft.core.audit.log import KINDS, stored_kind
+from raftmft.core.audit.kinds import KINDS
+from raftmft.core.audit.log import stored_kind
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers import blocks, database, service, terms
 from raftmft.features.transfers.globs import Glob
