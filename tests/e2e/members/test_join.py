@@ -6,10 +6,10 @@ import os
 import re
 import socket
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 import trio
@@ -25,7 +25,7 @@ from raftmft.wire.token import JoinToken, decode_token, encode_token
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused, small_disk, snapshot, taken_port
-from tests.support.cluster.timeouts import run_with
+from tests.support.cluster.timeouts import run_after, run_with
 
 FIRST = "first"
 YEAR_S = 365 * 86_400
@@ -37,8 +37,7 @@ time.time_ns = lambda: of_day_ns() + {shift_s} * 10**9
 """
 
 
-@pytest.fixture
-def first(hosts: Hosts) -> Host:
+def serving(hosts: Hosts) -> Host:
     host = hosts.init(FIRST, "--name", FIRST)
     hosts.start(host)
     hosts.wait_ready(host)
@@ -46,8 +45,23 @@ def first(hosts: Hosts) -> Host:
 
 
 @pytest.fixture
-def token(hosts: Hosts, first: Host) -> str:
-    return hosts.token(first)
+def first(hosts: Hosts) -> Host:
+    return serving(hosts)
+
+
+@pytest.fixture(scope="module")
+def refusing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
+    """A cluster of one for the tests in which no host is admitted."""
+    hosts = Hosts(tmp_path_factory.mktemp("refusing"), timings={})
+    try:
+        yield serving(hosts)
+    finally:
+        hosts.destroy()
+
+
+@pytest.fixture
+def token(hosts: Hosts, refusing: Host) -> str:
+    return hosts.token(refusing)
 
 
 def names(hosts: Hosts, host: Host) -> set[str]:
@@ -78,11 +92,11 @@ def test_a_name_that_is_taken_leaves_the_token_good(hosts: Hosts, first: Host) -
     hosts.join("d", token)
 
 
-def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, first: Host) -> None:
-    good = decode_token(hosts.token(first))
+def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, refusing: Host) -> None:
+    good = decode_token(hosts.token(refusing))
     forged = encode_token(JoinToken(good.cluster_id, good.ca_fingerprint, bytes(32), good.expires_ms, good.addresses))
     assert "forged" in refused(hosts.run_join("c", forged))
-    short = hosts.token(first, "--ttl", "1s")
+    short = hosts.token(refusing, "--ttl", "1s")
 
     def expired() -> str:
         return refused(hosts.run_join("c", short, "--name", FIRST))
@@ -101,7 +115,8 @@ def is_good(hosts: Hosts, token: str) -> bool:
     return "already exists" in line
 
 
-def test_a_used_token_is_not_good(hosts: Hosts, first: Host, token: str) -> None:
+def test_a_used_token_is_not_good(hosts: Hosts, first: Host) -> None:
+    token = hosts.token(first)
     assert is_good(hosts, token)
     hosts.join("e", token)
     assert not is_good(hosts, token)
@@ -121,7 +136,8 @@ def keys_of(host: Host) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in data_dir.keys.iterdir() if data_dir.spare.name not in file.name}
 
 
-def test_a_member_is_not_created_again(hosts: Hosts, first: Host, token: str) -> None:
+def test_a_member_is_not_created_again(hosts: Hosts, first: Host) -> None:
+    token = hosts.token(first)
     member = hosts.join("f", hosts.token(first))
     before = snapshot(member.data_dir)
     assert "already contains a member" in refused(hosts.run_join("f", token))
@@ -149,10 +165,8 @@ def test_a_full_or_read_only_disk_is_reported_and_left_as_it_was(hosts: Hosts, t
 
 
 @pytest.mark.parametrize("shift_s", [-YEAR_S, YEAR_S])
-def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: str, tmp_path: Path,
-                                                          shift_s: int) -> None:
-    (tmp_path / "sitecustomize.py").write_text(CLOCK.format(shift_s=shift_s))
-    done = hosts.run(*hosts.join_words("c", token), env={**os.environ, "PYTHONPATH": str(tmp_path)})
+def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: str, shift_s: int) -> None:
+    done = run_after(CLOCK.format(shift_s=shift_s), *hosts.join_words("c", token))
     off_s = re.search(r"clock differs from that of \S+ by (\d+) s; synchronize the clocks \(NTP\)", refused(done))
     assert off_s and abs(int(off_s[1]) - YEAR_S) < 60
     assert not (hosts.folder / "c").exists() and is_good(hosts, token)

@@ -19,6 +19,7 @@ from raftmft.node.host.settings import load
 from tests.support.cluster import injection, settling
 from tests.support.cluster.harness import RAFTMFT, wait_for
 from tests.support.cluster.injection import Timings
+from tests.support.cluster.timeouts import run_after
 from tests.support.suite import forked
 
 Done = subprocess.CompletedProcess[bytes]
@@ -122,8 +123,7 @@ class Hosts:
 
     def run_limited(self, files: int, *words: str) -> Done:
         """A raftmft command that may open so many files."""
-        return subprocess.run(["sh", "-c", f'ulimit -n {files} && exec "$@"', "sh", *RAFTMFT, *words],
-                              capture_output=True, timeout=60)
+        return run_after(f"import resource\nresource.setrlimit(resource.RLIMIT_NOFILE, ({files}, {files}))", *words)
 
     def run_init(self, folder: str, *options: str) -> Done:
         """`raftmft init` below the folder; later options win over the usual ones."""

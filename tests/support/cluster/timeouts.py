@@ -26,7 +26,11 @@ that is on its way to it is also fetched by its repairer. Both copies are then s
 def run_with(timings: Timings, *words: Any) -> subprocess.CompletedProcess[bytes]:
     """Runs a raftmft command, also `node`, to its end. The timing soak uses the production timings."""
     changes = [f"injection.set_timing({path!r}, {value})" for path, value in timings.items() if not tiers.IS_TIMED]
-    prelude = "\n".join(["from tests.support.cluster import injection", *changes])
+    return run_after("\n".join(["from tests.support.cluster import injection", *changes]), *words)
+
+
+def run_after(prelude: str, *words: Any) -> subprocess.CompletedProcess[bytes]:
+    """Runs a raftmft command to its end, in a process that first runs this Python code."""
     with forked.popen([*forked.RAFTMFT, *words], prelude=prelude, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                       stderr=subprocess.PIPE) as process:
         try:
