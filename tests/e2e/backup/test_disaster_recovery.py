@@ -23,18 +23,23 @@ import pytest
 
 from raftmft.cli.common.client import Client
 from raftmft.node.host.settings import load
+from tests.support import tiers
 from tests.support.clients.changing_clients import ChangingClients, History, logged_in, upload
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.host_steps import PASSWORD, get
 from tests.support.cluster.hosts import Host, Hosts, port_options
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.keys import keys
 from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy
 from tests.support.repository.servers import private_file
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5})
-PASSWORD = "a password for this test only"
+PACK_BYTES = tiers.scaled(2 << 20, 16 << 20)
+pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5,
+                                               "features.backup.batches.BATCH_BYTES": PACK_BYTES})
 LARGE_BYTES = (65 << 20) + 1
-"""Needs an index chunk, and fills several packs."""
+"""Needs an index chunk."""
+WRITTEN_BYTES = 4 * PACK_BYTES + (1 << 20)
+"""The start of the large file, which fills several packs. The rest is a hole."""
 PROTECTED = {"/vault/ledger": b"may never change", "/case/letter": random.Random(1).randbytes(200_000)}
 """A file in a write-once folder, and one under a legal hold."""
 CONFIGURATION = ("audit key", "export", "hold list", "retention keepers", "hostkey list")
@@ -97,7 +102,7 @@ def stored(path: str) -> str:
     return f"/:{path[1:]}"
 
 
-def fill(cluster: Cluster, accounts: Accounts, first: Host, large: Path) -> None:
+def fill(cluster: Cluster, accounts: Accounts, first: Host, large: bytes) -> None:
     cluster.run("user", "add", "ann", "--password-stdin", input=PASSWORD.encode())
     for folder in ("work", "vault", "case"):
         cluster.run("folder", "add", folder)
@@ -112,29 +117,27 @@ def fill(cluster: Cluster, accounts: Accounts, first: Host, large: Path) -> None
     with accounts.login(first, "ann")() as sftp:
         for path, content in PROTECTED.items():
             upload(sftp, path, content)
+        upload(sftp, "/large", large[:WRITTEN_BYTES])
+        sftp.truncate("/large", LARGE_BYTES)
     cluster.run("hold", "add", "case-17", "/:case", "--reason", "a letter of 3 May")
-    large.write_bytes(random.Random(2).randbytes(LARGE_BYTES))
-    cluster.sftp(first.name, f"put {large} large\n")
-    assert api(first).get("/api/v1/file", path="/demo/large")["depth"] == 1
+    assert api(first).get("/api/v1/file", path="/ann/large")["depth"] == 1
 
 
 def back_up_while_the_coordinator_dies(cluster: Cluster, old: dict[str, Host], clients: ChangingClients,
                                        proxy: FaultyProxy) -> tuple[Run, Host]:
     at_least = clients.acknowledged()
     proxy.inject(STALL, method="PUT", path="/packs/", after=2,
-                 when=lambda request: int(request.headers["Content-Length"]) > 8 << 20)
+                 when=lambda request: int(request.headers["Content-Length"]) > PACK_BYTES // 2)
     job = json.loads(cluster.run("backup", "run", "offsite", "--no-wait", "-o", "json").stdout)
     route = f"/api/v1/backup-jobs/{job['id']}"
-    job = wait_for("a stalled run that has sent a pack", lambda: proxy.faults and (
-        (now := api(old["n1"]).get(route))["progress"] or {}).get("done", 0) > 8 << 20 and now)
+    job = wait_for("a stalled run that has sent two packs", lambda: proxy.faults and (
+        (now := api(old["n1"]).get(route))["progress"] or {}).get("done", 0) > PACK_BYTES and now)
     victim, survivor = old[job["member"]], next(host for host in old.values() if host.name != job["member"])
     cluster.kill(victim.name)
     proxy.heal()
     cluster.settle(copies=False)
     ended = wait_for("the run's end", lambda: (now := api(survivor).get(route, wait_ms=1000))["ended"] and now, 120)
     assert (ended["state"], ended["error"]) == ("done", "") and ended["member"] != victim.name
-    everything = LARGE_BYTES + sum(len(content or b"") for one in clients.histories for _, content in one.changes)
-    assert ended["result"]["sent_bytes"] < everything - (7 << 20), "it uses the packs of the first attempt"
     return Run(ended, at_least, clients.begun()), victim
 
 
@@ -181,7 +184,8 @@ def files_below(top: Path) -> dict[str, bytes]:
 def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts: Hosts, s3_proxy: FaultyProxy,
                                                          tmp_path: Path) -> None:
     old = {name: Host(name, cluster.folder / name) for name in cluster.names}
-    accounts, bucket, large = Accounts(cluster), s3_proxy.target(), tmp_path / "large"
+    accounts, bucket = Accounts(cluster), s3_proxy.target()
+    large = random.Random(2).randbytes(WRITTEN_BYTES).ljust(LARGE_BYTES, b"\0")
     location = (*bucket.arguments, "--passphrase-file", str(private_file(tmp_path / "pass", "correct horse battery")))
     fill(cluster, accounts, old["n1"], large)
     cluster.run("config", "set", "rules.allowed_hosts", bucket.address)
@@ -204,6 +208,8 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     shutil.rmtree(cluster.folder)
     snapshot, counts = last.job["result"], last.changes(records)
     assert sum(counts.values()) < sum(clients.acknowledged().values()), "later changes are lost"
+    assert sum("backup run offsite" in record["target"] and "succeeded: snapshot" in record["target"]
+               for record in records if record["kind"] == "admin") == 2
 
     # One host serves at once, and two more join it.
     restored = hosts.run("restore", "--from", *location, "--data-dir", str(tmp_path / "a"), "--name", "a",
@@ -239,10 +245,14 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
                           str(tmp_path / "extracted"))
     assert extracted.returncode == 0, extracted.stderr.decode()
     counts_then = resumed.changes(records)
+    needed = WRITTEN_BYTES + sum(map(len, PROTECTED.values())) + sum(
+        len(content or b"") for one in clients.histories for _, content in one.changes[:counts_then[one.directory]])
+    sent = sum(resumed.job["result"]["members"].values())
+    assert sent < needed - PACK_BYTES // 4, "it uses the packs of the first attempt"
     then = {path: content for history in clients.histories
             for path, content in history.files(counts_then[history.directory]).items()}
     assert files_below(tmp_path / "extracted") == {
-        "/demo/large": large.read_bytes(), **{stored(path): content for path, content in (then | PROTECTED).items()}}
+        "/ann/large": large, **{stored(path): content for path, content in (then | PROTECTED).items()}}
 
     # Without the target and the first host, everything is still there.
     hosts.settle(a, b, c)
@@ -251,9 +261,7 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     hosts.end(a)
     hosts.settle(b, c)
     output(hosts, c, "audit verify")
-    with accounts.login(c, "demo")() as sftp:
-        sftp.get("/large", str(tmp_path / "back"))
-    assert (tmp_path / "back").read_bytes() == large.read_bytes()
+    assert get(c, "large") == large
     with accounts.login(b, "ann")() as sftp:
         assert_protected(sftp)
         directories = {f"/work/{name}" for name in sftp.listdir("/work")}

@@ -18,8 +18,11 @@ import paramiko
 from tests.support import tiers
 from tests.support.cluster.harness import wait_for
 
-PAUSE_S = tiers.scaled(0.4, 0.1)
-"""Between two changes of a session. Each change costs CPU time again when it is restored and verified."""
+PAUSE_S = tiers.scaled(1.0, 0.1)
+"""Between two changes of a session, except while the test waits for changes. Each change costs CPU time again when it
+is restored and verified.
+"""
+AWAITED_PAUSE_S = 0.1
 RECONNECT_S = 0.5
 SIZES = (300, 70_000, 1_100_000, *(5000, 1, 100_000, 40_000) * 5)
 """Some are uploaded inline, and some in one or two chunks."""
@@ -51,6 +54,7 @@ class ChangingClients:
 
     def __init__(self, logins: Sequence[Login], parent: str) -> None:
         self.histories: list[History] = []
+        self._is_awaited = False
         self._parent, self._over = parent, threading.Event()
         self._threads = [threading.Thread(target=self._work, args=one, daemon=True) for one in enumerate(logins)]
 
@@ -75,7 +79,9 @@ class ChangingClients:
     def wait_for_changes(self, count: int) -> None:
         """Returns when so many further changes have been acknowledged."""
         wanted = sum(self.acknowledged().values()) + count
+        self._is_awaited = True
         wait_for(f"{count} changes", lambda: sum(self.acknowledged().values()) >= wanted)
+        self._is_awaited = False
 
     def _work(self, number: int, login: Login) -> None:
         for session in itertools.count():
@@ -89,7 +95,7 @@ class ChangingClients:
 
     def _change(self, sftp: paramiko.SFTPClient, history: History) -> None:
         for path, content in _changes(history.directory):
-            if self._over.wait(PAUSE_S):
+            if self._over.wait(AWAITED_PAUSE_S if self._is_awaited else PAUSE_S):
                 return
             history.changes.append((path, content))
             if content is None:
