@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from raftmft.store.format import hint_name
-from tests.support import tiers
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_REPAIR
@@ -86,7 +85,7 @@ def test_what_cannot_be_read_any_more_comes_from_others_and_is_repaired(
     assert cluster.nodes[one].poll() is None and "Traceback" not in cluster.log(one)
 
 
-@pytest.mark.parametrize("whose", tiers.scaled(["uploads"], ["uploads", "copies", "node"]))
+@pytest.mark.parametrize("whose", ["copies", "uploads", pytest.param("node", marks=pytest.mark.soak)])
 def test_a_failed_sync_ends_the_node_and_others_go_on(cluster: PoweredCluster, tmp_path: Path, whose: str) -> None:
     one, two, three = cluster.names
     files = put(cluster, three, tmp_path, "a", "b") | put(cluster, one, tmp_path, "e", "f")
