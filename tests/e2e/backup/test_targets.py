@@ -50,6 +50,27 @@ def test_a_run_keeps_deleted_content_from_the_sweep(cluster, s3_proxy, tmp_path)
     assert not [request for request in s3_proxy.requests if request.method == "DELETE"]
 
 
+@pytest.mark.soak  # the suite takes a run over in test_disaster_recovery.py
+@pytest.mark.timings({"features.backup.batches.BATCHES_AT_ONCE": 1})
+def test_a_run_to_an_append_only_bucket_is_taken_over_without_deleting_anything(cluster, s3_proxy, tmp_path):
+    backups = Backups(cluster, tmp_path)
+    backups.add(s3_proxy.target(locked=True), "--append-only")
+    kept = backups.put("kept", 16 * MIB)
+    cluster.settle()
+    s3_proxy.inject(STALL, method="PUT", path="/packs/", after=5)
+    coordinator = backups.json("run", "t", "--no-wait")["member"]
+    wait_for("five packs and three stalled ones", lambda: pack_puts(s3_proxy) >= 8)
+    backups.node = next(name for name in cluster.names if name != coordinator)
+    cluster.kill(coordinator)
+    s3_proxy.heal()
+    wait_for("a leader", lambda: cluster.status(backups.node).get("leader") not in (None, coordinator))
+    job = backups.ended()
+    assert job["state"] == "done" and job["attempt"] > 1 and job["member"] != coordinator
+    assert job["result"]["sent_chunks"] <= 11
+    assert backups.extracted() == {"kept": kept} and backups.states() == ["good"]
+    assert not [request for request in s3_proxy.requests if request.method == "DELETE"]
+
+
 def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy, tmp_path):
     backups, target = Backups(lone, tmp_path), s3_proxy.target()
     assert "loopback address" in backups.error("target", "add", "t", *target.arguments, "--passphrase-file",
