@@ -40,12 +40,17 @@ class MemberRequest:
         links.handle(operation, answer)
 
     async def ask(self, member: str, args: dict[str, Any], limit_s: float) -> Any:
-        """Returns the member's answer, which the caller must validate, or the text of its error."""
+        """Returns the member's answer, which the caller must validate, or the text of its error.
+
+        That text omits the member's id, because callers show its name.
+        """
         try:
             return await (self._answer(member, args) if member == self._me else
                           self._links.request(member, self._operation, args, timeout_s=limit_s))
         except RaftmftError as error:
-            return self._needs_upgrade if UNKNOWN_REQUEST in str(error) else str(error)
+            if UNKNOWN_REQUEST in str(error):
+                return self._needs_upgrade
+            return str(error).removeprefix(f"{member}: ").replace(f"{member} ", "the member ", 1)
 
     async def ask_all(self, members: Iterable[str], args: dict[str, Any], limit_s: float) -> dict[str, Any]:
         """Returns the result of `ask` for each member."""

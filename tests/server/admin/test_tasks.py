@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.links import RequestFailed, RequestLost
 from raftmft.node.runtime.tasks import TaskRecord
 from raftmft.server.admin.tasks import NEEDS_UPGRADE, TasksApi
@@ -10,8 +11,8 @@ from tests.support.node.fake_links import FakeLinks
 
 async def test_an_older_silent_or_confused_member_has_a_problem_instead_of_tasks():
     links = FakeLinks({"b": RequestFailed("b: this member knows no request 'tasks.list'"), "c": RequestLost("silent"),
-                       "d": [{"name": "gc"}], "e": None})
-    members = SimpleNamespace(list=lambda: [SimpleNamespace(id=name, name=name) for name in "abcde"])
+                       "d": [{"name": "gc"}], "e": None, "f": PeerUnreachable("f is not connected")})
+    members = SimpleNamespace(list=lambda: [SimpleNamespace(id=name, name=name) for name in "abcdef"])
     runner = SimpleNamespace(records={"gc": TaskRecord("gc", last_run_ms=1000)})
     (operation,) = TasksApi("a", links, SimpleNamespace(members=members), runner).operations()
     mine, *others = (await operation.handler(SimpleNamespace(query={})))["members"]
@@ -19,4 +20,5 @@ async def test_an_older_silent_or_confused_member_has_a_problem_instead_of_tasks
         "name": "gc", "state": "running", "last_run": "1970-01-01T00:00:01.000Z", "last_error": "",
         "last_error_time": None, "failures": 0}]}
     assert [(one["problem"], one["tasks"]) for one in others] == [
-        (NEEDS_UPGRADE, []), ("silent", []), ("its reply is malformed", []), ("its reply is malformed", [])]
+        (NEEDS_UPGRADE, []), ("silent", []), ("its reply is malformed", []), ("its reply is malformed", []),
+        ("the member is not connected", [])]
