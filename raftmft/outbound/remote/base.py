@@ -64,12 +64,20 @@ class CannotResume(FileError):
     """The server does not send a file from an offset."""
 
 
+class Truncated(FileError):
+    """A listing is incomplete. The entries that were yielded before this error are valid."""
+
+
 class Entry(NamedTuple):
-    """A regular file or a directory. `name` is as the server sent it, and must be checked before it is used.
+    """An entry of a directory. `name` is as the server sent it, and must be checked before it is used.
 
     `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in S3. An unchanged
     file has the same size, mtime and etag in every listing and in `stat`, also months later. `size` is what the
     server reports, or 0 if it reports none, and need not be the length of the content.
+
+    `left_out` is "" for a regular file or a directory. Otherwise it says why the entry cannot be fetched or entered, as
+    a clause such as "it is a symbolic link to a directory", and `name` may be useful only in a message. A symbolic link
+    to a regular file is a file with the size and time of its target.
     """
 
     name: bytes
@@ -77,6 +85,7 @@ class Entry(NamedTuple):
     size: int
     mtime: int | None
     etag: str = ""
+    left_out: str = ""
 
 
 class Remote(Protocol):
@@ -86,9 +95,10 @@ class Remote(Protocol):
         """Checks that the endpoint's directory exists, and returns its name for a message."""
 
     def entries(self, directory: bytes) -> Iterator[Entry]:
-        """Yields the content of a directory, without ".", "..", symbolic links and special files.
+        """Yields the content of a directory. Only "." and ".." are omitted: see `Entry.left_out`.
 
-        Consume it completely before the next call.
+        Raises Truncated after the last entry if the listing is known to be incomplete. Consume it completely before
+        the next call.
         """
 
     def stat(self, path: bytes) -> Entry | None:
