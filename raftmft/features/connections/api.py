@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -66,12 +67,13 @@ class ConnectionsApi:
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        store = self._machine.connections
-        return await listing("connections", store.names(), lambda name: (one := store.get(name)) and self._shown(one))
+        store, member_names = self._machine.connections, self._machine.members.names()
+        return await listing("connections", store.names(),
+                             lambda name: (one := store.get(name)) and self._shown(one, member_names))
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return self._shown(self._known(call.path["name"]))
+        return self._shown(self._known(call.path["name"]), self._machine.members.names())
 
     async def _set(self, call: Call) -> Any:
         await self._begin(call)
@@ -91,13 +93,13 @@ class ConnectionsApi:
         if sealed is None:
             sealed = await self._vault.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
         await self._epoch.value(draft.command(name, before, sealed, call.actor))
-        return self._shown(self._known(name)) | {"test": None} | warnings
+        return self._shown(self._known(name), self._machine.members.names()) | {"test": None} | warnings
 
     async def _try(self, name: str, draft: specs.Draft, actor: str) -> Any:
         if draft.secrets is None:
             raise BadRequest(f"connection {name}: {specs.NO_SECRETS}")
         report = await self._run_test(name, endpoints.assembled(draft.spec, draft.secrets), actor)
-        shown = self._shown(Connection(name, 0, 0, draft.spec, b""))
+        shown = self._shown(Connection(name, 0, 0, draft.spec, b""), {})
         return shown | {"problems": [], "test": report}
 
     async def _test(self, call: Call) -> Any:
@@ -149,7 +151,7 @@ class ConnectionsApi:
             raise Rejected(Code.NOT_FOUND, missing(name))
         return connection
 
-    def _shown(self, connection: Connection) -> dict[str, Any]:
+    def _shown(self, connection: Connection, member_names: Mapping[str, str]) -> dict[str, Any]:
         server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
         return {"name": connection.name, "kind": server.kind, "host": server.host, "port": server.port,
                 "protocol": descriptions.protocol_of(server), "trusts": descriptions.trust_of(server),
@@ -158,5 +160,4 @@ class ConnectionsApi:
                 "used_by": [{"kind": one.kind, "name": one.name}
                             for one in self._machine.connections.references(connection.name)],
                 "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose,
-                                     "member": self._machine.members.names().get(use.member, use.member),
-                                     "error": use.error}}
+                                     "member": member_names.get(use.member, use.member), "error": use.error}}
