@@ -26,34 +26,15 @@ def main(link):
 '''
 
 
-async def test_polls_start_one_interpreter_between_them(sftp_partner, monkeypatch):
-    async def endpoint():
-        return sftp_partner.endpoint
-
-    async def counted(command, **options):
-        started.append(command)
-        return await open_process(command, **options)
-
-    started, open_process = [], trio.lowlevel.open_process
-    monkeypatch.setattr(trio.lowlevel, "open_process", counted)
-    for _ in range(3):
-        poll = fetcher.Fetcher(endpoint, trio.Semaphore(1), fetcher.Progress())
-        assert await poll.entries(b"", 10) == []
-        await poll.log_out()
-    assert len(started) == 1
-
-
-async def test_a_poll_imports_nothing(each_partner, tmp_path, monkeypatch):
-    (folder := tmp_path / "modules").mkdir()
-    (folder / "sample_poll.py").write_text(POLL)
-    monkeypatch.syspath_prepend(folder)
-    async with await children.fork("poll", "sample_poll", each_partner.endpoint.client_modules) as child:
-        assert await child.ask(asdict(each_partner.endpoint)) == []
-
-
 @pytest.fixture
 async def polls(monkeypatch, nursery):
-    """Polls with shared idle processes. `forked` lists the children that had to be started for them."""
+    """Polls with shared idle processes. `forked` lists the children that had to be started for them, and
+    `interpreters` the commands. Each test starts a fork server, which is most of its cost.
+    """
+    async def open_process(command, **options):
+        polls.interpreters.append(command)
+        return await real_open_process(command, **options)
+
     async def fork(*arguments):
         polls.forked.append(await real_fork(*arguments))
         return polls.forked[-1]
@@ -71,32 +52,43 @@ async def polls(monkeypatch, nursery):
         return [entry.name for entry in entries]
 
     polls.forked, real_fork, slots, processes = [], children.fork, trio.Semaphore(1), idle.IdleProcesses()
+    polls.interpreters, real_open_process = [], trio.lowlevel.open_process
     monkeypatch.setattr(children, "fork", fork)
+    monkeypatch.setattr(trio.lowlevel, "open_process", open_process)
     nursery.start_soon(processes.run)
     return polls
 
 
-async def test_the_next_poll_reuses_the_process_and_sees_new_files(each_partner, polls):
+async def test_a_poll_imports_nothing_and_the_next_one_reuses_its_process(each_partner, polls, tmp_path, monkeypatch):
+    (folder := tmp_path / "modules").mkdir()
+    (folder / "sample_poll.py").write_text(POLL)
+    monkeypatch.syspath_prepend(folder)
+    async with await children.fork("poll", "sample_poll", each_partner.endpoint.client_modules) as child:
+        assert await child.ask(asdict(each_partner.endpoint)) == []
+
+    polls.forked.clear()
     assert await polls(each_partner.endpoint) == []
     each_partner.put("a", b"new")
     assert await polls(each_partner.endpoint) == [b"a"]
     assert len(polls.forked) == 1
 
 
-async def test_a_process_never_gets_other_credentials(sftp_partner, polls):
-    await polls(sftp_partner.endpoint)
-    await polls(replace(sftp_partner.endpoint, password="another"))
-    assert len(polls.forked) == 2
-
-
-async def test_a_process_that_has_touched_a_file_is_not_reused(sftp_partner, polls):
+async def test_a_process_is_not_reused_after_a_file_or_its_death_or_with_other_credentials(sftp_partner, polls):
     async def read(poll):
         with pytest.raises(FileError):
             await poll.digest(RemoteFile(b"gone", 1, 1))
 
     await polls(sftp_partner.endpoint, read)
     await polls(sftp_partner.endpoint)
-    assert len(polls.forked) == 2
+    assert len(polls.forked) == 2, "the first process has touched a file"
+
+    await polls.forked[1].send("no such function")
+    assert await polls(sftp_partner.endpoint) == []
+    assert len(polls.forked) == 3, "the second process has died"
+
+    await polls(replace(sftp_partner.endpoint, password="another"))
+    assert len(polls.forked) == 4, "the third process has other credentials"
+    assert len(polls.interpreters) == 1
 
 
 async def test_a_session_has_the_address_that_answered(sftp_partner, polls):
@@ -109,13 +101,6 @@ async def test_a_session_has_the_address_that_answered(sftp_partner, polls):
         refusing.bind(("127.0.0.2", port))
         await polls(replace(sftp_partner.endpoint, addresses=["127.0.0.2", "127.0.0.1"]), fetch)
     assert open_session.call_args.args[1] == f"127.0.0.1:{port}"
-
-
-async def test_an_idle_process_that_has_died_is_replaced(sftp_partner, polls):
-    await polls(sftp_partner.endpoint)
-    await polls.forked[0].send("no such function")
-    assert await polls(sftp_partner.endpoint) == []
-    assert len(polls.forked) == 2
 
 
 async def test_idle_processes_are_limited_and_expire(sftp_partner, nursery, autojump_clock):
