@@ -18,7 +18,7 @@ from raftmft.repository.indexes import Indexes
 from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.parallel import in_parallel
 from raftmft.repository.records import RETIRED, Records
-from raftmft.repository.storage.base import ObjectMissing, Storage
+from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, Storage
 
 T = TypeVar("T")
 TRAILERS_PER_STEP = 32
@@ -38,6 +38,8 @@ class Catalog:
         self._is_inherited = not is_temporary
         self.losses = 0
         """Increases whenever a blob that was stored may have ceased to be."""
+        self.refusal: ObjectUnreadable | None = None
+        """Is set if the last refresh could not read a trailer, so that it is unknown which blobs that pack has."""
 
     def use(self, action: Callable[[Cache], T], *, needs_listing: bool = True) -> T:
         """Runs `action` with exclusive use of the cache, after a first refresh if it needs one.
@@ -120,7 +122,7 @@ class Catalog:
             Path(f"{self._path()}{suffix}").unlink(missing_ok=True)
 
     def _refresh(self, cache: Cache) -> None:
-        self._is_refreshed = False
+        self._is_refreshed, self.refusal = False, None
         # A pack is deleted before the record that retires it. In this order, one of the two is therefore seen.
         cache.set_listing(self._records.names(RETIRED), packs.list_packs(self._storage))
         if cache.unknown_packs(1):
@@ -141,4 +143,7 @@ class Catalog:
         try:
             return packs.read_trailer(self._storage, self._keys, name, size)
         except ObjectMissing:
+            return None
+        except ObjectUnreadable as error:
+            self.refusal = error
             return None

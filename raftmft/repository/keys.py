@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from raftmft.core.identity.credentials.saslprep import password_of
 from raftmft.repository.errors import NoRepository, ObjectDamaged, RepositoryError, WrongPassphrase
-from raftmft.repository.storage.base import ObjectMissing, Storage
+from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, Storage, StorageError
 from raftmft.text.display import clipped
 
 MAGIC, VERSION = b"RMFTREPO", 1
@@ -151,11 +151,17 @@ def is_config_of(keys: RepositoryKeys, config: bytes | None) -> bool:
 
 
 def read_config(storage: Storage, name: str) -> bytes | None:
-    """Returns one of CONFIGS without checking it, or None if it is missing."""
+    """Returns one of CONFIGS without checking it, None if it is missing, or b"" if only the other one can be read."""
     try:
         return storage.get(name, 0, MAX_CONFIG_BYTES)
     except ObjectMissing:
         return None
+    except ObjectUnreadable as error:
+        try:
+            storage.get(CONFIGS[name == CONFIGS[0]], 0, MAX_CONFIG_BYTES)
+        except StorageError:
+            raise StorageError(str(error)) from None  # The whole location is affected.
+        return b""
 
 
 def _intact_configs(storage: Storage) -> list[bytes]:

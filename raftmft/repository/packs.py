@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from raftmft.core.manifest import ID_SIZE, MAX_STORED
 from raftmft.repository.keys import HEADER, NONCE_SIZE, TAG_SIZE, VERSION, RepositoryKeys
+from raftmft.repository.objects import read_object
 from raftmft.repository.storage.base import Storage
 
 Buffer = bytes | bytearray | memoryview
@@ -65,6 +66,11 @@ class Place(NamedTuple):
 def path_of(name: str) -> str:
     """Returns the object name of a pack. There are only 16 directories, because every run lists all of them."""
     return f"{PREFIX}{name[0]}/{name}"
+
+
+def is_pack(path: str) -> bool:
+    """Returns whether this is the object name of a pack."""
+    return _PATH.fullmatch(path) is not None
 
 
 def list_packs(storage: Storage) -> Iterator[tuple[str, int]]:
@@ -115,12 +121,12 @@ def read_trailer(storage: Storage, keys: RepositoryKeys, name: str, size: int) -
     if not HEADER.size < size <= MAX_PACK_BYTES:
         return None
     path = path_of(name)
-    tail = storage.get(path, max(0, size - _USUAL_TAIL_BYTES), min(size, _USUAL_TAIL_BYTES))
+    tail = read_object(storage, keys, path, max(0, size - _USUAL_TAIL_BYTES), min(size, _USUAL_TAIL_BYTES))
     length = int.from_bytes(tail[-_LENGTH_SIZE:]) + _LENGTH_SIZE
     if length > min(size, _MAX_TAIL_BYTES):
         return None
     if length > len(tail):
-        tail = storage.get(path, size - length, length)
+        tail = read_object(storage, keys, path, size - length, length)
     nonce = (size - length).to_bytes(NONCE_SIZE)
     try:
         pack = Pack(name, size, keys.cipher(path).decrypt(nonce, tail[-length:-_LENGTH_SIZE], PACK_HEADER))

@@ -11,6 +11,7 @@ from raftmft.errors import RaftmftError
 from raftmft.repository.catalog import Catalog
 from raftmft.repository.errors import BlobUnavailable
 from raftmft.repository.keys import RepositoryKeys, check_identity
+from raftmft.repository.objects import read_object
 from raftmft.repository.packs import Place, open_blob, path_of
 from raftmft.repository.parallel import batches, in_parallel
 from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
@@ -33,6 +34,12 @@ class BlobReader:
 
     def __init__(self, storage: Storage, keys: RepositoryKeys, catalog: Catalog) -> None:
         self._storage, self._keys, self._catalog = storage, keys, catalog
+        self._suspects: set[str] = set()
+
+    def take_suspects(self) -> set[str]:
+        """Returns the packs that have failed to supply a blob since the last call, even if another copy was read."""
+        suspects, self._suspects = self._suspects, set()
+        return suspects
 
     def read_many(self, ids: Iterable[bytes], on_error: OnError | None) -> Iterator[tuple[bytes, bytes]]:
         """See `Repository.read_many`."""
@@ -93,6 +100,7 @@ class BlobReader:
             if isinstance(failure, StorageError) and not isinstance(failure, ObjectMissing):
                 # Raises if the whole location is down, instead of waiting for every other range to fail.
                 check_identity(self._storage, self._keys)
+            self._suspects.update(place.pack for place, content in results if not isinstance(content, bytes))
             yield from results
 
     def _other_copy(self, blob_id: bytes, failed: Place | None, error: RaftmftError,
@@ -126,7 +134,8 @@ class BlobReader:
     def _read_range(self, rehash: bool, places: list[Place]) -> list[Result]:
         path, start = path_of(places[0].pack), places[0].offset
         try:
-            data = memoryview(self._storage.get(path, start, places[-1].offset + places[-1].length - start))
+            data = memoryview(read_object(self._storage, self._keys, path, start,
+                                          places[-1].offset + places[-1].length - start))
         except StorageError as error:
             return [(place, error) for place in places]
         cipher = self._keys.cipher(path)
@@ -144,8 +153,9 @@ class BlobReader:
     def _damaged(self, path: str) -> BlobUnavailable:
         return BlobUnavailable(f"{path} in {self._storage} is damaged; {_ADVICE}")
 
-    def _unavailable(self, blob_id: bytes) -> BlobUnavailable:
-        return BlobUnavailable(f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; {_ADVICE}")
+    def _unavailable(self, blob_id: bytes) -> RaftmftError:
+        return self._catalog.refusal or BlobUnavailable(
+            f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; {_ADVICE}")
 
 
 def _ranges(places: Iterable[Place]) -> Iterator[list[Place]]:

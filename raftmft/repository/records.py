@@ -16,7 +16,8 @@ from cryptography.exceptions import InvalidTag
 
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.keys import HEADER, NONCE_SIZE, TAG_SIZE, VERSION, RepositoryKeys
-from raftmft.repository.storage.base import Storage
+from raftmft.repository.objects import read_object
+from raftmft.repository.storage.base import ObjectUnreadable, Storage
 from raftmft.wire.frames import NONSENSE, unpack
 
 T = TypeVar("T")
@@ -62,7 +63,10 @@ class Records:
     def read(self, kind: Kind, name: str, decode: Callable[[Any], T]) -> T:
         """Returns `decode` of a record's value. Raises ObjectMissing, or ObjectDamaged, also if `decode` fails."""
         path = kind.prefix + name
-        data = self._storage.get(path, 0, kind.max_bytes)
+        try:
+            data = read_object(self._storage, self._keys, path, 0, kind.max_bytes)
+        except ObjectUnreadable as error:
+            raise ObjectDamaged(f"{path} in {self._storage} cannot be read ({error.reason})") from None
         if len(data) >= _BODY_AT + TAG_SIZE:
             magic, version = HEADER.unpack_from(data)
             if magic == kind.magic and version != VERSION:

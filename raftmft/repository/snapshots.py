@@ -55,7 +55,8 @@ class Snapshot:
     """A stored snapshot. It references `chunks` chunks, and it is *incomplete* if `missing` is not 0.
 
     The time in `id` and `info` is the state's time, which keeps snapshots in order, but stands still after a clock was
-    ahead. `clock_ms` is what the cluster's clocks showed.
+    ahead. `clock_ms` is what the cluster's clocks showed. `audit_list` is the part of `content_list` that names
+    the packs of the audit log, if the writer has recorded it.
     """
 
     id: str
@@ -68,6 +69,7 @@ class Snapshot:
     missing_list: IdList = field(repr=False)
     sealed_key: bytes = field(repr=False)
     clock_ms: int
+    audit_list: IdList = field(default=IdList(), repr=False)
 
 
 def snapshot_ids(repository: Repository) -> list[str]:
@@ -226,4 +228,5 @@ def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
     return Snapshot(snapshot_id, SnapshotInfo(**details), typed(value["chunks"], int), typed(value["missing"], int),
                     typed(value["state_bytes"], int), IdList.decode(value["state_list"]),
                     IdList.decode(value["content_list"]), IdList.decode(value["missing_list"]),
-                    typed(value["sealed_key"], bytes), typed(value.get("clock_ms", time_of(snapshot_id)), int))
+                    typed(value["sealed_key"], bytes), typed(value.get("clock_ms", time_of(snapshot_id)), int),
+                    IdList.decode(value.get("audit_list", IdList())))

@@ -22,7 +22,7 @@ from raftmft.repository.idlists import MAX_DEPTH, IdList
 from raftmft.repository.packs import Place
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot
-from raftmft.repository.storage.base import ObjectMissing, StorageError
+from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, StorageError
 
 Progress = Callable[[str, int, int], None]
 """Is called with the name of a phase, the work done in it, and its total."""
@@ -39,6 +39,7 @@ CREATE TABLE work.pieces (id BLOB, depth INTEGER, is_read INTEGER NOT NULL DEFAU
                           UNIQUE (id, depth));
 CREATE INDEX work.unread_pieces ON pieces (is_read) WHERE is_read = 0;
 CREATE TABLE work.needed (id BLOB PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE work.essential (id BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE work.suspects (number INTEGER PRIMARY KEY);
 CREATE TABLE work.lost (id BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE work.masks (id BLOB, depth INTEGER, mask INTEGER, PRIMARY KEY (id, depth)) WITHOUT ROWID;
@@ -85,11 +86,20 @@ class Usage:
                     self.rows("UPDATE pieces SET content = ? WHERE id = ?", content, piece_id)
             self._many("UPDATE pieces SET is_read = 1 WHERE rowid = ?", [(rowid,) for rowid, _ in rows])
 
-    def packs_of_unreadable_pieces(self) -> list[str]:
-        """Returns the usable packs that failed to supply a piece."""
-        return [name for (name,) in self.rows(
-            """SELECT DISTINCT l.name FROM pieces p CROSS JOIN blobs b USING (id) JOIN listed l ON l.number = b.pack
-               WHERE p.content IS NULL AND b.pack IN usable""")]
+    def find_essential(self, lists: Iterable[IdList]) -> int:
+        """Fills the table `essential` with the blobs of these lists, whose pieces `add` has read. Returns how many."""
+        seen: set[tuple[int, bytes]] = set()
+        waiting = list(lists)
+        while waiting:
+            depth, ids = waiting.pop()
+            if ids and not depth:
+                self.rows(f"{EACH_ID} INSERT OR IGNORE INTO essential SELECT id FROM wanted", ids)
+            for piece_id in split_ids(ids) if depth else ():
+                if (depth, piece_id) not in seen:
+                    seen.add((depth, piece_id))
+                    waiting += [IdList(depth - 1, content) for (content,) in self.rows(
+                        "SELECT content FROM pieces WHERE id = ? AND content IS NOT NULL LIMIT 1", piece_id)]
+        return int(self.rows("SELECT count(*) FROM essential")[0][0])
 
     def find_lost(self, suspects: Iterable[str] = ()) -> None:
         """Fills the table `lost` with the needed blobs that cannot be read.
@@ -100,7 +110,7 @@ class Usage:
         self.rows("DELETE FROM lost")
         self.rows("""INSERT INTO lost SELECT id FROM needed n WHERE NOT EXISTS (SELECT 1 FROM blobs b
                      CROSS JOIN usable u ON u.number = b.pack WHERE b.id = n.id AND u.number NOT IN suspects)""")
-        for place, content in self._repository.reader.read_places(self._places_of_lost()):
+        for place, content in self._repository.reader.read_places(self.places_of("lost")):
             if isinstance(content, bytes):
                 self.rows("DELETE FROM lost WHERE id = ?", place.id)
             else:
@@ -131,10 +141,12 @@ class Usage:
         self.rows("INSERT OR IGNORE INTO lost SELECT id FROM pieces WHERE content IS NULL")
         return sorted(self.affected())
 
-    def _places_of_lost(self) -> Iterator[Place]:
+    def places_of(self, table: str, condition: str = "1") -> Iterator[Place]:
+        """Yields the copies of a table's blobs in the order of reading. `condition` selects rows `l` of `listed`."""
         self.rows("DROP TABLE IF EXISTS sorted")
-        self.rows("""CREATE TABLE work.sorted AS SELECT l.name, b.offset, b.length, b.encoding, b.id FROM lost
-                     CROSS JOIN blobs b USING (id) JOIN listed l ON l.number = b.pack ORDER BY 1, 2""")
+        self.rows(f"""CREATE TABLE work.sorted AS SELECT l.name, b.offset, b.length, b.encoding, b.id FROM {table}
+                      CROSS JOIN blobs b USING (id) JOIN listed l ON l.number = b.pack WHERE {condition}
+                      ORDER BY 1, 2""")
         done = 0
         while rows := self.rows(f"SELECT * FROM sorted WHERE rowid > ? ORDER BY rowid LIMIT {STEP_ROWS}", done):
             done += len(rows)
@@ -202,5 +214,5 @@ class _Tracer:
 
 def raise_if_request_failed(error: RaftmftError) -> None:
     """Raises the error if it is a failed request, which does not show that anything is lost."""
-    if isinstance(error, StorageError) and not isinstance(error, ObjectMissing):
+    if isinstance(error, StorageError) and not isinstance(error, ObjectMissing | ObjectUnreadable):
         raise error

@@ -13,21 +13,21 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 
-from raftmft.repository import keys, packs
+from raftmft.repository import damage, keys, packs
 from raftmft.repository.cache import Cache, number_of
 from raftmft.repository.errors import ObjectDamaged
+from raftmft.repository.idlists import IdList
 from raftmft.repository.indexes import Indexes
 from raftmft.repository.parallel import in_parallel
 from raftmft.repository.records import RETIRED
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, read_snapshots, snapshot_ids
 from raftmft.repository.storage.base import ObjectMissing
-from raftmft.repository.usage import MAX_TRACED_PACKS, OTHER_PACKS, Progress, Usage, no_progress
+from raftmft.repository.usage import MAX_TRACED_PACKS, OTHER_PACKS, Progress, Usage, no_progress, raise_if_request_failed
 from raftmft.text.display import counted
 
 MAX_PROBLEMS = 100
 MAX_NAMED_SNAPSHOTS = 3
-PACKS_READ_AHEAD = 2
 _FORGET = "remove it with raftmft backup prune --forget"
 
 OnDamage = Callable[[str, list[str]], None]
@@ -40,6 +40,7 @@ class VerifyReport:
 
     `affected` lists the snapshots that cannot be restored completely because of these problems. `incomplete` lists
     those that lacked chunks when they were made. `retired` is the number of packs that this verification retired.
+    `read_bytes` counts whole packs, and `state_bytes` the states and audit packs that were read from other packs.
     """
 
     snapshots: int = 0
@@ -48,6 +49,7 @@ class VerifyReport:
     blobs: int = 0
     packs_read: int = 0
     read_bytes: int = 0
+    state_bytes: int = 0
     retired: int = 0
     affected: list[str] = field(default_factory=list)
     incomplete: list[str] = field(default_factory=list)
@@ -57,7 +59,7 @@ class VerifyReport:
 def verify(repository: Repository, *, read_share: float = 0.0, may_retire: bool = False,
            progress: Progress = no_progress, expected: Collection[str] = (),
            on_damage: OnDamage = lambda problem, snapshots: None) -> VerifyReport:
-    """Checks the structure of the repository, and reads a random share (0 to 1) of its packs completely.
+    """Reads each snapshot's lists, state and audit packs, and a random share (0 to 1) of all packs completely.
 
     `expected` are ids of snapshots that should exist, since nothing in the repository shows that one was deleted. With
     `may_retire`, damaged packs are retired, and indexes and the config's second copy are written again if necessary.
@@ -88,6 +90,7 @@ class _Verification:
         self._report = VerifyReport()
         self._problems: list[str] = []
         self._damaged_packs: dict[str, str] = {}
+        self._essential: list[IdList] = []
         # Snapshots and indexes are listed before packs, so that a concurrent run does not appear to lack packs.
         self._ids = snapshot_ids(repository)
         self._usage = Usage(repository)
@@ -101,7 +104,7 @@ class _Verification:
         self._check_retired()
         self._usage.add(self._snapshots(), self._suspect_all)
         self._check_listing()
-        self._read_packs(read_share)
+        self._read_essential(self._read_packs(read_share))
         self._usage.find_lost(self._damaged_packs)
         if self._usage.rows("SELECT 1 FROM lost LIMIT 1"):
             self._suspect_all(f"data is missing from {self._repository}")
@@ -112,7 +115,8 @@ class _Verification:
         needs_index = self._check_indexes()
         if self._may_write and (self._damaged_packs or needs_index):
             self._repository.check_identity()
-            self._repository.retire([*self._damaged_packs, *self._indexes.damaged], "damaged")
+            damage.retire_damaged(self._repository, self._damaged_packs)
+            self._repository.retire(self._indexes.damaged, "damaged")
             report.retired = len(self._damaged_packs)
             self._repository.refresh()
             self._repository.write_index()
@@ -137,10 +141,10 @@ class _Verification:
             self._first_damage = problem.partition(";")[0]
             self._on_damage(self._first_damage, sorted({*self._ids, *self._expected}))
 
-    def _add_damaged_pack(self, name: str, damage: str) -> None:
-        self._damaged_packs[name] = damage
-        self._suspect_all(f"{packs.path_of(name)} in {self._repository} {damage}",
-                          may_be_unmounted=damage == "is missing")
+    def _add_damaged_pack(self, name: str, found: str) -> None:
+        self._damaged_packs.setdefault(name, found)
+        self._suspect_all(f"{packs.path_of(name)} in {self._repository} {found}",
+                          may_be_unmounted=found == damage.MISSING)
 
     def _harmless(self, problem: str, is_repaired: bool) -> None:
         self._problems.append(f"{problem}; no snapshot is affected" + ", and it has been written again" * is_repaired)
@@ -164,7 +168,7 @@ class _Verification:
             self._problems.append(str(error))
 
     def _check_retired(self) -> None:
-        def damage(name: str) -> tuple[str, str]:
+        def problem_of(name: str) -> tuple[str, str]:
             try:
                 self._repository.records.read(RETIRED, name, dict)
             except ObjectDamaged as error:
@@ -174,7 +178,8 @@ class _Verification:
             return name, ""
 
         may_repair = self._may_write and not self._repository.append_only
-        for name, problem in in_parallel(damage, [name for (name,) in self._usage.rows("SELECT name FROM retired")]):
+        retired = [name for (name,) in self._usage.rows("SELECT name FROM retired")]
+        for name, problem in in_parallel(problem_of, retired):
             if problem:
                 if may_repair:
                     self._repository.retire([name], "unknown")
@@ -193,6 +198,7 @@ class _Verification:
             if isinstance(found, Snapshot):
                 if found.missing:
                     report.incomplete.append(name)
+                self._essential += [found.state_list, found.audit_list]
                 yield found
             else:
                 report.affected.append(name)
@@ -204,29 +210,39 @@ class _Verification:
         for name, size, expected in self._usage.rows(
                 """SELECT p.name, l.size, p.size FROM packs p LEFT JOIN listed l USING (number)
                    WHERE l.size IS NOT p.size AND p.name NOT IN retired"""):
-            self._add_damaged_pack(name, "is missing" if size is None else f"has {size} bytes instead of {expected}")
+            self._add_damaged_pack(name, damage.MISSING if size is None else f"has {size} bytes instead of {expected}")
         for (name,) in self._usage.rows(
                 "SELECT name FROM listed WHERE number NOT IN (SELECT number FROM packs) AND name NOT IN retired"):
-            self._add_damaged_pack(name, "is truncated or damaged at its end")
-        self._damaged_packs.update(dict.fromkeys(self._usage.packs_of_unreadable_pieces(), "is damaged"))
+            self._add_damaged_pack(name, damage.refusal_of(self._repository, name)
+                                   or "is truncated or damaged at its end")
+        for name, found in damage.refused_packs(self._repository).items():
+            self._add_damaged_pack(name, found)
 
-    def _read_packs(self, share: float) -> None:
+    def _read_packs(self, share: float) -> list[str]:
+        """Reads a share of the usable packs, and returns their names."""
         names = [name for (name,) in self._usage.rows("SELECT name FROM listed WHERE number IN usable")]
         sample = random.sample(names, math.ceil(share * len(names)))
-        for pack, damage in in_parallel(self._read_pack, sample, PACKS_READ_AHEAD):
+        for pack, found in damage.examine(self._repository, sample):
             self._report.packs_read += 1
             self._report.read_bytes += pack.size
-            if damage:
-                self._add_damaged_pack(pack.name, damage)
+            if found:
+                self._add_damaged_pack(pack.name, found)
             self._progress("reading packs", self._report.packs_read, len(sample))
+        return sample
 
-    def _read_pack(self, name: str) -> tuple[packs.Pack, str]:
-        pack = self._repository.catalog.use(lambda cache: cache.pack(number_of(name)))
-        try:
-            data = self._repository.storage.get(packs.path_of(name), 0, pack.size)
-        except ObjectMissing:
-            return pack, "is missing"
-        return pack, "" if packs.is_intact(self._repository.keys, pack, data) else "is damaged"
+    def _read_essential(self, read_packs: list[str]) -> None:
+        """Reads every usable copy of what a restore needs before it can start a cluster, except in `read_packs`."""
+        total, skipped = self._usage.find_essential(self._essential), {*read_packs, *self._damaged_packs}
+        places = (place for place in self._usage.places_of("essential", "+l.number IN usable")
+                  if place.pack not in skipped)
+        for done, (place, content) in enumerate(self._repository.reader.read_places(places), 1):
+            self._report.state_bytes += place.length
+            if not isinstance(content, bytes):
+                raise_if_request_failed(content)
+                self._suspect_all(str(content))
+            self._progress("reading the state", min(done, total), total)
+        for name, found in damage.suspected_packs(self._repository).items():  # also those of the lists
+            self._add_damaged_pack(name, found)
 
     def _report_packs(self) -> None:
         traced = list(dict.fromkeys([*self._usage.packs_of_lost_blobs(), *self._damaged_packs]))
@@ -240,8 +256,9 @@ class _Verification:
             affected = needing(1 << position)
             if affected or name in self._damaged_packs:
                 is_listed = self._usage.rows("SELECT 1 FROM listed WHERE number = ?", number_of(name))
-                damage = self._damaged_packs.get(name, "is damaged" if is_listed else "is missing")
-                self._problems.append(f"{packs.path_of(name)} in {self._repository} {damage}; "
+                found = self._damaged_packs.get(name) or (
+                    damage.refusal_of(self._repository, name) or damage.DAMAGED if is_listed else damage.MISSING)
+                self._problems.append(f"{packs.path_of(name)} in {self._repository} {found}; "
                                       + self._consequence(affected, is_new=name in self._damaged_packs))
         others = len(traced[MAX_TRACED_PACKS:])
         affected = needing(OTHER_PACKS)

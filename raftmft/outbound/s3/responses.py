@@ -59,6 +59,7 @@ class Listed:
     size: int
     mtime: int | None
     etag: str
+    storage_class: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +97,8 @@ def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
         return _number_in(element, "Size") if needs_sizes or element.findtext("{*}Size") else 0
 
     objects = [Listed(key_in(entry, "Key"), size_in(entry), _time_of(entry.findtext("{*}LastModified", "")),
-                      etag_of(entry.findtext("{*}ETag", ""))) for entry in root.iterfind("{*}Contents")]
+                      etag_of(entry.findtext("{*}ETag", "")), entry.findtext("{*}StorageClass", ""))
+               for entry in root.iterfind("{*}Contents")]
     is_truncated = root.findtext("{*}IsTruncated", "").lower()
     if is_truncated not in ("true", "false"):
         raise TransientError(_MALFORMED)

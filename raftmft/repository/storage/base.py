@@ -31,17 +31,34 @@ class ObjectMissing(StorageError):
     """The location is available and has no object of that name."""
 
 
+class ObjectUnreadable(StorageError):
+    """The location has answered that it cannot supply this object. `reason` says why, and names the next step.
+
+    Whether it supplies other objects is not known (see ../objects.py).
+    """
+
+    def __init__(self, location: object, name: str, reason: str) -> None:
+        super().__init__(f"{location}: cannot read {name}: {reason}")
+        self.reason = reason
+
+
 class Storage(Protocol):
     """Objects with names like "packs/ab/abcd". All methods block, are thread-safe and raise StorageError.
 
     `str()` of a storage is its location.
     """
 
+    doubtful: set[str]
+    """The objects that a listing has shown with a storage class or permissions that usually prevent reading."""
+
     def put(self, name: str, data: Buffer) -> None:
         """Stores an object atomically. It is durable when the call returns."""
 
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        """Returns an object or a range of it, which is shorter at the end of the object. Raises ObjectMissing."""
+        """Returns an object or a range of it, which is shorter at the end of the object.
+
+        Raises ObjectMissing and ObjectUnreadable.
+        """
 
     def list(self, prefix: str) -> Iterator[tuple[str, int]]:
         """Yields the name and size of every object below a prefix like "packs/", or of all for "", in any order."""

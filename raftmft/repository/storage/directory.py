@@ -26,6 +26,8 @@ _ADVICE = {
     errno.ENOSPC: _FULL, errno.EDQUOT: _FULL, errno.EACCES: _RIGHTS, errno.EPERM: _RIGHTS,
     errno.EROFS: "mount it writable, and under systemd add it to ReadWritePaths= of the service",
 }
+_OF_ONE_FILE = {errno.EACCES, errno.EPERM, errno.EIO, errno.EBADMSG, errno.EUCLEAN, errno.ELOOP, errno.ENXIO}
+"""File systems report a wrong checksum as EIO, EBADMSG or EUCLEAN."""
 _CANNOT_SYNC_DIRECTORIES = {errno.EINVAL, errno.ENOTSUP}
 """Some SMB and FUSE mounts answer with these."""
 
@@ -38,6 +40,7 @@ class DirectoryStorage:
         self._pace = pace
         self._identity: tuple[int, int] | None = None
         self._durable_folders: set[str] = set()
+        self.doubtful: set[str] = set()
 
     def __str__(self) -> str:
         return self._root
@@ -61,7 +64,7 @@ class DirectoryStorage:
 
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         """Returns a file or a range of it."""
-        with self._errors(f"read {name}"):
+        with self._errors(f"read {name}", name):
             try:
                 fd = os.open(self._path(name), os.O_RDONLY | os.O_NONBLOCK)  # a FIFO must not block the call
             except FileNotFoundError:
@@ -97,12 +100,15 @@ class DirectoryStorage:
         return os.path.join(self._root, base.checked_name(self, name))
 
     @contextmanager
-    def _errors(self, action: str) -> Iterator[None]:
+    def _errors(self, action: str, reading: str = "") -> Iterator[None]:
         try:
             yield
         except OSError as error:
             advice = _ADVICE.get(error.errno or 0, "check the file system and its mount")
-            raise StorageError(f"{self}: cannot {action}: {error.strerror or error}; {advice}") from None
+            reason = f"{error.strerror or error}; {advice}"
+            if reading and error.errno in _OF_ONE_FILE:
+                raise base.ObjectUnreadable(self, reading, reason) from None
+            raise StorageError(f"{self}: cannot {action}: {reason}") from None
 
     def _check_root(self) -> None:
         """Raises StorageError if the directory is missing, or if an empty mount point has taken its place."""
@@ -151,7 +157,8 @@ class DirectoryStorage:
     def _read(self, fd: int, name: str, offset: int, length: int | None) -> bytes:
         info = os.fstat(fd)
         if not stat.S_ISREG(info.st_mode):
-            raise StorageError(f"{self}: {name} is not a regular file; find out what else writes to this location")
+            raise base.ObjectUnreadable(self, name, "it is not a regular file; find out what else writes to this "
+                                                    "location")
         end = offset + base.bytes_to_read(length)
         expected_bytes = min(info.st_size, end) - offset  # a network file system may report an outdated size
         if expected_bytes > base.MAX_OBJECT_BYTES:
@@ -175,18 +182,26 @@ class DirectoryStorage:
             entries = os.scandir(os.path.join(self._root, folder))
         except FileNotFoundError:
             return
+        user = os.geteuid()
         with entries:
             for entry in entries:
                 if entry.name.startswith(base.TEMPORARY_PREFIX) or (not folder and entry.name in base.SYSTEM_NAMES):
                     continue
                 try:
                     info = entry.stat()
-                except FileNotFoundError:  # deleted in the meantime
+                except FileNotFoundError:  # deleted in the meantime, or a dangling link
+                    continue
+                except OSError as error:
+                    if error.errno != errno.ELOOP:
+                        raise
                     continue
                 if stat.S_ISDIR(info.st_mode):
                     yield from self._walk(f"{folder}{entry.name}/")
-                else:
-                    yield folder + entry.name, info.st_size
+                    continue
+                is_ours = info.st_uid == user and info.st_mode & stat.S_IRUSR
+                if not is_ours and not os.access(entry.path, os.R_OK, effective_ids=True):
+                    self.doubtful.add(folder + entry.name)
+                yield folder + entry.name, info.st_size
 
 
 def _sync(folder: str) -> None:

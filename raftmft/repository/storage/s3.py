@@ -22,6 +22,10 @@ _ADVICE = responses.Advice(
     settings="location", bucket_is_full="raise its quota, or remove old snapshots with raftmft backup prune",
     bucket_in_host="give s3://BUCKET/PREFIX with --s3-endpoint", wrong_region="give that with --s3-region",
     instead_of_deleting=", or make the target append-only", addressing="--s3-addressing")
+_ARCHIVE_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
+"""These can be read only while a restored copy exists. A listing does not show the archives of INTELLIGENT_TIERING."""
+_REFUSALS = ("AccessDenied", "InvalidObjectState", "KMS.DisabledException", "KMS.KMSInvalidStateException",
+             "KMS.NotFoundException", "KMS.AccessDeniedException")
 
 
 class S3Storage:
@@ -32,6 +36,7 @@ class S3Storage:
                  stall_limit_s: float = network.STALL_LIMIT_S) -> None:
         self._url = url
         self._bucket = bucket
+        self.doubtful: set[str] = set()
         context = tls.client_context(ca) if bucket.is_tls else None
         self._service = Service(bucket, credentials, partial(_dial, bucket, context, resolve),
                                 Retrier(url, base.StorageError), _ADVICE, pace=pace, stall_limit_s=stall_limit_s)
@@ -62,7 +67,10 @@ class S3Storage:
                 return b""
             if response.status == 404 and responses.code_of(response) == "NoSuchKey":
                 raise base.missing(self, name)
-            raise self._service.error_of(response, "GET")
+            error = self._service.error_of(response, "GET")
+            if isinstance(error, PermanentError) and responses.code_of(response) in _REFUSALS:
+                raise base.ObjectUnreadable(self, name, str(error))
+            raise error
 
         last = "" if length is None else offset + max(length, 1) - 1  # HTTP has no empty range
         headers = {"Range": f"bytes={offset}-{last}"} if offset or length is not None else {}
@@ -78,6 +86,8 @@ class S3Storage:
         with self._small_answers(action := f"list {prefix or 'the bucket'}"):
             for page in self._service.pages(action, root + base.checked_prefix(self, prefix),
                                             partial(self._service.error_of, method="GET")):
+                self.doubtful.update(listed.key.removeprefix(root) for listed in page.objects
+                                     if listed.storage_class in _ARCHIVE_CLASSES)
                 yield from ((listed.key.removeprefix(root), listed.size) for listed in page.objects
                             if not listed.key.endswith("/"))
 

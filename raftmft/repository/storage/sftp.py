@@ -45,8 +45,9 @@ _NAMES = OptionNames(key_options="--sftp-key-file and --sftp-key-passphrase-file
                      allow_sha1="give --sftp-ssh-rsa")
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 _NEW_FILE = asyncssh.FXF_WRITE | asyncssh.FXF_CREAT | asyncssh.FXF_TRUNC
-Entry = tuple[str, bool, int, int | None]
-"""The name, whether it is a directory, the size and the modification time."""
+_ANYONE_READS = 0o444
+Entry = tuple[str, bool, int, int | None, int | None]
+"""The name, whether it is a directory, the size, the modification time and the permissions."""
 
 
 class SftpStorage:
@@ -64,6 +65,7 @@ class SftpStorage:
         self._session: Session | None = None
         self._folders: set[str] = set()
         self._is_cleaned = False
+        self.doubtful: set[str] = set()
 
     def __str__(self) -> str:
         return self._url
@@ -88,7 +90,13 @@ class SftpStorage:
 
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         """Downloads a file or a range of it with pipelined reads."""
-        return self._run(f"read {name}", partial(self._read, base.checked_name(self, name), offset, length))
+        def attempt(session: Session) -> bytes:
+            try:
+                return self._read(name, offset, length, session)
+            except (asyncssh.SFTPPermissionDenied, asyncssh.SFTPFailure) as error:
+                raise base.ObjectUnreadable(self, name, _explanation(error, "read")) from None
+
+        return self._run(f"read {base.checked_name(self, name)}", attempt)
 
     def list(self, prefix: str) -> Iterator[tuple[str, int]]:
         """Yields the files below a prefix. Temporary files are omitted; a later `put` deletes abandoned ones."""
@@ -98,10 +106,12 @@ class SftpStorage:
             folders = [waiting.popleft() for _ in range(min(len(waiting), MAX_PENDING_LISTINGS))]
             listings = self._run(f"list {prefix or 'the directory'}", partial(self._scan_all, tuple(folders)))
             for folder, entries in zip(folders, listings, strict=True):
-                for name, is_directory, size, _ in entries:
+                for name, is_directory, size, _, permissions in entries:
                     if name.startswith(base.TEMPORARY_PREFIX) or (not folder and name in base.SYSTEM_NAMES):
                         continue
                     if not is_directory:
+                        if permissions is not None and not permissions & _ANYONE_READS:
+                            self.doubtful.add(folder + name)
                         yield folder + name, size
                         continue
                     folder_count += 1
@@ -161,7 +171,7 @@ class SftpStorage:
         if not self._is_cleaned:
             self._check_root(session)
             [entries] = self._scan_all(("",), session)
-            _discard(session, [self._path(entry) for entry, _, _, modified_s in entries
+            _discard(session, [self._path(entry) for entry, _, _, modified_s, _ in entries
                                if entry.startswith(base.TEMPORARY_PREFIX) and modified_s is not None
                                and time.time() - modified_s > base.TEMPORARY_MAX_AGE_S])
             self._is_cleaned = True
@@ -263,7 +273,7 @@ async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:
             with suppress(*_NOT_FOUND):
                 attributes = await session.sftp.stat(posixpath.join(path, raw))
         entries.append((raw.decode(errors="surrogateescape"), attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY,
-                        attributes.size or 0, attributes.mtime))
+                        attributes.size or 0, attributes.mtime, attributes.permissions))
     return tuple(entries)
 
 

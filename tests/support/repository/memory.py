@@ -32,6 +32,8 @@ class MemoryStorage:
 
     def __init__(self, objects: dict[str, bytes] | None = None) -> None:
         self.objects = {} if objects is None else objects
+        self.refused: set[str] = set()
+        self.doubtful: set[str] = set()
         self.calls: Counter[str] = Counter()
         self.before: Callable[[str, str], None] = lambda operation, name: None
         self._lock = threading.Lock()
@@ -43,11 +45,14 @@ class MemoryStorage:
         self._call("put", name)
         assert name not in self.objects or name.startswith(("retired/", "config"))
         self.objects[base.checked_name(self, name)] = bytes(data)
+        self.refused.discard(name)
 
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         self._call("get", name)
         if name not in self.objects:
             raise base.missing(self, name)
+        if name in self.refused:
+            raise base.ObjectUnreadable(self, name, "access is denied")
         return self.objects[name][offset:None if length is None else offset + length]
 
     def list(self, prefix: str) -> Iterator[tuple[str, int]]:
