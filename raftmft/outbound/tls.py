@@ -21,6 +21,9 @@ import ssl
 NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 """The reasons of an SSLError if the server answers a handshake in another protocol."""
 _IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)  # OpenSSL 3 and later
+_LEGACY_SERVER_CONNECT = getattr(ssl, "OP_LEGACY_SERVER_CONNECT", 0x4)  # named since Python 3.12
+_LEGACY_CIPHERS = ("ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM:ECDHE+AES:DHE+AES:AESGCM:AES:HIGH:3DES:"
+                   "!aNULL:!eNULL:!PSK:!SRP:@SECLEVEL=0")
 _CERTIFICATE = re.compile(
     r"^[ \t]*-----BEGIN (?:X509 )?CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END (?:X509 )?CERTIFICATE-----", re.MULTILINE)
 _NO_CERTIFICATE = "no valid PEM certificate was found"
@@ -69,6 +72,17 @@ def untrusting_context(*, minimum_version: ssl.TLSVersion = ssl.TLSVersion.TLSv1
     if require_close_notify:
         context.options &= ~_IGNORE_EOF
     return context
+
+
+def allow_legacy(context: ssl.SSLContext) -> None:
+    """Also allows TLS 1.0 and 1.1, old ciphers, small DH groups, and servers without secure renegotiation (RFC 5746).
+
+    OpenSSL 3 has these versions only at security level 0, which also accepts small keys and SHA-1 or MD5 signatures in
+    certificates. Current versions and ciphers are still preferred. SSL 3, RC4 and anonymous ciphers remain refused.
+    """
+    context.minimum_version = ssl.TLSVersion.MINIMUM_SUPPORTED
+    context.options |= ssl.OP_NO_SSLv3 | _LEGACY_SERVER_CONNECT
+    context.set_ciphers(_LEGACY_CIPHERS)
 
 
 def trust(context: ssl.SSLContext, ca: str) -> None:

@@ -71,7 +71,8 @@ def set_connection(client: Client, output: str, name: str, dry_run: bool, **valu
     """Change a connection.
 
     NAME is the connection. Settings that you omit are kept, and 'none' removes one. If you change the server, the user
-    or the trusted keys or CAs, give the secrets again. The change applies to the next attempt of each push and job.
+    or the trusted keys, CAs or algorithms, give the secrets again. The change applies to the next attempt of each push
+    and job.
     """
     if not (body := body_of(values)):
         raise click.UsageError("nothing to set: give at least one option.")
@@ -102,6 +103,7 @@ def show(client: Client, output: str, name: str) -> None:
         "name": one["name"], "url": one["url"], "protocol": one["protocol"],
         "server": address_text(one["host"], one["port"]), "region": one["s3_region"],
         "addressing": one["s3_addressing"], "trusts": "; ".join(one["trusts"]), "accepts_ssh-rsa": one["ssh_rsa"],
+        "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
         "client_certificate": one["client_certificate"] and counted(one["client_certificate"].count("-----BEGIN"),
                                                                     "certificate"),
         "secrets": ", ".join(one["secrets"]).replace("_", " "), "note": one["note"],
@@ -139,7 +141,8 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 def _confirmed_host_key(client: Client, body: dict[str, Any]) -> str:
     """Returns the fingerprint that the server presents, if a person confirms it. The server gets no secrets."""
-    server: dict[str, Any] = {field: body[field] for field in ("name", "url", "ssh_rsa") if field in body}
+    server: dict[str, Any] = {field: body[field] for field in ("name", "url", "ssh_rsa", "legacy_algorithms")
+                              if field in body}
     with progress("fetching the host key"):
         tried = client.call("POST", ROUTE, {**server, "dry_run": True}, timeout_s=TEST_LIMIT_S)
     fingerprint, address = tried["test"]["presented"], address_text(tried["host"], tried["port"])

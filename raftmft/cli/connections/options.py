@@ -33,6 +33,8 @@ connection_options = combined(
                       "known_hosts. Repeat it to trust several keys."),
     click.option("--ssh-rsa/--no-ssh-rsa", "--sftp-ssh-rsa", "ssh_rsa", default=None,
                  help="SFTP: accept RSA signatures with SHA-1, for an old server."),
+    click.option("--legacy-algorithms/--no-legacy-algorithms", default=None,
+                 help="Also accept old ciphers, key exchanges, host keys and TLS versions, for an old server."),
     click.option("--implicit-tls/--explicit-tls", "implicit_tls", default=None,
                  help="FTPS: begin with TLS, or with AUTH TLS.  [default: implicit only on port 990]"),
     click.option("--ca-file", "--s3-ca-file", "ca", metavar="FILE",

@@ -82,7 +82,9 @@ class ConnectionsApi:
         is_dry_run = call.body.pop("dry_run", False)
         stored = specs.secrets_of(before, self._vault) if before else None
         with validating():
-            if is_dry_run and model.lacks_host_key(spec := specs.fields_from(before, call.body)):
+            spec = specs.fields_from(before, call.body)
+            model.check_level(spec, self._machine.settings.level)
+            if is_dry_run and model.lacks_host_key(spec):
                 draft = specs.Draft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
             else:
                 draft = specs.from_request(before, stored, call.body)
@@ -155,7 +157,7 @@ class ConnectionsApi:
         server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
         return {"name": connection.name, "kind": server.kind, "host": server.host, "port": server.port,
                 "protocol": descriptions.protocol_of(server), "trusts": descriptions.trust_of(server),
-                **connection.spec, "version": connection.version,
+                **_DEFAULTS, **connection.spec, "version": connection.version,
                 "problems": problems_of(connection, self._machine, self._vault),
                 "used_by": [{"kind": one.kind, "name": one.name}
                             for one in self._machine.connections.references(connection.name)],

@@ -58,6 +58,7 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
     fields = model.ConnectionInFile.read(given)
     references = {secret: fields.pop(secret) for secret in model.SECRETS if secret in fields}
     before, spec = plan.stored.connections.get(name), model.changed({}, fields)
+    model.check_level(spec, plan.stored.level)
     opened = plan.keyring.peek(specs.SEALED_AS, before.sealed) if before else None
     stored = json.loads(opened) if opened else None
     secrets = {secret: plan.secret(reference) for secret, reference in references.items()}
@@ -74,7 +75,8 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
         sealed = plan.keyring.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
     if before is None or (draft.spec, sealed) != (before.spec, before.sealed):
         plan.add(Phase.CONNECTIONS, draft.command(name, before, sealed, plan.actor))
-        words = differences(before.spec if before else model.Connection.defaults(), spec, is_new=before is None,
+        defaults = model.Connection.defaults()
+        words = differences(defaults | (before.spec if before else {}), defaults | spec, is_new=before is None,
                             text=_text)
         if before is not None and sealed != before.sealed:
             words.append("new secrets")

@@ -48,7 +48,7 @@ def assembled(spec: Fields, secrets: Mapping[str, str]) -> Endpoint:
         password=secrets.get("secret_key" if is_s3 else "password", ""), key=secrets.get("key", ""),
         passphrase=secrets.get("key_passphrase", ""), host_keys=spec["host_key"].splitlines(),
         allows_ssh_rsa=spec["ssh_rsa"], ca=spec["ca"], fingerprints=list(filter(None, spec["fingerprint"].split(","))),
-        client_certificate=spec["client_certificate"])
+        client_certificate=spec["client_certificate"], allows_legacy_algorithms=spec.get("legacy_algorithms", False))
 
 
 async def resolved(endpoint: Endpoint, machine: Machine, settings: Settings) -> Endpoint:

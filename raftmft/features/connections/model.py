@@ -11,6 +11,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
+from raftmft.core.levels import CONFINED_LINKS, not_yet
 from raftmft.features.connections import pins, urls
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
@@ -27,6 +28,8 @@ APPLIES_TO = {
     "password": (SFTP, FTPS), "key": (SFTP, FTPS), "key_passphrase": (SFTP, FTPS), "access_key": (S3,),
     "secret_key": (S3,)}
 """The fields and secrets that only some kinds of connection have."""
+LEVEL_13_FIELDS = ("legacy_algorithms",)
+"""They are stored only if they are set, so a connection without them is the same as at level 12."""
 SECRETS = {"password": "the password", "key": "the private key, for SFTP or for the client certificate of FTPS",
            "key_passphrase": "the passphrase of the private key", "access_key": "the access key ID of S3",
            "secret_key": "the secret access key of S3"}
@@ -62,6 +65,8 @@ class Connection(Resource):
     host_key: Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(str)] = Field(
         "", description="SFTP: the server's SHA256: fingerprints, public keys or known_hosts lines")
     ssh_rsa: Flag = Field(False, description="SFTP: accept RSA signatures with SHA-1, for an old server")
+    legacy_algorithms: Flag = Field(
+        False, description="also accept old ciphers, key exchanges, host keys and TLS versions, for an old server")
     implicit_tls: Flag = Field(False, description="FTPS: begin with TLS instead of AUTH TLS; port 990 implies it")
     ca: _Certificates = Field("", description="FTPS and S3: the only trusted CAs, in PEM format; default: the system's")
     fingerprint: Annotated[values.Text, _unless_none(lambda text: ",".join(pins.fingerprints_in(text)))] = Field(
@@ -91,7 +96,7 @@ def applies(name: str, kind: str) -> bool:
 
 
 def changed(before: Fields, fields: Fields) -> Fields:
-    """Returns all fields of the connection `before` with these canonical ones. Raises ValueError.
+    """Returns the fields to store for the connection `before` with these canonical ones. Raises ValueError.
 
     A change of the kind of URL drops the stored fields that the new kind does not have. A new CA replaces the
     stored fingerprints, and the reverse.
@@ -106,12 +111,23 @@ def changed(before: Fields, fields: Fields) -> Fields:
     _check_kind([name for name, value in spec.items() if value], kind)
     server = urls.server_of(spec)
     if spec["host_key"]:
-        spec["host_key"] = "\n".join(pins.host_keys_in(spec["host_key"], server.host, server.port))
+        spec["host_key"] = "\n".join(pins.host_keys_in(spec["host_key"], server.host, server.port,
+                                                       with_dsa=spec["legacy_algorithms"]))
     if spec["ca"] and spec["fingerprint"]:
         raise ValueError("give either a CA or a fingerprint, not both")
     if (spec["ca"] or spec["fingerprint"]) and not server.uses_tls:
         raise ValueError("a CA or fingerprint is given, but the endpoint does not use TLS; use https://, or omit it")
-    return spec
+    if spec["legacy_algorithms"] and not server.uses_tls:
+        raise ValueError("legacy algorithms are allowed, but the endpoint does not use TLS; use https://, or give "
+                         "--no-legacy-algorithms")
+    return {name: value for name, value in spec.items() if value or name not in LEVEL_13_FIELDS}
+
+
+def check_level(fields: Fields, level: int) -> None:
+    """Raises ValueError if a field is set that members of an older version would ignore."""
+    for name in LEVEL_13_FIELDS:
+        if fields.get(name) and level < CONFINED_LINKS:
+            raise ValueError(f"{name}: {not_yet(CONFINED_LINKS, level)}")
 
 
 def lacks_host_key(spec: Fields) -> bool:

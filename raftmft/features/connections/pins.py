@@ -36,16 +36,18 @@ def fingerprints_in(text: str) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def host_keys_in(text: str, host: str, port: int) -> list[str]:
+def host_keys_in(text: str, host: str, port: int, *, with_dsa: bool = False) -> list[str]:
     """Returns the public keys and SHA256: fingerprints in a text. Raises ValueError if there is none.
 
     Of a known_hosts file with several hosts, only the keys of this server count. Revoked keys and CAs never do.
     """
     lines = [line.strip() for line in unquoted(text.replace("\ufeff", "")).splitlines()]
-    revoked = pins_in("\n".join(line for line in lines if line.startswith("@revoked")))
+    revoked = pins_in("\n".join(line for line in lines if line.startswith("@revoked")), with_dsa=True)
     lines = _of_server([line for line in lines if not line.startswith(("#", "@"))], host, port)
     text = "\n".join(lines)
-    pins = pins_in(text)
+    pins = pins_in(text, with_dsa=with_dsa)
+    if not pins and pins_in(text, with_dsa=True):
+        raise ValueError("the host key is a DSA key; give another key of the server, or --legacy-algorithms")
     if not pins:
         with suppress(ValueError):
             pins = pins_in("\n".join(read_public_keys(text)))

@@ -22,7 +22,7 @@ from raftmft.node.config.common.model import Fields
 SEALED_AS = "secrets of a connection"
 MAX_SPEC_BYTES = 96 << 10
 NO_SECRETS = "its secrets are not available; give them with raftmft connection set or raftmft apply"
-_TRUST = ("host_key", "ssh_rsa", "ca", "fingerprint")
+_TRUST = ("host_key", "ssh_rsa", "legacy_algorithms", "ca", "fingerprint")
 
 
 class Opener(Protocol):
@@ -75,7 +75,7 @@ def drafted(before: Connection | None, stored: Mapping[str, str] | None, spec: F
     if before is None or stored is None:
         return Draft(spec, None)
     if _recipient(before.spec) != _recipient(spec):
-        raise SecretsNeeded("stored secrets are not reused when the server, the user or the trusted keys change; give "
+        raise SecretsNeeded("stored secrets are not reused when the server, the user or what is trusted changes; give "
                             f"{_listed(unknown)} again")
     if lacking := [name for name in unknown if name not in stored]:
         raise SecretsNeeded(f"a secret is not stored yet; give {_listed(lacking)}")

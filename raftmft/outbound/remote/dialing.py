@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import socket
 import ssl
+from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 
 from raftmft.memory_file import memory_file
 from raftmft.outbound import dialer, network, tls
@@ -16,6 +18,14 @@ from raftmft.text.addresses import address_text
 MAX_HANDSHAKE_S = 20.0
 SSH_GREETING, FTP_GREETING = b"SSH-", b"220"
 _NOT_YET_VALID, _EXPIRED, _WRONG_NAME, _WRONG_ADDRESS = 9, 10, 62, 64  # OpenSSL's X509_V_ERR codes
+_WEAK_CERTIFICATE = (66, 67, 68)  # a small key, a small key of a CA, a weak digest
+_REFUSED_AS_OLD = ("UNSUPPORTED_PROTOCOL", "DH_KEY_TOO_SMALL", "UNSAFE_LEGACY_RENEGOTIATION_DISABLED",
+                   "WRONG_SIGNATURE_TYPE", "LEGACY_SIGALG_DISALLOWED_OR_UNSUPPORTED")
+_REFUSED_BY_SERVER = ("ALERT_HANDSHAKE_FAILURE", "ALERT_PROTOCOL_VERSION", "ALERT_INSUFFICIENT_SECURITY")
+ALLOW_LEGACY = "give the connection --legacy-algorithms"
+NO_FINGERPRINT = "0" * 64
+"""As a pin, it ends a connection after the handshake, before any credentials are sent."""
+Connect = Callable[[Endpoint, OnPassed], object]
 
 
 def server_of(endpoint: Endpoint) -> str:
@@ -63,6 +73,10 @@ def greeting_of(endpoint: Endpoint) -> bytes:
     return b""
 
 
+def _shake_hands(endpoint: Endpoint, on_passed: OnPassed) -> None:
+    Trust(endpoint).secure(dial(endpoint, on_passed), on_passed).close()
+
+
 class Trust:
     """The TLS settings of an endpoint. Raises RemoteError if they are unusable.
 
@@ -76,13 +90,15 @@ class Trust:
             self.context = tls.untrusting_context()
             self.context.check_hostname = False
             self.context.verify_mode = ssl.CERT_NONE
-        elif endpoint.trusts_system_cas and not endpoint.client_certificate:
+        elif endpoint.trusts_system_cas and not (endpoint.client_certificate or endpoint.allows_legacy_algorithms):
             self.context = tls.system_context()
         else:
             try:
                 self.context = tls.client_context(endpoint.ca or None)
             except ValueError as error:
                 raise RemoteError(Step.VERIFY, f"the CA is unusable ({error}); give it again") from None
+        if endpoint.allows_legacy_algorithms:
+            tls.allow_legacy(self.context)
         if endpoint.client_certificate:
             try:
                 with memory_file(f"{endpoint.client_certificate}\n{endpoint.key}\n".encode()) as path:
@@ -91,8 +107,11 @@ class Trust:
                 raise RemoteError(Step.LOGIN, "the client certificate cannot be loaded; check that its key and "
                                               "passphrase belong to it") from None
 
-    def secure(self, sock: socket.socket, on_passed: OnPassed) -> ssl.SSLSocket:
-        """Performs the handshake and verifies the server. Closes the socket if it raises RemoteError."""
+    def secure(self, sock: socket.socket, on_passed: OnPassed, connect: Connect = _shake_hands) -> ssl.SSLSocket:
+        """Performs the handshake and verifies the server. Closes the socket if it raises RemoteError.
+
+        After a failure, `connect` repeats the steps up to here, to learn whether legacy algorithms would help.
+        """
         endpoint = self._endpoint
         sock.settimeout(MAX_HANDSHAKE_S)
         try:
@@ -101,7 +120,7 @@ class Trust:
             on_passed(Step.HANDSHAKE, "the server uses TLS")
             raise RemoteError(Step.VERIFY, self._why_untrusted(error)) from None
         except OSError as error:
-            raise self._handshake_error(error) from None
+            raise self._handshake_error(error, connect) from None
         try:
             on_passed(Step.HANDSHAKE, f"{secured.version()}, {(secured.cipher() or [''])[0]}")
             fingerprint = self.check_fingerprint(secured.getpeercert(binary_form=True))
@@ -129,10 +148,13 @@ class Trust:
             return f"the certificate of {host} is not valid yet; check the clock of this host"
         if error.verify_code in (_WRONG_NAME, _WRONG_ADDRESS):
             return f"the server's certificate is not issued for {host}; use a host name that it lists"
+        if error.verify_code in _WEAK_CERTIFICATE:
+            return (f"the certificate of {host} is too weak ({error.verify_message}); pin its fingerprint, or "
+                    f"{ALLOW_LEGACY} if a trusted CA has issued it")
         return (f"the certificate of {host} is not trusted ({error.verify_message.rstrip('.')}); give the CA that "
                 "issued it, or pin its fingerprint")
 
-    def _handshake_error(self, error: OSError) -> RemoteError:
+    def _handshake_error(self, error: OSError, connect: Connect) -> RemoteError:
         endpoint = self._endpoint
         reason = str(getattr(error, "reason", None) or "")
         if reason in tls.NOT_TLS_REASONS:
@@ -141,8 +163,30 @@ class Trust:
             greeting = greeting_of(endpoint) if is_first_message else b""
             return other_protocol(endpoint, greeting, f"does not use TLS; check the port{advice}")
         cause = "no answer" if isinstance(error, TimeoutError) else reason_of(error)
+        may_be_old = not endpoint.allows_legacy_algorithms and not isinstance(error, TimeoutError)
+        if may_be_old and (offer := self._legacy_offer(reason, connect)):
+            return RemoteError(Step.HANDSHAKE, f"{server_of(endpoint)} needs old TLS settings; {ALLOW_LEGACY} to "
+                                               f"accept them (it offers {offer}; the handshake failed: {cause})")
         return RemoteError(Step.HANDSHAKE, f"the TLS handshake with {server_of(endpoint)} failed ({cause}); check that "
                                            "the server supports TLS 1.2, and whether it requires a client certificate")
+
+    def _legacy_offer(self, reason: str, connect: Connect) -> str:
+        """Returns what the server chooses with legacy algorithms, or "" unless their lack explains a failed handshake.
+
+        A TLS server does not list what it supports, so this takes another handshake, in which no secret is used.
+        """
+        passed: dict[Step, str] = {}
+        with suppress(RemoteError):
+            connect(replace(self._endpoint, allows_legacy_algorithms=True, ca="", fingerprints=[NO_FINGERPRINT],
+                            user="", password="", client_certificate="", key="", passphrase=""), passed.__setitem__)
+        if Step.HANDSHAKE not in passed:  # the server may insist on the client certificate
+            is_old = self._endpoint.client_certificate and reason in _REFUSED_AS_OLD
+            return "only outdated versions or parameters" if is_old else ""
+        version, _, cipher = passed[Step.HANDSHAKE].partition(", ")
+        is_current = version in ("TLSv1.2", "TLSv1.3") and any(
+            cipher == one["name"] for one in self.context.get_ciphers())
+        was_refused = reason in _REFUSED_AS_OLD or (reason.endswith(_REFUSED_BY_SERVER) and version != "TLSv1.3")
+        return f"{version} with {cipher}" if was_refused or not is_current else ""  # otherwise, the failure has passed
 
 
 def reason_of(error: BaseException) -> str:

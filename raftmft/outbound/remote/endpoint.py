@@ -31,6 +31,8 @@ class Endpoint:
     key: str = field(default="", repr=False)
     """The private key: an SSH key, or the key of `client_certificate`."""
     passphrase: str = field(default="", repr=False)
+    allows_legacy_algorithms: bool = False
+    """See `outbound.sftp.algorithms` and `outbound.tls.allow_legacy`."""
 
     host_keys: list[str] = field(default_factory=list)
     """SFTP: the pinned host keys, as `outbound.sftp.pins.pins_in` returns them."""

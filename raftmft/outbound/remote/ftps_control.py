@@ -233,7 +233,7 @@ class Control:
                 raise self.failure(f"the server does not offer TLS ({self.shown(reply)}), and plain FTP is never used; "
                                    "ask its operator to enable FTPS")
         # A new reader discards any plaintext that followed the reply.
-        self._framing = _Framing(self._trust.secure(self._framing.timed.socket, on_passed),
+        self._framing = _Framing(self._trust.secure(self._framing.timed.socket, on_passed, _connect),
                                  self._endpoint.stall_limit_s)
         if self._endpoint.is_implicit_tls:
             self.step = Step.LOGIN
@@ -324,6 +324,10 @@ class Control:
 def can_send(argument: bytes) -> bool:
     """Whether a name can be part of a command. A line break in it would begin another command."""
     return len(argument) <= MAX_COMMAND_BYTES and not _FORBIDDEN.search(argument)
+
+
+def _connect(endpoint: Endpoint, on_passed: OnPassed) -> None:
+    Control(endpoint, dialing.Trust(endpoint), on_passed).close()
 
 
 def _command(verb: str, argument: bytes) -> str:

@@ -18,12 +18,12 @@ from itertools import islice
 from raftmft.child.link import Link
 from raftmft.outbound.remote import clients
 from raftmft.outbound.remote.base import FileError, RemoteError, Step
+from raftmft.outbound.remote.dialing import NO_FINGERPRINT
 from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
 from raftmft.text.display import clipped, counted
 
 MAX_PROBE_S = 55.0
 MAX_COUNTED_ENTRIES = 100
-_NO_FINGERPRINT = "0" * 64
 
 
 def probe(endpoint: Endpoint, *, max_probe_s: float = MAX_PROBE_S) -> dict[str, object]:
@@ -71,7 +71,7 @@ def _try_steps(endpoint: Endpoint, passed: dict[Step, str]) -> None:
 
 def _fingerprint_of(endpoint: Endpoint) -> str:
     """A failed verification does not reveal the certificate. A pin that matches none does, and sends no credentials."""
-    anonymous = replace(endpoint, ca="", fingerprints=[_NO_FINGERPRINT], user="", password="", client_certificate="")
+    anonymous = replace(endpoint, ca="", fingerprints=[NO_FINGERPRINT], user="", password="", client_certificate="")
     try:
         clients.connect(anonymous).close()
     except RemoteError as error:

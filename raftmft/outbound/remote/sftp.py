@@ -24,7 +24,7 @@ from raftmft.text.display import clipped
 
 ENTRIES_PER_BATCH = 500
 NAMES = OptionNames(key_options="the connection's key, passphrase and host key", host_key="the host key",
-                    allow_sha1="allow ssh-rsa for the connection")
+                    allow_sha1="give the connection --ssh-rsa", allow_legacy=dialing.ALLOW_LEGACY)
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 
 
@@ -140,8 +140,7 @@ class SftpRemote:
     async def _log_in(self) -> asyncssh.SSHClientConnection:
         endpoint = self._endpoint
         try:
-            return await log_in(login_of(endpoint), NAMES, dial=self._dial, on_verified=self._verified,
-                                **session.FAST_OPTIONS)
+            return await log_in(login_of(endpoint), NAMES, dial=self._dial, on_verified=self._verified, is_fast=True)
         except UnknownHostKey as error:
             self._on_passed(Step.HANDSHAKE, "the server uses SSH")
             text = str(error) if endpoint.host_keys else (f"no host key is pinned, and the server has "
@@ -199,7 +198,7 @@ def login_of(endpoint: Endpoint) -> Login:
     """Returns the login of a connection."""
     return Login(addresses=endpoint.addresses, port=endpoint.port, pins=endpoint.host_keys, user=endpoint.user,
                  password=endpoint.password, key=endpoint.key, passphrase=endpoint.passphrase,
-                 ssh_rsa=endpoint.allows_ssh_rsa)
+                 ssh_rsa=endpoint.allows_ssh_rsa, legacy_algorithms=endpoint.allows_legacy_algorithms)
 
 
 def _entry_of(name: bytes, attributes: asyncssh.SFTPAttrs) -> Entry | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from raftmft.outbound.push_link import Task
 
@@ -19,6 +19,7 @@ class Login:
     key: str
     passphrase: str
     ssh_rsa: bool
+    legacy_algorithms: bool = field(default=False, kw_only=True)
 
 
 @dataclass(frozen=True, repr=False)

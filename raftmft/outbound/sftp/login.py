@@ -10,21 +10,17 @@ import importlib
 import socket
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 import asyncssh
-from asyncssh.packet import PacketDecodeError, SSHPacket
 
 from raftmft.outbound import dialer
 from raftmft.outbound.push_link import PushError
+from raftmft.outbound.sftp import algorithms
+from raftmft.outbound.sftp.algorithms import DSA, SHA1_RSA, Algorithms
 from raftmft.outbound.sftp.link import Login
 
 OnVerified = Callable[[asyncssh.SSHClientConnection], None]
 MAX_SILENCE_S = 30
-_ALGORITHMS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", "rsa-sha2-512",
-               "rsa-sha2-256")
-_SHA1_RSA = "ssh-rsa"
-_KEXINIT_HEADER_BYTES = 17  # the message number and the cookie (RFC 4253, section 7.1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,9 +30,12 @@ class OptionNames:
     key_options: str
     host_key: str
     allow_sha1: str
+    allow_legacy: str = ""
+    """Empty if the caller cannot allow legacy algorithms."""
 
 
-PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes")
+PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes",
+                         "push through a connection that has --legacy-algorithms")
 
 
 class UnknownHostKey(PushError):
@@ -71,19 +70,12 @@ class _Client(asyncssh.SSHClient):
         if self._on_verified and self._connection:
             self._on_verified(self._connection)
 
-    def signs_rsa_only_with_sha1(self) -> bool:
-        """Whether the server offered its RSA host key as ssh-rsa only.
+    def offer(self) -> Algorithms:
+        """Returns what the server offered in the latest attempt.
 
         Most servers just disconnect if no algorithm matches, and asyncssh has no public way to get their offer.
         """
-        packet = SSHPacket(self._connection._server_kexinit if self._connection else b"")
-        try:
-            packet.get_bytes(_KEXINIT_HEADER_BYTES)
-            packet.get_namelist()  # the key exchange methods
-            offered = packet.get_namelist()
-        except PacketDecodeError:
-            return False
-        return _SHA1_RSA.encode() in offered and {b"rsa-sha2-256", b"rsa-sha2-512"}.isdisjoint(offered)
+        return algorithms.offer_in(self._connection._server_kexinit if self._connection else b"")
 
 
 @functools.cache
@@ -103,19 +95,19 @@ def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.
     """Some servers announce SHA-2 signatures and accept only SHA-1, so `ssh_rsa` offers an RSA key a second time."""
     if key is None:
         return None
-    if not ssh_rsa or key.get_algorithm() != _SHA1_RSA:
+    if not ssh_rsa or key.get_algorithm() != SHA1_RSA:
         return asyncssh.load_keypairs([key])
     pairs = asyncssh.load_keypairs([key, key])
-    pairs[1].sig_algorithms = (_SHA1_RSA.encode(),)
+    pairs[1].sig_algorithms = (SHA1_RSA.encode(),)
     return pairs
 
 
 async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callable[[Login], socket.socket] = _dial,
-                 on_verified: OnVerified | None = None, **options: Any) -> asyncssh.SSHClientConnection:
+                 on_verified: OnVerified | None = None, is_fast: bool = False) -> asyncssh.SSHClientConnection:
     """Connects to a server that has a pinned host key. Raises PushError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
-    `on_verified` is called between the check of the host key and the login. `options` go to asyncssh.connect.
+    `on_verified` is called between the check of the host key and the login. `is_fast` prefers cheap ciphers.
     """
     try:
         known = [asyncssh.import_public_key(pin) for pin in login.pins if not pin.startswith("SHA256:")]
@@ -126,31 +118,61 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
         raise UnusableKey(f"{error}; check {names.key_options}") from None
     client = _Client(login.pins, on_verified)
     shown = client.shown
-    allowed = (*_ALGORITHMS, _SHA1_RSA) if login.ssh_rsa else _ALGORITHMS
-    wanted = sorted(allowed, key=lambda name: not any(name.encode() in pin.sig_algorithms for pin in known))
-    for _ in allowed:
+    allowed = algorithms.allowed(ssh_rsa=login.ssh_rsa, legacy=login.legacy_algorithms)
+    options = algorithms.connect_options(allowed, is_fast=is_fast)
+    wanted = sorted(allowed.host_keys, key=lambda name: not any(name.encode() in pin.sig_algorithms for pin in known))
+    for _ in allowed.host_keys:
         try:
             return await asyncssh.connect(
                 sock=dial(login), client_factory=lambda: client, known_hosts=(known, [], []),
                 server_host_key_algs=wanted, username=login.user, password=login.password or None,
-                client_keys=_key_pairs(key, login.ssh_rsa), config=None, agent_path=None, gss_host=None,
+                client_keys=_key_pairs(key, SHA1_RSA in allowed.host_keys), config=None, agent_path=None, gss_host=None,
                 x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S, **options)
         except asyncssh.PermissionDenied:
-            may_need_sha1 = key is not None and key.get_algorithm() == _SHA1_RSA and not login.ssh_rsa
-            hint = f", or {names.allow_sha1} if it accepts only SHA-1 signatures" if may_need_sha1 else ""
-            raise PushError(f"the server refused the login of {login.user}; check user, key and password{hint}"
-                            ) from None
+            raise PushError(f"the server refused the login of {login.user}; check user, key and password"
+                            f"{_hint_for_key(key, allowed, names)}") from None
         except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
-            needs_sha1 = not login.ssh_rsa and client.signs_rsa_only_with_sha1()
-            if needs_sha1 and not shown:
-                raise PushError(f"the server signs only with ssh-rsa (SHA-1); {names.allow_sha1} to accept that"
-                                ) from None
+            if not shown and (mismatch := _mismatch(client.offer(), allowed, names)):
+                raise PushError(mismatch) from None
             if not shown or shown[-1].get_fingerprint() in login.pins:
                 raise
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
         if others in ([], wanted):
             break
         wanted = others
-    advice = (f"if you pinned its RSA key, which signs only with SHA-1, {names.allow_sha1}" if needs_sha1
-              else f"ask the server's operator before you change {names.host_key}")
-    raise UnknownHostKey(shown[0].get_fingerprint(), advice)
+    raise UnknownHostKey(shown[0].get_fingerprint(), _advice_for_host_key(client.offer(), allowed, names))
+
+
+def _mismatch(offer: Algorithms, allowed: Algorithms, names: OptionNames) -> str:
+    """Returns why the algorithms do not match, or "" if they do. It names an option only if that is sufficient.
+
+    The offer comes last, because long errors are clipped.
+    """
+    if not any(refused := algorithms.unmatched(offer, allowed)):
+        return ""
+    if not any(algorithms.unmatched(offer, allowed._replace(host_keys=[*allowed.host_keys, SHA1_RSA]))):
+        return f"the server signs only with ssh-rsa (SHA-1); {names.allow_sha1} to accept that"
+    unsupported = algorithms.unmatched(offer, algorithms.allowed(legacy=True))
+    if names.allow_legacy and not any(unsupported):
+        return f"the server needs old algorithms; {names.allow_legacy} to accept them (it offers {refused})"
+    return ("the server has no supported algorithm; ask its operator to enable current ones (it offers "
+            f"{unsupported if names.allow_legacy else refused})")
+
+
+def _hint_for_key(key: asyncssh.SSHKey | None, allowed: Algorithms, names: OptionNames) -> str:
+    kind = key.get_algorithm() if key else ""
+    if kind == SHA1_RSA and kind not in allowed.host_keys:
+        return f", or {names.allow_sha1} if it accepts only SHA-1 signatures"
+    if kind == DSA and kind not in allowed.host_keys and names.allow_legacy:
+        return f", or {names.allow_legacy} to use a DSA key"
+    return ""
+
+
+def _advice_for_host_key(offer: Algorithms, allowed: Algorithms, names: OptionNames) -> str:
+    refused = set(offer.host_keys) - set(allowed.host_keys)
+    if SHA1_RSA in refused and {"rsa-sha2-256", "rsa-sha2-512"}.isdisjoint(offer.host_keys):
+        return f"if you pinned its RSA key, which signs only with SHA-1, {names.allow_sha1}"
+    advice = f"ask the server's operator before you change {names.host_key}"
+    if DSA in refused and names.allow_legacy:
+        return f"if you pinned its DSA key, {names.allow_legacy}, and otherwise {advice}"
+    return advice

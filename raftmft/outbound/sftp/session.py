@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import asyncssh
 
@@ -26,9 +26,6 @@ MAX_REQUEST_S = 1800.0
 MAX_CLOSE_S = 10.0
 MAX_PENDING_PIECES = 12
 """For each transfer."""
-FAST_OPTIONS: dict[str, Any] = {"encryption_algs": "^aes256-gcm@openssh.com,aes128-gcm@openssh.com",
-                                "compression_algs": ["none"]}
-"""For `log_in`. These ciphers come first, because asyncssh's default, ChaCha20, needs several times the CPU."""
 _LOST = "the connection was lost"
 _THREAD_NAME = "sftp-session"
 

@@ -28,7 +28,7 @@ from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
 from raftmft.outbound.sftp.reading import read_to_end
-from raftmft.outbound.sftp.session import FAST_OPTIONS, MAX_PENDING_PIECES, Session, abandon, piece_bytes
+from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, Session, abandon, piece_bytes
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.storage.urls import Server
@@ -253,7 +253,7 @@ class SftpStorage:
 
 async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
     try:
-        return await log_in(login, _NAMES, **FAST_OPTIONS)
+        return await log_in(login, _NAMES, is_fast=True)
     except PushError as error:
         raise PermanentError(str(error)) from None
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import WEB_ACCESS
+from raftmft.core.levels import PULL_JOBS, WEB_ACCESS
 from raftmft.features.connections import endpoints
 from raftmft.features.connections import pins as connection_pins
 from raftmft.features.connections import urls as connection_urls
@@ -31,6 +31,7 @@ from tests.support.rules.action_world import CA_PEM, checked, job
 PASSWORD = "nobody-must-see-this"
 KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nnobodyMustSeeThisEither\n-----END OPENSSH PRIVATE KEY-----"
 HOST_KEY, OTHER_KEY = (" ".join(key_line(seed).split()[:2]) for seed in (1, 2))
+DSA_KEY = "ssh-dss AAAA" + "B" * 64
 DIGEST = hashlib.sha256(b"a key").digest()
 SSH_FINGERPRINT = "SHA256:" + base64.b64encode(DIGEST).decode().rstrip("=")
 SFTP = {"url": "sftp://acme@192.0.2.7/out", "host_key": HOST_KEY, "password": PASSWORD}
@@ -119,6 +120,8 @@ async def test_bad_input_gets_one_line_that_names_the_cause_and_no_secret(cluste
         (SFTP | {"host_key": KEY.replace("nobodyMustSeeThisEither", "A" * 43 + "=")}, "the host key must be"),
         (SFTP | {"host_key": f"a {HOST_KEY}\nb {OTHER_KEY}"}, "none to 192.0.2.7"),
         (SFTP | {"host_key": f"@revoked * {HOST_KEY}\n192.0.2.7 {HOST_KEY}"}, "the host key must be"),
+        (SFTP | {"host_key": DSA_KEY}, "DSA key; give another key of the server, or --legacy-algorithms"),
+        (S3 | {"s3_endpoint": "http://h", "legacy_algorithms": True}, "does not use TLS"),
         (SFTP | {"key": HOST_KEY}, "without .pub"),
         (SFTP | {"key": "PuTTY-User-Key-File-3: ssh-ed25519"}, "puttygen"),
         (S3 | {"access_key": ""}, "needs an access key and a secret key"),
@@ -159,6 +162,7 @@ async def test_stored_secrets_never_follow_a_connection_to_another_server(cluste
     await add(cluster, SFTP | {"key": KEY})
     for change in ({"url": "sftp://acme@192.0.2.8/out"}, {"url": "sftp://acme@192.0.2.7:23/out"},
                    {"url": "sftp://other@192.0.2.7/out"}, {"host_key": OTHER_KEY}, {"ssh_rsa": True},
+                   {"legacy_algorithms": True},
                    {"url": "ftps://acme@192.0.2.7:22", "key": ""}, {"host_key": OTHER_KEY, "key": KEY}):
         assert "the password again" in await refusal(cluster, "PATCH", "/connections/bank", **change)
 
@@ -216,6 +220,25 @@ async def test_nothing_of_connections_is_available_below_level_12(tmp_path: Path
                  await old.refusal("connections: {bank: {url: 'ftps://acme@h'}}")):
         assert "needs feature level 12" in line
     old.machine.close()
+
+
+async def test_options_that_older_members_would_ignore_need_level_13(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, PULL_JOBS)
+    assert (await add(old, S3 | {"legacy_algorithms": False}))["legacy_algorithms"] is False
+    assert "legacy_algorithms" not in endpoints.known("bank", old.machine).spec
+    for line in (await refusal(old, "PATCH", "/connections/bank", **S3, legacy_algorithms=True),
+                 await old.refusal("connections: {new: {url: 'ftps://acme@h', legacy_algorithms: true}}")):
+        assert "needs feature level 13" in line
+    old.machine.close()
+
+
+async def test_legacy_algorithms_are_off_until_they_are_allowed(cluster: Cluster) -> None:
+    fields = SFTP | {"host_key": f"{DSA_KEY}\n{HOST_KEY}"}
+    await add(cluster, fields)
+    assert (endpoint(cluster).allows_legacy_algorithms, endpoint(cluster).host_keys) == (False, [HOST_KEY])
+    assert (await cluster.do("PATCH", "/connections/bank", **fields, legacy_algorithms=True))["legacy_algorithms"]
+    assert (endpoint(cluster).allows_legacy_algorithms, endpoint(cluster).host_keys) == (True, [DSA_KEY, HOST_KEY])
+    assert "legacy_algorithms: none -> true" in audit_texts(cluster)[-1]
 
 
 @pytest.mark.parametrize(("command", "advice"), [

@@ -50,7 +50,8 @@ OPTIONS = {"login.limit_s": "1 min", "content.encryption": "off", "proxy.trusted
 CONNECTIONS = [
     {"url": "sftp://it's@h:2222/~/a%20b", "host_key": f"h {key_line(4)}\nSHA256:{'a' * 43}", "ssh_rsa": True,
      "key": "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----"},
-    {"url": "ftps://no@h", "implicit_tls": True, "ca": CA_PEM}, {"url": "ftpes://007@h", "fingerprint": "12" * 32},
+    {"url": "ftps://no@h", "implicit_tls": True, "ca": CA_PEM},
+    {"url": "ftpes://007@h", "fingerprint": "12" * 32, "legacy_algorithms": True},
     {"url": "s3://bucket/1e3", "s3_endpoint": "h:9000", "s3_region": "007", "s3_addressing": "virtual",
      "access_key": "007"}]
 

@@ -14,7 +14,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -134,9 +134,13 @@ class Minio:
 
 
 class Sshd:
-    """Runs inside `with`, and lets the current user log in with `key`. `sftp_options` go to internal-sftp."""
+    """Runs inside `with`, and lets the current user log in with `key`. `sftp_options` go to internal-sftp.
 
-    def __init__(self, folder: Path, sftp_options: str = "") -> None:
+    `settings` are further lines of sshd_config. `key_type` applies to both the host's key and the user's.
+    """
+
+    def __init__(self, folder: Path, sftp_options: str = "", *, settings: Sequence[str] = (),
+                 key_type: str = "ed25519") -> None:
         if SSHD is None:
             pytest.skip("sshd is missing: ./scripts/setup sshd")
         folder.mkdir(parents=True, exist_ok=True)
@@ -144,11 +148,11 @@ class Sshd:
         self.user = pwd.getpwuid(os.getuid()).pw_name
         self.key, self.host_key = folder / "key", folder / "host.pub"
         for name in ("key", "host"):
-            subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / name], check=True)
+            subprocess.run(["ssh-keygen", "-q", "-t", key_type, "-N", "", "-f", folder / name], check=True)
         (folder / "config").write_text("\n".join([
             f"ListenAddress {HOST}:{self.port}", f"HostKey {folder}/host", f"AuthorizedKeysFile {folder}/key.pub",
             "PermitRootLogin yes", "PasswordAuthentication no", "KbdInteractiveAuthentication no", "StrictModes no",
-            "UsePAM no", "PidFile none", f"Subsystem sftp internal-sftp -d {folder} {sftp_options}", ""]))
+            "UsePAM no", "PidFile none", f"Subsystem sftp internal-sftp -d {folder} {sftp_options}", *settings, ""]))
 
     def __enter__(self) -> Sshd:
         self.start()

@@ -9,6 +9,7 @@ const clearable = (name, option, more) => field(name, option, { emptied: "none",
 const password = field("password", "--password-file FILE", secret);
 const privateKey = field("private_key", "--key-file FILE", { ...file, sentAs: "key" });
 const passphrase = field("key_passphrase", "--key-passphrase-file FILE", secret);
+const legacy = field("legacy_algorithms", "--legacy-algorithms", { ...flag, otherwise: "--no-legacy-algorithms" });
 const trust = [
   field("ca_certificate", "--ca-file FILE", { ...file, sentAs: "ca", otherwise: "--ca-file none" }),
   clearable("server_fingerprint", "--fingerprint {}", { sentAs: "fingerprint" }),
@@ -16,16 +17,17 @@ const trust = [
 const FIELDS = {
   sftp: [
     field("host_key", "--host-key {}", { ...file, read: (text) => linesOf(text).join("\n") }), password, privateKey,
-    ...folded(passphrase, field("ssh_rsa", "--ssh-rsa", { ...flag, otherwise: "--no-ssh-rsa" }))],
+    ...folded(passphrase, field("ssh_rsa", "--ssh-rsa", { ...flag, otherwise: "--no-ssh-rsa" }), legacy)],
   ftps: [
     password, field("implicit_tls", "--implicit-tls", { ...flag, otherwise: "--explicit-tls" }), ...trust,
     ...folded(field("own_certificate", "--client-certificate-file FILE", {
-      ...file, sentAs: "client_certificate", otherwise: "--client-certificate-file none" }), privateKey, passphrase)],
+      ...file, sentAs: "client_certificate", otherwise: "--client-certificate-file none" }), privateKey, passphrase,
+    legacy)],
   s3: [
     clearable("endpoint", "--s3-endpoint {}", { sentAs: "s3_endpoint" }),
     clearable("region", "--s3-region {}", { sentAs: "s3_region" }),
     needed("access_key", "--s3-credentials-file FILE", secret), needed("secret_key", "", secret),
-    ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }), ...trust)],
+    ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }), ...trust, legacy)],
 };
 const note = folded(field("note", "--note {}"));
 /** They precede the fields of the secrets, so that a new value takes their place in the request. */

@@ -35,9 +35,10 @@ export const TEXTS = {
     server_url: "URL", server_fingerprint: "Certificate fingerprint", implicit_tls: "Implicit TLS",
     own_certificate: "Client certificate", without_password: "Remove the stored password",
     without_key: "Remove the stored private key", used_by: "Used by", last_use: "Last use", trusts: "Trusts",
-    stored_secrets: "Stored secrets",
+    stored_secrets: "Stored secrets", legacy_algorithms: "Allow legacy algorithms",
   },
   hints: {
+    legacy_algorithms: "Old ciphers, key exchanges, host keys and TLS versions. Current ones are still preferred.",
     implicit_tls: "Begin with TLS instead of AUTH TLS. Port 990 implies it.",
     own_certificate: "Only if the server asks for one. It needs the private key below.",
   },
