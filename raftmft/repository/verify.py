@@ -23,7 +23,14 @@ from raftmft.repository.records import RETIRED
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, read_snapshots, snapshot_ids
 from raftmft.repository.storage.base import ObjectMissing
-from raftmft.repository.usage import MAX_TRACED_PACKS, OTHER_PACKS, Progress, Usage, no_progress, raise_if_request_failed
+from raftmft.repository.usage import (
+    MAX_TRACED_PACKS,
+    OTHER_PACKS,
+    Progress,
+    Usage,
+    no_progress,
+    raise_if_request_failed,
+)
 from raftmft.text.display import counted
 
 MAX_PROBLEMS = 100
