@@ -7,7 +7,7 @@ The keys are encrypted with AES-256-GCM under scrypt of the passphrase. The form
 target cannot demand more memory. The checksum serves only to distinguish damage from a wrong passphrase.
 
 A cluster keeps the data key and the public key. It can therefore write, verify and prune, and it can seal its own key
-into a snapshot, but only the passphrase opens that seal.
+into a snapshot, but only the passphrase opens that seal. configs.py changes the passphrase.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ HEADER = struct.Struct(">8sI")
 """The magic and version with which every object begins."""
 _CONFIG = struct.Struct(">8sII16s16s12s80s")
 _CHECKED_FROM = HEADER.size + 4
+_DIGEST_SIZE = 32
 _CLUSTER_MAGIC = b"RMFTRKEY"
 _CLUSTER_KEYS = struct.Struct(">8sI16s32s32s32s")
 
@@ -107,12 +108,8 @@ def create(storage: Storage, passphrase: str) -> RepositoryKeys:
     for name, _ in storage.list(""):
         raise RepositoryError(f"{storage} is not a backup repository and is not empty (it contains "
                               f"{clipped(name, 80)!r}); choose an empty directory or prefix")
-    repository_id, salt, nonce = os.urandom(16), os.urandom(16), os.urandom(NONCE_SIZE)
     secret = os.urandom(KEY_SIZE) + X25519PrivateKey.generate().private_bytes_raw()
-    header = HEADER.pack(MAGIC, VERSION)
-    encrypted = _passphrase_cipher(passphrase, salt).encrypt(nonce, secret, header + repository_id)
-    rest = repository_id + salt + nonce + encrypted
-    config = header + zlib.crc32(rest).to_bytes(4) + rest
+    config = _new_config(os.urandom(16), secret, passphrase)
     # scrypt takes long enough for another cluster to create a repository here, whose config must not be replaced.
     if not exists(storage):
         for name in CONFIGS:
@@ -126,28 +123,47 @@ def create(storage: Storage, passphrase: str) -> RepositoryKeys:
 def unlock(storage: Storage, passphrase: str) -> RepositoryKeys:
     """Decrypts the keys from either copy of the config. Raises NoRepository, ObjectDamaged or WrongPassphrase."""
     for config in _intact_configs(storage):
-        *_, repository_id, salt, nonce, encrypted = _CONFIG.unpack(config)
-        try:
-            associated = config[:HEADER.size] + repository_id
-            return _keys_of(config, _passphrase_cipher(passphrase, salt).decrypt(nonce, encrypted, associated))
-        except InvalidTag:
-            continue
-    raise WrongPassphrase(f"the passphrase is wrong for the repository in {storage}; use the passphrase that was given "
-                          "when the backup target was first added")
+        if (keys := decrypted(config, passphrase)) is not None:
+            return keys
+    raise WrongPassphrase(f"the passphrase is wrong for the repository in {storage}; use the backup target's current "
+                          "passphrase, or for a copy, the one that it had when it was copied")
 
 
-def check_identity(storage: Storage, keys: RepositoryKeys) -> None:
-    """Raises NoRepository or ObjectDamaged unless the location has an intact config of this repository."""
-    if any(is_config_of(keys, read_config(storage, name)) for name in CONFIGS):
-        return
-    _intact_configs(storage)
-    raise NoRepository(f"{storage} contains a different repository than the expected one ({keys.id}); check the "
-                       "location, or remove the backup target and add it again")
+def check_id(storage: Storage, keys: RepositoryKeys) -> None:
+    """Raises NoRepository or ObjectDamaged unless an intact config has this id. configs.py also authenticates it."""
+    if keys.id not in map(id_in, _intact_configs(storage)):
+        raise NoRepository(f"{storage} contains a different repository than the expected one ({keys.id}); check the "
+                           "location, or remove the backup target and add it again")
 
 
-def is_config_of(keys: RepositoryKeys, config: bytes | None) -> bool:
-    """Returns whether `config` is exactly the config from which the keys came."""
-    return config is not None and blake3(config).digest() == keys.config_digest
+def decrypted(config: bytes, passphrase: str) -> RepositoryKeys | None:
+    """Returns the keys in an intact config, or None if the passphrase is wrong."""
+    *_, repository_id, salt, nonce, ciphertext = _CONFIG.unpack(config)
+    try:
+        associated = config[:HEADER.size] + repository_id
+        return _keys_of(config, _passphrase_cipher(passphrase, salt).decrypt(nonce, ciphertext, associated))
+    except InvalidTag:
+        return None
+
+
+def encrypted(keys: RepositoryKeys, passphrase: str) -> bytes:
+    """Returns a new config with these keys, which must include the private key."""
+    assert keys.private_key is not None
+    return _new_config(bytes.fromhex(keys.id), keys.data_key + keys.private_key, passphrase)
+
+
+def id_in(config: bytes) -> str:
+    """Returns the repository id in a config, or "" if the config is damaged."""
+    if len(config) != _CONFIG.size:
+        return ""
+    magic, version, checksum, repository_id, *_ = _CONFIG.unpack(config)
+    return repository_id.hex() if (magic, version, checksum) == (
+        MAGIC, VERSION, zlib.crc32(config[_CHECKED_FROM:])) else ""
+
+
+def identity_of(cluster_keys: bytes) -> bytes:
+    """Returns the part of a result of `for_cluster` that a change of the passphrase leaves as it is."""
+    return cluster_keys[:-_DIGEST_SIZE]
 
 
 def read_config(storage: Storage, name: str) -> bytes | None:
@@ -169,9 +185,7 @@ def _intact_configs(storage: Storage) -> list[bytes]:
     found = [config for name in CONFIGS if (config := read_config(storage, name)) is not None]
     if not found:
         raise NoRepository(f"{storage} contains no backup repository; check the location, and that it is mounted")
-    intact = [config for config in found if len(config) == _CONFIG.size
-              and _CONFIG.unpack(config)[:3] == (MAGIC, VERSION, zlib.crc32(config[_CHECKED_FROM:]))]
-    if intact:
+    if intact := list(filter(id_in, found)):
         return list(dict.fromkeys(intact))
     versions = {HEADER.unpack_from(config)[1] for config in found
                 if len(config) >= HEADER.size and config.startswith(MAGIC)}
@@ -182,6 +196,13 @@ def _intact_configs(storage: Storage) -> list[bytes]:
                             f"{VERSION}: use the version that wrote it")
     raise ObjectDamaged(f"config and config.copy in {storage} are both damaged or missing; restore one of them from a "
                         "copy of the repository")
+
+
+def _new_config(repository_id: bytes, secret: bytes, passphrase: str) -> bytes:
+    header, salt, nonce = HEADER.pack(MAGIC, VERSION), os.urandom(16), os.urandom(NONCE_SIZE)
+    ciphertext = _passphrase_cipher(passphrase, salt).encrypt(nonce, secret, header + repository_id)
+    rest = repository_id + salt + nonce + ciphertext
+    return header + zlib.crc32(rest).to_bytes(4) + rest
 
 
 def _keys_of(config: bytes, secret: bytes) -> RepositoryKeys:

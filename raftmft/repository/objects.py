@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.repository.keys import RepositoryKeys, check_identity
+from raftmft.repository.keys import RepositoryKeys, check_id
 from raftmft.repository.storage.base import ObjectUnreadable, Storage
 
 
@@ -14,9 +14,9 @@ def read_object(storage: Storage, keys: RepositoryKeys, path: str, offset: int, 
     try:
         return storage.get(path, offset, length)
     except ObjectUnreadable:
-        check_identity(storage, keys)
+        check_id(storage, keys)
     try:
         return storage.get(path, offset, length)
     except ObjectUnreadable:
-        check_identity(storage, keys)
+        check_id(storage, keys)
         raise

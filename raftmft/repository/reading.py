@@ -9,8 +9,9 @@ from itertools import groupby
 
 from raftmft.errors import RaftmftError
 from raftmft.repository.catalog import Catalog
+from raftmft.repository.configs import check_identity
 from raftmft.repository.errors import BlobUnavailable
-from raftmft.repository.keys import RepositoryKeys, check_identity
+from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.objects import read_object
 from raftmft.repository.packs import Place, open_blob, path_of
 from raftmft.repository.parallel import batches, in_parallel

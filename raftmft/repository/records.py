@@ -37,6 +37,7 @@ class Kind:
 INDEX = Kind("index/", r"[0-9a-f]{10}-[0-9a-f]{10}-[0-9a-f]{16}", b"RMFTINDX", 8 << 20)
 OWNER = Kind("owners/", r"[0-9]{10}-[0-9a-f]{16}", b"RMFTOWNR", 1 << 12)
 RETIRED = Kind("retired/", rf"[0-9a-f]{{32}}|{INDEX.pattern}", b"RMFTRETD", 1 << 12)
+SUCCESSION = Kind("successions/", r"[0-9a-f]{64}-[0-9a-f]{8}", b"RMFTSUCC", 1 << 16)
 SNAPSHOT = Kind("snapshots/", r"[0-9]{8}T[0-9]{9}Z-[0-9a-f]{8}", b"RMFTBSNP", 1 << 16)
 
 

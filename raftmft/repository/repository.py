@@ -16,9 +16,10 @@ from typing import Any
 from raftmft.repository import packs
 from raftmft.repository.cache import Cache
 from raftmft.repository.catalog import Catalog
+from raftmft.repository.configs import check_identity
 from raftmft.repository.errors import BlobUnavailable, NotOwner, ObjectDamaged
 from raftmft.repository.indexes import Indexes
-from raftmft.repository.keys import RepositoryKeys, check_identity
+from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.packs import MAX_PACK_BLOBS, PACK_BYTES, Buffer
 from raftmft.repository.parallel import in_parallel
 from raftmft.repository.reading import BlobReader, OnError

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 
 from raftmft.repository import damage, keys, packs
 from raftmft.repository.cache import Cache, number_of
+from raftmft.repository.configs import REPEAT, is_config_of, write_config
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.idlists import IdList
 from raftmft.repository.indexes import Indexes
@@ -157,15 +158,21 @@ class _Verification:
         self._problems.append(f"{problem}; no snapshot is affected" + ", and it has been written again" * is_repaired)
 
     def _check_configs(self) -> None:
-        storage = self._repository.storage
+        storage, own_keys = self._repository.storage, self._repository.keys
         configs = {name: keys.read_config(storage, name) for name in keys.CONFIGS}
-        intact = next((config for config in configs.values() if keys.is_config_of(self._repository.keys, config)), None)
+        intact = [config for config in set(configs.values()) if config and is_config_of(storage, own_keys, config)]
+        if len(intact) > 1:  # Only the administrator knows which of the passphrases has been kept.
+            self._problems.append(f"a change of the passphrase of {storage} is unfinished, so both passphrases open "
+                                  f"it; {REPEAT}")
+            return
         for name, config in configs.items():
-            if intact is not None and config != intact:
+            if intact and config != intact[0]:
                 may_repair = self._may_write and (config is None or not self._repository.append_only)
                 if may_repair:
-                    storage.put(name, intact)
-                self._harmless(f"{name} in {storage} is {'missing' if config is None else 'damaged'}", may_repair)
+                    write_config(storage, name, intact[0])
+                state = ("is missing" if config is None else
+                         "has another passphrase" if keys.id_in(config) == own_keys.id else "is damaged")
+                self._harmless(f"{name} in {storage} {state}", may_repair)
 
     def _check_owner(self) -> None:
         try:

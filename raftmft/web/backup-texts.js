@@ -76,6 +76,8 @@ export const backups = {
     ...notes.map((note) => `Warning: ${sentence(note)}`)],
   restoreStep: ({ action: what, path, problem, permanent }) =>
     (problem ? `${path}: ${problem}` : `${what} ${path}${permanent ? " (what is there cannot be recovered)" : ""}`),
+  passphraseChanged: ({ warnings }) => [
+    "All snapshots now need the new passphrase.", ...warnings.map((warning) => `Warning: ${sentence(warning)}`)],
   moreSteps: "Further steps are not shown.",
   restoreStopped: (why) => `The restore has stopped: ${why}. Repeat it to restore the rest.`,
   restoreProblems: (count, first) => `${counted(count, "entry", "entries")} could not be restored. ${first}`,
@@ -110,6 +112,7 @@ export const labels = {
   keep: "Snapshots kept", keep_daily: "Keep daily", keep_hourly: "Keep hourly", keep_last: "Keep latest",
   keep_monthly: "Keep monthly", keep_weekly: "Keep weekly", key_passphrase: "Passphrase of the private key",
   last_good: "Last good backup", location: "Location", passphrase: "Passphrase", passphrase_again: "Confirm passphrase",
+  current_passphrase: "Current passphrase", new_passphrase: "New passphrase",
   read_percent: "Data to read (%)", region: "Region", secret_key: "Secret key", session_token: "Session token",
   snapshot: "Snapshot", ssh_rsa: "Accept RSA signatures with SHA-1", started_by: "Started by", steps: "Steps",
   removed: "Affected snapshots", take_over: "Take over a repository that belongs to another cluster",
@@ -123,6 +126,7 @@ export const hints = {
   forget: "One snapshot ID per line, for example of a damaged snapshot.",
   host_key: "Its SHA256: fingerprint or its public key.",
   keep_last: "If all five counts are empty or 0, every snapshot is kept.",
+  new_passphrase: "At least 12 characters. Store it outside the cluster.",
   passphrase: "At least 12 characters. Store it outside the cluster.",
   read_percent: "Leave empty to check only the structure. Enter 100 to read everything.",
   region: "Default: us-east-1.",
@@ -138,6 +142,9 @@ export const actions = {
   sftpTargetMove: move("sftp"),
   targetSet: edit("Only the fields that you change are saved. If you keep fewer snapshots, the next prune deletes the "
     + "others. A target with a schedule is pruned automatically.", { hints: SCHEDULE }),
+  targetPassphrase: action("Change passphrase", "All snapshots then need the new passphrase. If the change fails, keep "
+    + "both and repeat it. The keys stay the same, so the old passphrase and an earlier copy of the repository can "
+    + "still decrypt every snapshot. If someone may have both, add a new target instead."),
   targetRemove: action("Remove target", "Stops backups to this target, and cancels its jobs. Nothing is deleted at its "
     + "location. To add it again, you need its passphrase."),
   backupRun: action("Back up now", `Saves a snapshot, and sends the content that the target lacks. ${CONTINUES}`),

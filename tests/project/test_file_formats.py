@@ -36,6 +36,7 @@ from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.repository import keys
+from raftmft.repository.configs import change_passphrase
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.snapshots import read_snapshot
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
@@ -214,8 +215,9 @@ def test_every_backup_object_has_a_magic_and_another_version_is_refused(tmp_path
     repository = memory.repository_in(storage, tmp_path / "cache")
     made = memory.back_up(repository, tmp_path, memory.blobs([1]))
     repository.retire(["0" * 32], "pruned")
+    change_passphrase(storage, repository.keys, memory.PASSPHRASE, memory.PASSPHRASE)
     magics = {"config": b"RMFTREPO", "config.copy": b"RMFTREPO", "packs": b"RMFTPACK", "index": b"RMFTINDX",
-              "snapshots": b"RMFTBSNP", "owners": b"RMFTOWNR", "retired": b"RMFTRETD"}
+              "snapshots": b"RMFTBSNP", "owners": b"RMFTOWNR", "retired": b"RMFTRETD", "successions": b"RMFTSUCC"}
     assert {(name.partition("/")[0], data[:12]) for name, data in storage.objects.items()} == {
         (kind, magic + keys.VERSION.to_bytes(4)) for kind, magic in magics.items()}
     storage.objects = {name: data[:8] + OTHER.to_bytes(4) + data[12:] for name, data in storage.objects.items()}

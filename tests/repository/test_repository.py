@@ -117,7 +117,7 @@ def test_a_wrong_location_or_passphrase_gives_one_line() -> None:
         keys.create(MemoryStorage({"notes.txt": b""}), PASSPHRASE)
     with pytest.raises(RepositoryError, match="already contains a backup repository"):
         keys.create(new_storage(), PASSPHRASE)
-    other = dataclasses.replace(repository_in(new_storage()).keys, config_digest=bytes(32))
+    other = dataclasses.replace(repository_in(new_storage()).keys, id="0" * 32)
     with pytest.raises(NoRepository, match="contains a different repository"):
         Repository(new_storage(), other).check_identity()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ from raftmft.cli.backup.location import location_options
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import Size, combined, passphrase
 from raftmft.cli.common.output import exit_if_json, print_table, progress, say
+from raftmft.errors import NodeUnreachable, NoQuorum, OutcomeUnknown
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.schedules import FORMS
 
@@ -112,6 +114,39 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
                          f"{_kept(changed)}; bandwidth {_rate(changed)}.{hint}")
 
 
+@target.command("passphrase", epilog="Example: raftmft backup target passphrase nas --passphrase-file old.pass "
+                                     "--new-passphrase-file new.pass")
+@click.argument("name")
+@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), required=True,
+              help="File (mode 0600) with the current passphrase, or - for standard input.  [env: "
+                   "RAFTMFT_PASSPHRASE_FILE]")
+@click.option("--new-passphrase-file", type=click.Path(), required=True,
+              help="File (mode 0600) with the new passphrase, or - for standard input.")
+def change_passphrase(client: Client, output: str, name: str, passphrase_file: str, new_passphrase_file: str) -> None:
+    """Change the passphrase of the backup target NAME.
+
+    All snapshots then need the new passphrase. No data is sent again, and running jobs and restores continue. If the
+    command fails, keep both passphrases and repeat it. An append-only target cannot be changed.
+
+    The keys that encrypt the data stay the same. With the old passphrase and an earlier copy of the object 'config',
+    such as one in a replica or a versioned bucket, someone can still read all snapshots, including future ones. If that
+    may have happened, add a new target in an empty location instead.
+    """
+    if passphrase_file == new_passphrase_file == "-" and not sys.stdin.isatty():
+        raise click.UsageError("only one of the passphrases can come from standard input; give the other in a file.")
+    body = {"passphrase": passphrase(passphrase_file, least=1, prompt="Current passphrase"),
+            "new_passphrase": passphrase(new_passphrase_file, new=True, prompt="New passphrase")}
+    try:
+        with progress("changing the passphrase"):
+            changed = client.call("POST", f"{route_of(name)}/passphrase", body, timeout_s=TARGET_LIMIT_S)
+    except (NodeUnreachable, NoQuorum, OutcomeUnknown) as error:
+        raise type(error)(f"keep both passphrases and repeat this command, because {error}") from None
+    say(output, changed, f"Changed the passphrase of the backup target {name}. Keep it outside the cluster: all "
+                         f"snapshots at {changed['location']} need it.\nEarlier copies of the repository still open "
+                         "with the old passphrase, and contain the same keys.")
+    _warn(output, changed["warnings"])
+
+
 @target.command("list", epilog="Example: raftmft backup target list")
 def list_(client: Client, output: str) -> None:
     """List the targets and their last good backups."""
@@ -139,6 +174,12 @@ def remove(client: Client, output: str, name: str) -> None:
     """
     removed = client.call("DELETE", route_of(name))
     say(output, removed, f"Removed the backup target {name}. Its snapshots remain at {removed['location']}.")
+
+
+def _warn(output: str, warnings: list[str]) -> None:
+    if output != "json":
+        for warning in filter(None, warnings):
+            click.echo(f"Warning: {warning}", err=True)
 
 
 def _age(one: dict[str, Any]) -> str:

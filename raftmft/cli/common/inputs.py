@@ -213,7 +213,7 @@ def new_password() -> str:
     return password
 
 
-def passphrase(file: str, *, least: int | None = None, new: bool = False) -> str:
+def passphrase(file: str, *, least: int | None = None, new: bool = False, prompt: str = "Passphrase") -> str:
     """Reads a passphrase from a file that only its owner can read, or from standard input for "-".
 
     On a terminal, "-" prompts for it without echo, and twice if it is `new`.
@@ -228,7 +228,7 @@ def passphrase(file: str, *, least: int | None = None, new: bool = False) -> str
         return secret
     if sys.stdin.isatty():
         repeat = "Repeat passphrase" if new else False
-        typed = click.prompt("Passphrase", hide_input=True, confirmation_prompt=repeat, err=True).encode()
+        typed = click.prompt(prompt, hide_input=True, confirmation_prompt=repeat, err=True).encode()
     else:
         typed = sys.stdin.buffer.read(MAX_PASSWORD_BYTES)
     return checked_passphrase(typed, "standard input", least)

@@ -96,3 +96,16 @@ class BackupRewind(Command):
 
     target: str
     due_ms: int
+
+
+@command(208, CONFINED_LINKS)
+class BackupPassphraseChange(Command):
+    """Audits the start of a change of a target's passphrase, or with `sealed`, its end. Value: {}.
+
+    `sealed` replaces that of the target, whose version must be `base`.
+    """
+
+    target: str
+    base: int
+    sealed: bytes = b""
+    actor: str = ""

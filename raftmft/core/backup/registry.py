@@ -17,6 +17,7 @@ from raftmft.core.backup.commands import (
     BackupCancel,
     BackupClaimed,
     BackupEnd,
+    BackupPassphraseChange,
     BackupRewind,
     BackupTargetRemove,
     BackupTargetSet,
@@ -38,6 +39,7 @@ MAX_ATTEMPTS = 20
 """A job fails after this many, because it may be what makes its members fail."""
 MAX_DAMAGED = 1000
 MAX_LINE_CHARS = 600
+_PAUSED = "a restored cluster does not change its backup targets while it is paused; see raftmft resume --dry-run"
 _OPEN = f"state IN ('{WAITING}', '{RUNNING}')"
 
 
@@ -50,7 +52,7 @@ class Backups:
         self.handlers: Handlers = {
             BackupTargetSet: self._set, BackupTargetRemove: self._remove, BackupClaimed: self._claimed,
             BackupBegin: self._begin, BackupAssign: self._assign, BackupEnd: self._end, BackupCancel: self._cancel,
-            BackupRewind: self._rewind}
+            BackupPassphraseChange: self._change_passphrase, BackupRewind: self._rewind}
 
     # --- queries ---------------------------------------------------------------------------------
     def targets(self) -> list[Target]:
@@ -142,6 +144,22 @@ class Backups:
                           actor=command.actor)
         return {}
 
+    def _change_passphrase(self, command: BackupPassphraseChange) -> dict[str, Any]:
+        target = self._require(command.target)
+        if target.version != command.base:
+            raise Refuse(Code.CONFLICT, f"the backup target {target.name} was changed meanwhile; try again")
+        if target.settings.append_only:
+            raise Refuse(Code.CONFLICT, f"the backup target {target.name} is append-only, so its passphrase cannot be "
+                                        "replaced; add a target with a new passphrase in an empty location")
+        if self._settings.is_paused:
+            raise Refuse(Code.CONFLICT, _PAUSED)
+        if command.sealed:
+            self._rows("UPDATE backup_targets SET version = ?, sealed = ? WHERE name = ?",
+                       self._state.index, command.sealed, target.name)
+        self._audit.admin(f"backup target passphrase {target.name}: {'changed' if command.sealed else 'change begun'}",
+                          actor=command.actor)
+        return {}
+
     def _claimed(self, command: BackupClaimed) -> dict[str, Any]:
         target = self._require(command.target)
         if target.owner != self._settings.cluster_id:
@@ -172,8 +190,7 @@ class Backups:
             raise Refuse(Code.INVALID, f"a backup job is one of {', '.join(KINDS)}")
         _check_object(command.arguments)
         if kind != VERIFY and self._settings.is_paused:
-            raise Refuse(Code.CONFLICT, "a restored cluster does not change its backup targets while it is paused; see "
-                                        "raftmft resume --dry-run")
+            raise Refuse(Code.CONFLICT, _PAUSED)
         if kind == PRUNE and target.settings.append_only:
             raise Refuse(Code.CONFLICT, f"the backup target {target.name} is append-only, so nothing is deleted there")
         if kind == PRUNE and any(job.kind == PRUNE and not job.is_over for job in self.jobs(target.name)):

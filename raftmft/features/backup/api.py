@@ -15,13 +15,20 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES
+from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES, checked_passphrase
 from raftmft.core import levels
 from raftmft.core.audit.formats import iso, iso_or_none
-from raftmft.core.backup.commands import BackupBegin, BackupCancel, BackupTargetRemove, BackupTargetSet
+from raftmft.core.backup.commands import (
+    BackupBegin,
+    BackupCancel,
+    BackupPassphraseChange,
+    BackupTargetRemove,
+    BackupTargetSet,
+)
 from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, Job
 from raftmft.core.backup.registry import MAX_TARGETS
 from raftmft.core.backup.targets import GENERATIONS, NAME, NAME_RULE, Target, TargetSettings
+from raftmft.core.identity.credentials.saslprep import password_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError, RaftmftError
@@ -33,6 +40,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.repository.keys import identity_of
 from raftmft.repository.storage.locations import Location
 from raftmft.text.schedules import FORMS
 
@@ -88,6 +96,13 @@ class BackupTargetsApi:
                       self._set, TARGET, body=(_LOCATION, *_SETTINGS)),
             Operation("DELETE", one, "Remove a backup target, without deleting anything at its location", self._remove,
                       {"name": str, "location": str}),
+            Operation("POST", f"{one}/passphrase", "Change the passphrase of a backup target; after a failure, repeat "
+                                                   "the request", self._change_passphrase,
+                      {"name": str, "location": str, "warnings": [str]}, body=(
+                          Field("passphrase", "text", "the current passphrase", required=True,
+                                most=MAX_PASSPHRASE_BYTES),
+                          Field("new_passphrase", "text", "one line; it is not stored", required=True,
+                                most=MAX_PASSPHRASE_BYTES))),
             Operation("GET", f"{one}/snapshots", "List the newest snapshots on a backup target, oldest first",
                       self._snapshots, {"snapshots": [SNAPSHOT], "total": int, "problems": [str]},
                       query=(limit_field("snapshots", DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS),)),
@@ -145,7 +160,7 @@ class BackupTargetsApi:
         """Two targets would run their jobs on one repository at the same time, possibly with different generations."""
         for target in self._machine.backups.targets():
             try:
-                is_same = self._access.unseal(target)[1] == keys
+                is_same = identity_of(self._access.unseal(target)[1]) == identity_of(keys)
             except RaftmftError:
                 continue
             if is_same and target.name != name:
@@ -172,6 +187,32 @@ class BackupTargetsApi:
         await self._epoch.value(BackupTargetSet(target.name, target.version, settings.encode(), sealed, take_over,
                                                 call.actor))
         return await self._shown(self._access.require(target.name))
+
+    async def _change_passphrase(self, call: Call) -> Any:
+        old, new = call.body["passphrase"], call.body["new_passphrase"]
+        _check_new_passphrase(old, new)
+        await self._epoch.barrier()
+        if (level := self._machine.settings.level) < levels.CONFINED_LINKS:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, level))
+        target = self._access.require(call.path["name"])
+        location, keys = self._access.unseal(target)
+
+        async def begin() -> None:
+            await self._epoch.value(BackupPassphraseChange(target.name, target.version, actor=call.actor))
+
+        async with self._opened(location, keys) as agent:
+            keys, keeps_versions = await agent.call(f"{OWNERSHIP}:change_passphrase", {
+                "old": old, "new": new, "name": target.name, "predecessor": target.owner, **self._identity()},
+                {"begin": begin}, background=False)
+        sealed = await self._access.seal(target.name, location, keys)
+        try:
+            await self._epoch.value(BackupPassphraseChange(target.name, target.version, sealed, call.actor))
+        except Rejected as error:
+            raise Rejected(Code.CONFLICT, f"{location} has the new passphrase, but the cluster has not recorded that: "
+                                          f"{error}") from None
+        warnings = [f"{location} keeps versions, so the old passphrase still opens an earlier version of config and "
+                    "config.copy; delete those versions in the bucket"] if keeps_versions else []
+        return {"name": target.name, "location": location.url, "warnings": warnings}
 
     async def _remove(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -267,6 +308,19 @@ class BackupTargetsApi:
                 "member": row.name if row else job.member, "attempt": job.attempt, "began": iso(job.began_ms),
                 "ended": iso(job.ended_ms) if job.is_over else None, "error": job.error, "result": job.result,
                 "progress": progress}
+
+
+def _check_new_passphrase(old: str, new: str) -> None:
+    """Raises BadRequest. A restore reads the passphrase from a file, so a file must be able to contain it."""
+    try:
+        is_readable = checked_passphrase(new.encode(errors="replace") + b"\n", "the request", 0) == new
+    except ConfigError:
+        is_readable = False
+    if not is_readable or len(new) < LEAST_PASSPHRASE_CHARS:
+        raise BadRequest(f"the new passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters and fewer than "
+                         f"{MAX_PASSPHRASE_BYTES} bytes, without a line ending or a byte order mark")
+    if password_of(old) == password_of(new):
+        raise BadRequest("the new passphrase is the same as the current one; choose another")
 
 
 def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> TargetSettings:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
+from raftmft.repository.keys import identity_of
 from raftmft.repository.storage.locations import Location
 
 
@@ -15,5 +16,5 @@ def caches_in(data_dir: Path) -> Path:
 
 def cache_of(data_dir: Path, location: Location, keys: bytes) -> Path:
     """Returns the cache of a location. Copies of a repository have the same keys, but can have different packs."""
-    name = hashlib.sha256(keys + repr((location.url, location.endpoint)).encode()).hexdigest()[:24]
+    name = hashlib.sha256(identity_of(keys) + repr((location.url, location.endpoint)).encode()).hexdigest()[:24]
     return caches_in(data_dir) / name

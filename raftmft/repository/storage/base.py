@@ -42,6 +42,10 @@ class ObjectUnreadable(StorageError):
         self.reason = reason
 
 
+class ObjectExists(StorageError):
+    """The location has another object of that name, and cannot replace it in one step."""
+
+
 class Storage(Protocol):
     """Objects with names like "packs/ab/abcd". All methods block, are thread-safe and raise StorageError.
 

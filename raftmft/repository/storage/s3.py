@@ -37,6 +37,8 @@ class S3Storage:
         self._url = url
         self._bucket = bucket
         self.doubtful: set[str] = set()
+        self.keeps_versions = False
+        """Whether an upload has shown that the bucket keeps the earlier versions of objects."""
         context = tls.client_context(ca) if bucket.is_tls else None
         self._service = Service(bucket, credentials, partial(_dial, bucket, context, resolve),
                                 Retrier(url, base.StorageError), _ADVICE, pace=pace, stall_limit_s=stall_limit_s)
@@ -51,6 +53,7 @@ class S3Storage:
                 raise self._service.error_of(response, "PUT")
             if "ETag" not in response.headers:
                 raise PermanentError(responses.NOT_S3)
+            self.keeps_versions |= response.headers.get("x-amz-version-id", "null") != "null"
 
         with self._small_answers(action := f"write {name}"):
             self._service.request(action, "PUT", self._key(name), read, body=memoryview(data).cast("B"),

@@ -215,6 +215,8 @@ class SftpStorage:
             with suppress(base.ObjectMissing):
                 if self._read(name, 0, None, session) == data:
                     return False
+                raise base.ObjectExists(f"{self}: cannot write {name}: it exists, and the server does not replace "
+                                        "files") from None
             raise
         return True
 

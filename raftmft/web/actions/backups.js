@@ -49,6 +49,11 @@ export const BACKUPS = {
 
   ...Object.fromEntries(targetActions),
   targetSet: admin("PATCH /backup-targets/{name}", "backup target set {name}", { fields: ofTarget, edits: true }),
+  targetPassphrase: admin("POST /backup-targets/{name}/passphrase", "backup target passphrase {name}", {
+    fields: [needed("current_passphrase", "--passphrase-file FILE", { ...secret, sentAs: "passphrase" }),
+      needed("new_passphrase", "--new-passphrase-file FILE", secret),
+      needed("passphrase_again", "", { ...secret, repeats: "new_passphrase" })],
+    result: ["outcome"], reword: (changed) => ({ outcome: T.backups.passphraseChanged(changed) }) }),
   targetRemove: admin("DELETE /backup-targets/{name}", "backup target remove {name}", {
     confirm: "name", leadsTo: "backups" }),
   backupRun: operator("POST /backup-targets/{name}/run", "backup run {name}", backupJob),

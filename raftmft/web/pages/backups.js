@@ -80,7 +80,7 @@ function Target({ target, hasLink }) {
         ${hasLink && html`
           <a class="button" href=${href("target", { name })} aria-label="${B.details}: ${name}">${B.details}</a>`}
         ${buttons(["backupRun", "backupVerify", !append_only && "backupPrune", job && "backupCancel", "targetSet",
-          `${kindOf(target)}TargetMove`, "targetRemove"], subject, name)}
+          `${kindOf(target)}TargetMove`, !append_only && "targetPassphrase", "targetRemove"], subject, name)}
       </div>
     </section>`;
 }

@@ -126,3 +126,14 @@ def test_a_paused_cluster_abandons_its_jobs_and_only_verifies(world):
     for kind in ("run", "prune"):
         assert world.refused(c.BackupBegin("nas", kind, "id-n1")) == Code.CONFLICT
     begin(world, "verify")
+
+
+def test_a_change_of_the_passphrase_replaces_the_keys_unless_the_target_is_append_only(world):
+    stale, base = change(world, bandwidth=1), target(world).version
+    world.ok(c.BackupPassphraseChange("nas", base))
+    assert target(world).sealed == b"sealed"
+    world.ok(c.BackupPassphraseChange("nas", base, b"new"))
+    assert target(world).sealed == b"new"
+    assert world.refused(stale) == world.refused(c.BackupPassphraseChange("nas", base, b"other")) == Code.CONFLICT
+    world.ok(change(world, append_only=True, keep={}))
+    assert world.refused(c.BackupPassphraseChange("nas", target(world).version)) == Code.CONFLICT

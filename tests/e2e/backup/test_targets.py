@@ -47,6 +47,8 @@ def test_a_run_keeps_deleted_content_from_the_sweep(cluster, s3_proxy, tmp_path)
     assert backups.extracted() == {"doomed": doomed}
     assert backups.states() == ["good"]
     assert "append-only" in backups.error("prune", "t")
+    assert "append-only" in backups.error("target", "passphrase", "t", *backups.where[-2:], "--new-passphrase-file",
+                                          str(private_file(tmp_path / "new", "another passphrase")))
     assert not [request for request in s3_proxy.requests if request.method == "DELETE"]
 
 
@@ -147,11 +149,17 @@ def test_a_repository_has_one_passphrase_and_one_cluster(clusters, backup_sshd, 
         for job in ours.json("jobs", "t")["jobs"]), 120)
     ours.json("target", "set", "t", "--schedule", "off")
     ours.ended()
+    old = private_file(tmp_path / "old", ours.passphrase.read_text())
+    ours.passphrase.write_bytes("the n\u00e9w passphrase\r\n".encode("utf-16"))
+    change = ("target", "passphrase", "t", "--passphrase-file", str(old), "--new-passphrase-file")
+    assert "same as the current one" in ours.error(*change, str(old))
+    assert ours.json(*change, str(ours.passphrase))["warnings"] == []
+    assert b"backup target passphrase t: changed" in ours.cluster.run("audit", "query", "--kind", "admin").stdout
+    ours.passphrase.write_text("the n\u00e9w passphrase")
     assert "already uses this repository" in ours.error("target", "add", "again", *ours.where)
 
     theirs.cluster.run("config", "set", "rules.allowed_hosts", target.address)
-    wrong = private_file(tmp_path / "wrong", "incorrect horse battery\n")
-    assert "passphrase" in theirs.error("target", "add", "t", *target.arguments, "--passphrase-file", str(wrong))
+    assert "is wrong" in theirs.error("target", "add", "t", *target.arguments, "--passphrase-file", str(old))
     assert "belongs to another cluster" in theirs.error("target", "add", "t", *ours.where)
     assert not theirs.add(target, "--take-over")["is_new"]
     snapshots = theirs.states()

@@ -177,6 +177,9 @@ def test_object_lock(s3_proxy: FaultyProxy, opened: Open) -> None:
         storage.put(name, DATA)
         assert storage.get(name) == DATA
     assert s3_proxy.faults == 1
+    unversioned = opened(s3_proxy.target().location)
+    unversioned.put("config", b"x")
+    assert storage.keeps_versions and not unversioned.keeps_versions
     minio, bucket = s3_proxy.minio, location.bucket().name
     for name in ("config", "two"):
         assert b"COMPLIANCE" in minio.request("GET", f"/{bucket}/backups/{name}?retention=")[1]

@@ -15,6 +15,7 @@ import asyncssh
 import pytest
 
 from raftmft.outbound import network
+from raftmft.repository.configs import write_config
 from raftmft.repository.storage import base
 from raftmft.repository.storage.locations import Location, open_storage
 from tests.support.cluster.harness import Cluster
@@ -129,7 +130,9 @@ def test_a_server_without_extensions(tmp_path: Path) -> None:
                 storage.put("pack", DATA[:600_000])
             assert "cannot write pack" in failure(storage, lambda: storage.put("pack", DATA[1:600_001]))
             assert storage.get("pack") == DATA[:600_000]
-    assert files_in(target.directory) == {"pack"}
+            for config in (b"old", b"new"):
+                write_config(storage, "config", config)
+    assert files_in(target.directory) == {"pack", "config"}
 
 
 def test_a_raftmft_node_with_a_password_and_a_quota(lone: Cluster) -> None:

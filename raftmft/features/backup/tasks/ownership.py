@@ -1,4 +1,4 @@
-"""Creates or opens a target's repository, and decides which cluster may write to it.
+"""Creates or opens a target's repository, changes its passphrase, and decides which cluster may write to it.
 
 Each cluster knows only its own jobs, so one cluster's prune could delete what another's run relies on. A repository
 therefore has one owner. A recovered or restored cluster has a new id, and inherits the repository if its predecessor
@@ -8,7 +8,7 @@ still owns it. The predecessor's next job is then refused, should it still be ru
 from __future__ import annotations
 
 from raftmft.features.backup.tasks.task import Task
-from raftmft.repository import keys
+from raftmft.repository import configs, keys
 from raftmft.repository.errors import NotOwner, ObjectDamaged
 from raftmft.repository.repository import Repository
 from raftmft.text.display import clipped
@@ -33,6 +33,21 @@ def claim(task: Task, name: str, cluster: str, cluster_id: str, predecessor: str
 def check(task: Task) -> None:
     """Checks that the location has the target's repository. Nothing is written."""
     task.repository.check_identity()
+
+
+def change_passphrase(task: Task, old: str, new: str, name: str, cluster: str, cluster_id: str,
+                      predecessor: str) -> tuple[bytes, bool]:
+    """Returns the cluster's new keys, and whether the location is known to keep the old config as a version.
+
+    The callback "begin" is called once a passphrase has been accepted, and before anything is written.
+    """
+    def before_writing() -> None:
+        task.ask("begin")
+        _claim(task.repository, cluster, cluster_id, predecessor, False,
+               f"run raftmft backup target set {name} --take-over")
+
+    changed = configs.change_passphrase(task.storage, task.repository.keys, old, new, before_writing)
+    return changed.for_cluster(), getattr(task.storage, "keeps_versions", False)
 
 
 def _claim(repository: Repository, cluster: str, cluster_id: str, predecessor: str, take_over: bool, how: str) -> None:
