@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import struct
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import asdict
 from functools import partial
 from itertools import chain
@@ -100,7 +100,8 @@ class SnapshotDraft:
         self._state = size, self._list_of(piece_ids, depth=1)
 
     def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = (),
-               clock_ms: int = 0) -> Snapshot:
+               clock_ms: int = 0, ancestors: Mapping[str, int] | None = None,
+               host: Mapping[str, str] | None = None) -> Snapshot:
         """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
 
         Raises ContentLacking otherwise, after which the caller may begin another draft. Raises NotOwner if the
@@ -114,6 +115,7 @@ class SnapshotDraft:
                  "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
         if 0 < clock_ms < info.time_ms - MAX_CLOCK_SKEW_MS:
             value["clock_ms"] = clock_ms
+        value |= {key: dict(given) for key, given in (("ancestors", ancestors), ("host", host)) if given}
         snapshot = decode_snapshot(snapshot_id, value)
         repository.check_identity()
         repository.check_owner(info.cluster_id)

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
@@ -31,6 +31,7 @@ from raftmft.repository import packs
 from raftmft.repository.cache import EACH_ID, Cache, number_of
 from raftmft.repository.errors import NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
+from raftmft.repository.history import History
 from raftmft.repository.indexes import Indexes
 from raftmft.repository.parallel import batches
 from raftmft.repository.prune_scope import Scope
@@ -74,12 +75,13 @@ class PruneReport:
     """What a prune did, or for a dry run, what it would do. `kept` and `removed` are snapshot ids, oldest first.
 
     `packs_deleted` includes `packs_repacked`, and `freed_bytes` is net of `written_bytes`. `problems` has one line for
-    each kind of damage that was noticed.
+    each kind of damage that was noticed. `diverged` maps the kept snapshots that are diverged to the reason.
     """
 
     dry_run: bool = False
     kept: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
+    diverged: dict[str, str] = field(default_factory=dict)
     packs_deleted: int = 0
     packs_repacked: int = 0
     written_bytes: int = 0
@@ -98,13 +100,17 @@ class PruneReport:
 
 def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = (), dry_run: bool = False,
           fence: Callable[[], None] = lambda: None, progress: Progress = no_progress, forget: Collection[str] = (),
-          cluster_id: str | None = None, now_ms: int | None = None, incremental: bool = False) -> PruneReport:
+          cluster_id: str | None = None, now_ms: int | None = None, incremental: bool = False,
+          ancestors: Mapping[str, int] | None = None, forget_diverged: bool = False) -> PruneReport:
     """Removes the snapshots that `keep` does not keep and those in `forget`, but never those in `protected`.
 
     `fence` is called before each round of deletions, and raises if this process is not the only one at work. If
     `cluster_id` is given, it must be that of the owner. Raises RepositoryError before deleting anything if the
     repository is append-only, or if it cannot be determined what a kept snapshot needs. An `incremental` prune
     becomes a full one if anything seems to be missing.
+
+    With `cluster_id` and its `ancestors`, diverged snapshots (history.py) are removed only by `forget` and
+    `forget_diverged`.
     """
     if repository.append_only:
         raise RepositoryError(f"{repository} is append-only, so nothing is deleted from it; to prune it, turn "
@@ -114,14 +120,15 @@ def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = ()
         repository.check_owner(cluster_id)
     at_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
     earlier, report = PruneReport(dry_run), PruneReport(dry_run)
+    history = None if cluster_id is None else History(cluster_id, ancestors or {})
 
     def perform(work: _Prune) -> None:
-        work.select(keep, protected, forget, at_ms)
+        work.select(keep, protected, forget, at_ms, history, forget_diverged)
         # Without any snapshot, the packs are those of an interrupted first run, which will resume.
         if work.report.kept:
             work.run()
 
-    if incremental and not forget and not dry_run:
+    if incremental and not forget and not forget_diverged and not dry_run:
         try:
             with closing(Repository(repository.storage, repository.keys, repository.cache_directory)) as cached:
                 perform(_IncrementalPrune(cached, fence, progress, earlier))
@@ -158,15 +165,21 @@ class _Prune:
             "SELECT name FROM retired WHERE name NOT IN (SELECT name FROM listed)")]
         self._damaged: set[str] = set()
 
-    def select(self, keep: Keep, protected: Collection[str], forget: Collection[str], now_ms: int) -> None:
+    def select(self, keep: Keep, protected: Collection[str], forget: Collection[str], now_ms: int,
+               history: History | None, forget_diverged: bool) -> None:
         """Decides which snapshots are kept, and marks what they need."""
         forgotten = {matching_id(self._repository, self._ids, given) for given in forget}
         if in_use := forgotten.intersection(protected):
             raise RepositoryError(f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
                                   "backup, or when the restore from it has finished")
-        times_ms, ranks, not_good = {}, {}, set()
+        times_ms, ranks, not_good, diverged = {}, {}, set(), self.report.diverged
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
-            if name not in forgotten:
+            reason = history.divergence(found) if history and isinstance(found, Snapshot) else ""
+            if reason and forget_diverged and name not in protected:
+                forgotten.add(name)
+            elif reason and name not in forgotten:
+                diverged[name] = reason
+            elif name not in forgotten:
                 times_ms[name] = found.clock_ms if isinstance(found, Snapshot) else time_of(name)
                 ranks[name] = rank_of(name, found)
             if not isinstance(found, Snapshot) or found.missing:
@@ -177,7 +190,7 @@ class _Prune:
         # A kept snapshot may turn out to have lost data, and must then not displace an older one that is intact.
         while True:
             kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms, order=ranks.get, doubtful=doubtful)
-            kept |= times_ms.keys() & protected
+            kept |= times_ms.keys() & protected | diverged.keys()
             if kept <= marked:
                 break
             self._damaged.update(self._mark_kept(sorted(kept - marked)))

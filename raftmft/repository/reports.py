@@ -7,6 +7,8 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from raftmft.core.audit.formats import iso
+from raftmft.repository.errors import ObjectDamaged
+from raftmft.repository.history import History, history_of
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, list_snapshots, snapshot_ids
 from raftmft.text.display import clipped
@@ -15,22 +17,32 @@ if TYPE_CHECKING:
     from raftmft.repository.prune import PruneReport
     from raftmft.repository.verify import VerifyReport
 
-MAX_LISTED_IDS = 200
+MAX_LISTED_IDS, MAX_DIVERGED = 200, 20
 MAX_PROBLEMS, MAX_PROBLEM_CHARS = 30, 600
 
 
-def listing(repository: Repository, newest: int, damaged: Collection[str] = ()) -> dict[str, Any]:
-    """Describes the `newest` snapshots, oldest first. `damaged` are the ids that a verification has reported."""
+def listing(repository: Repository, newest: int, damaged: Collection[str] = (),
+            history: History | None = None) -> dict[str, Any]:
+    """Describes the `newest` snapshots, oldest first. `damaged` are the ids that a verification has reported.
+
+    `history` is that of the cluster that prunes. By default, it is taken from the owner's snapshots.
+    """
     repository.check_identity()
     snapshots, problems = list_snapshots(repository, newest=newest)
-    return {"snapshots": [_described(snapshot, damaged) for snapshot in snapshots],
+    history = history or _owners_history(repository, snapshots)
+    return {"snapshots": [_described(snapshot, damaged, history) for snapshot in snapshots],
             "total": len(snapshot_ids(repository)), "problems": _bounded(problems)}
 
 
 def of_prune(report: PruneReport) -> dict[str, Any]:
-    """Describes a prune. `removed_snapshots` has the ids of the newest removed snapshots."""
+    """Describes a prune. `removed_snapshots` has the ids of the newest removed snapshots.
+
+    `diverged_snapshots` lists the newest diverged snapshots, which are kept.
+    """
+    diverged = [{"id": name, "reason": reason} for name, reason in sorted(report.diverged.items())[-MAX_DIVERGED:]]
     return asdict(report) | {"kept": len(report.kept), "removed": len(report.removed),
                              "removed_snapshots": report.removed[-MAX_LISTED_IDS:],
+                             "diverged": len(report.diverged), "diverged_snapshots": diverged,
                              "problems": _bounded(report.problems)}
 
 
@@ -41,13 +53,22 @@ def of_verification(report: VerifyReport) -> dict[str, Any]:
                              "problems": _bounded(report.problems)}
 
 
-def _described(snapshot: Snapshot, damaged: Collection[str]) -> dict[str, Any]:
+def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> History | None:
+    try:
+        owner = repository.owner()
+    except ObjectDamaged:
+        return None
+    return next((history_of(one) for one in reversed(snapshots) if owner and one.info.cluster_id == owner.cluster_id),
+                None)
+
+
+def _described(snapshot: Snapshot, damaged: Collection[str], history: History | None) -> dict[str, Any]:
     info = snapshot.info
     state = "damaged" if snapshot.id in damaged else "incomplete" if snapshot.missing else "good"
     return {"id": snapshot.id, "time": iso(info.time_ms), "state": state, "cluster": info.cluster,
             "cluster_id": info.cluster_id, "index": info.index, "users": info.users, "files": info.files,
             "file_bytes": info.file_bytes, "audit_records": info.audit_records, "audit_head": info.audit_head,
-            "missing_chunks": snapshot.missing}
+            "missing_chunks": snapshot.missing, "diverged": history.divergence(snapshot) if history else ""}
 
 
 def _bounded(problems: list[str]) -> list[str]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -57,6 +57,9 @@ class Snapshot:
     The time in `id` and `info` is the state's time, which keeps snapshots in order, but stands still after a clock was
     ahead. `clock_ms` is what the cluster's clocks showed. `audit_list` is the part of `content_list` that names
     the packs of the audit log, if the writer has recorded it.
+
+    `ancestors` is the history of the cluster (history.py). `host` has the name of the member that made the snapshot,
+    and its settings that concern clients. Both are empty in snapshots of versions that do not record them.
     """
 
     id: str
@@ -70,6 +73,8 @@ class Snapshot:
     sealed_key: bytes = field(repr=False)
     clock_ms: int
     audit_list: IdList = field(default=IdList(), repr=False)
+    ancestors: Mapping[str, int] = field(default_factory=dict, repr=False, compare=False)
+    host: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
 
 
 def snapshot_ids(repository: Repository) -> list[str]:
@@ -229,4 +234,9 @@ def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
                     typed(value["state_bytes"], int), IdList.decode(value["state_list"]),
                     IdList.decode(value["content_list"]), IdList.decode(value["missing_list"]),
                     typed(value["sealed_key"], bytes), typed(value.get("clock_ms", time_of(snapshot_id)), int),
-                    IdList.decode(value.get("audit_list", IdList())))
+                    IdList.decode(value.get("audit_list", IdList())),
+                    _map_of(value.get("ancestors", {}), int), _map_of(value.get("host", {}), str))
+
+
+def _map_of(value: Any, kind: type[Any]) -> dict[str, Any]:
+    return {typed(key, str): typed(item, kind) for key, item in typed(value, dict).items()}

@@ -9,13 +9,15 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from raftmft.repository import idlists
+from raftmft.repository import idlists, reports
 from raftmft.repository import prune as pruning
 from raftmft.repository.errors import ContentLacking, NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
+from raftmft.repository.history import FOREIGN, NEWER, History
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import list_snapshots, snapshot_ids
 from raftmft.repository.storage.base import StorageError
@@ -85,6 +87,34 @@ def test_a_clock_that_was_behind_does_not_displace_the_snapshot_of_an_earlier_da
                        clock_ms=START_MS + clock_hour * HOUR_MS).id
                for number, (hour, clock_hour) in enumerate([(0, 0), (DAY, DAY), (2 * DAY, 2 * DAY), (2 * DAY, 0)])]
         assert prune(repository, Keep(daily=3), now_ms=START_MS + 3 * DAY * HOUR_MS).kept == sorted(ids)
+
+
+@pytest.mark.parametrize("incremental", [False, True])
+def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, incremental: bool) -> None:
+    """The second snapshot is restored twice. The later cluster knows nothing of the one before it."""
+    first, second = History("id2", {"id1": 20}), History("id3", {"id1": 20})
+    with closing(repository_in(new_storage(), tmp_path / "cache")) as repository:
+        def made(hour: int, index: int, by: History) -> str:
+            repository.claim("files", by.cluster_id)
+            return back_up(repository, tmp_path, blobs([hour]), hour, index=index, history=by).id
+
+        def pruned(**options: Any) -> pruning.PruneReport:
+            return prune(repository, Keep(last=1), cluster_id="id3", ancestors=second.ancestors,
+                         incremental=incremental, **options)
+
+        shared = [made(0, 10, History("id1")), made(1, 20, History("id1"))]
+        diverged = {made(2, 21, History("id1")): NEWER, made(3, 30, History("id1")): NEWER, made(4, 25, first): FOREIGN}
+        repository.claim("files", "id3")
+        assert pruned().kept == [shared[1], *diverged], "they displace no other snapshot"
+        own = made(5, 25, second)
+        report = pruned()
+        assert (report.removed, report.diverged) == ([shared[1]], diverged)
+        assert_all_restorable(repository.storage, tmp_path, [*diverged, own])
+        listed = reports.listing(repository, 10)["snapshots"]
+        assert {one["id"]: one["diverged"] for one in listed} == diverged | {own: ""}
+        one, in_use, other = diverged
+        assert pruned(forget=[one]).removed == [one]
+        assert pruned(forget_diverged=True, protected=[in_use]).removed == [other]
 
 
 def history(folder: Path) -> MemoryStorage:

@@ -28,6 +28,12 @@ def route_of(name: str) -> str:
     return f"{TARGETS}/{quote(name, safe='', errors='replace')}"
 
 
+def diverged_note(count: int) -> str:
+    """Explains how to delete diverged snapshots."""
+    return (f"{counted(count, 'diverged snapshot')} will never be pruned automatically. If you no longer need those "
+            "files, run raftmft backup prune with --forget ID or --forget-diverged.")
+
+
 def job_text(job: dict[str, Any]) -> str:
     """Describes what an unfinished job is doing."""
     if job["state"] == "waiting":
@@ -103,15 +109,20 @@ def run(client: Client, output: str, name: str, no_wait: bool) -> None:
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
 @click.option("--forget", metavar="ID", multiple=True,
               help="Also delete this snapshot, for example a damaged one. Can be repeated.")
+@click.option("--forget-diverged", is_flag=True, help="Also delete all diverged snapshots.")
 @no_wait
-def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], no_wait: bool) -> None:
+def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], forget_diverged: bool,
+          no_wait: bool) -> None:
     """Delete old snapshots from the target NAME.
 
     Data that no other snapshot needs is deleted too. The target's --keep options decide which snapshots remain; see
     'raftmft backup target set'. The newest good snapshot is always kept. A target with a schedule is pruned
     automatically, at most once an hour.
+
+    A snapshot is diverged if it is newer than the state that this cluster was restored or recovered from, or if another
+    cluster made it. It may have the only copy of some files, so only --forget and --forget-diverged delete it.
     """
-    body = {"dry_run": dry_run, "forget": list(forget)}
+    body = {"dry_run": dry_run, "forget": list(forget)} | ({"forget_diverged": True} if forget_diverged else {})
     if (pruned := perform(client, output, name, "prune", body, no_wait)) is not None:
         if older := pruned["removed"] - len(pruned["removed_snapshots"]):
             click.echo(f"({counted(older, 'older snapshot')})")
@@ -120,6 +131,10 @@ def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[s
         click.echo(f"{'Would delete' if dry_run else 'Deleted'} {counted(pruned['removed'], 'snapshot')} and "
                    f"{size_text(max(0, pruned['freed_bytes']))}, leaving {counted(pruned['kept'], 'snapshot')} in "
                    f"{size_text(pruned['stored_bytes'])}.")
+        for one in pruned.get("diverged_snapshots", ()):
+            click.echo(f"Keeping {one['id']}: {one['reason']}.")
+        if pruned.get("diverged"):
+            click.echo(diverged_note(pruned["diverged"]))
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft backup jobs offsite")

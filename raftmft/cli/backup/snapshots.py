@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from raftmft.cli.backup.jobs import no_wait, perform, route_of
+from raftmft.cli.backup.jobs import diverged_note, no_wait, perform, route_of
 from raftmft.cli.backup.location import location_options, opened
 from raftmft.cli.common.client import Client, OptionalNodeCommand
 from raftmft.cli.common.inputs import Percent
@@ -73,9 +73,13 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
     elif not listed["total"]:
         click.echo(f"{target} has no snapshots; create one with raftmft backup run.")
     else:
-        print_table(["SNAPSHOT", "TIME", "STATE", "USERS", "FILES", "SIZE", "CLUSTER"],
+        diverged = sum(bool(one.get("diverged")) for one in listed["snapshots"])
+        print_table(["SNAPSHOT", "TIME", "STATE", "USERS", "FILES", "SIZE", "CLUSTER"] + ["KEPT"] * bool(diverged),
                     [[one["id"], one["time"], one["state"], one["users"], one["files"], size_text(one["file_bytes"]),
-                      f"{one['cluster']} ({one['cluster_id']})"] for one in listed["snapshots"]])
+                      f"{one['cluster']} ({one['cluster_id']})"] + [one.get("diverged")] * bool(diverged)
+                     for one in listed["snapshots"]])
+        if diverged:
+            click.echo(diverged_note(diverged), err=True)
         if listed["total"] > limit:
             click.echo(f"These are the newest {limit} of {listed['total']} snapshots; see --limit.", err=True)
     _raise_for(listed["problems"], target, output)

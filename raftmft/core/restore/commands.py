@@ -1,8 +1,8 @@
-"""The commands that begin and end the copy of content from a backup."""
+"""The commands that record where a restored cluster comes from, and begin and end the copy of its content."""
 
 from __future__ import annotations
 
-from raftmft.core.command import FULL_BACKUPS, Command, command
+from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Command, command
 
 
 @command(213, FULL_BACKUPS)
@@ -41,3 +41,16 @@ class RestoreAbandon(Command):
     """Ends the copy although content may still be only in the backup."""
 
     actor: str = ""
+
+
+@command(510, CONFINED_LINKS)
+class RestoreOrigin(Command):
+    """Records that this cluster continues the cluster `cluster_id` after the Raft index `last_index`.
+
+    Like ClusterPause, it is written directly into the journal. `differences` are sentences about how this cluster
+    differs from the lost one, which the preview of `raftmft resume` repeats. Value: {}.
+    """
+
+    cluster_id: str
+    last_index: int
+    differences: tuple[str, ...] = ()

@@ -1,17 +1,19 @@
 """Records the backup from which the members copy content (features/backup/restore/), in the `settings` table.
 
-Each of these commands starts a new placement epoch. The repairer leaves the content of the snapshot to the copy while
-that runs, and a new epoch makes it check all content again afterwards.
+Each command that begins or ends the copy starts a new placement epoch. The repairer leaves the content of the snapshot
+to the copy while that runs, and a new epoch makes it check all content again afterwards.
 """
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
 from typing import Any
 
+from raftmft.core.ancestors import add_ancestor
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
-from raftmft.core.restore.commands import RestoreAbandon, RestoreBegin, RestoreEnd
+from raftmft.core.restore.commands import RestoreAbandon, RestoreBegin, RestoreEnd, RestoreOrigin
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped, counted
@@ -21,6 +23,7 @@ RESTORING_SNAPSHOT = "restoring_snapshot"
 COPYING, COMPLETE, INCOMPLETE, ABANDONED = "copying", "complete", "incomplete", "abandoned"
 MAX_SEALED_BYTES = 256 << 10
 MAX_TEXT = 1024
+MAX_DIFFERENCES = 64
 MAX_NUMBER = 1 << 62
 
 
@@ -45,7 +48,8 @@ class RestoreSource:
 
     def __init__(self, context: Context) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self.handlers: Handlers = {RestoreBegin: self._begin, RestoreEnd: self._end, RestoreAbandon: self._abandon}
+        self.handlers: Handlers = {RestoreBegin: self._begin, RestoreEnd: self._end, RestoreAbandon: self._abandon,
+                                   RestoreOrigin: self._origin}
 
     def latest(self) -> Restore | None:
         """Returns the restore that is in progress or ended last, or None if there has never been one."""
@@ -59,6 +63,18 @@ class RestoreSource:
     def current(self) -> Restore | None:
         """Returns the restore that is in progress, or None."""
         return self.latest() if self._settings.get(RESTORING_SNAPSHOT, "") else None
+
+    def differences(self) -> list[str]:
+        """Returns what the latest restore has reported about the differences from the lost cluster."""
+        return list(json.loads(self._settings.get("restore_differences", "") or "[]"))
+
+    def _origin(self, command: RestoreOrigin) -> dict[str, Any]:
+        if command.cluster_id in ("", self._settings.cluster_id) or not 0 <= command.last_index < self._state.index:
+            raise Refuse(Code.INVALID, "a restored cluster continues an earlier state of another cluster")
+        add_ancestor(self._settings, clipped(command.cluster_id), command.last_index)
+        self._settings.put("restore_differences", json.dumps(
+            [clipped(line, MAX_TEXT) for line in command.differences[:MAX_DIFFERENCES]]))
+        return {}
 
     def _begin(self, command: RestoreBegin) -> dict[str, Any]:
         if not self._settings.is_bootstrapped:

@@ -17,6 +17,7 @@ import trio
 
 from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES, checked_passphrase
 from raftmft.core import levels
+from raftmft.core.ancestors import ancestors_of
 from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.backup.commands import (
     BackupBegin,
@@ -59,7 +60,8 @@ TARGET = {"name": str, "location": str, "options": None, "schedule": str, "next_
           "keep": {name: int for name in GENERATIONS}, "append_only": bool, "bandwidth": int, "added": str,
           "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None)}
 SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": str, "index": int, "users": int,
-            "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int}
+            "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int,
+            "diverged": str}
 
 _LOCATION = Field("location", "text", "a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH", most=1024)
 _SETTINGS = (
@@ -110,7 +112,9 @@ class BackupTargetsApi:
             Operation("POST", f"{one}/prune", "Start deleting the snapshots that are not kept, and their data",
                       partial(self._begin, PRUNE), JOB,
                       body=(Field("dry_run", "flag", "only report what would be deleted"),
-                            Field("forget", "texts", "the ids of further snapshots to delete", most=64))),
+                            Field("forget", "texts", "the ids of further snapshots to delete", most=64),
+                            Field("forget_diverged", "flag", "also delete the snapshots that are newer than a restored "
+                                                             "state, or were made by another cluster"))),
             Operation("POST", f"{one}/verify", "Start verifying a backup target", partial(self._begin, VERIFY), JOB,
                       OPERATOR, body=(Field("read_percent", "whole", "the share of the data to read; default: 0",
                                             high=100),)),
@@ -225,7 +229,9 @@ class BackupTargetsApi:
         target = self._access.require(call.path["name"])
         async with self._opened(*self._access.unseal(target)) as agent:
             return await agent.call(f"{SNAPSHOTS}:listing", {
-                "newest": call.query.get("limit", DEFAULT_SNAPSHOTS), "damaged": target.damaged}, background=False)
+                "newest": call.query.get("limit", DEFAULT_SNAPSHOTS), "damaged": target.damaged,
+                "cluster_id": self._machine.settings.cluster_id, "ancestors": ancestors_of(self._machine.settings)},
+                background=False)
 
     def _location(self, body: dict[str, Any]) -> Location:
         options, credentials = body.get("options", {}), body.get("credentials", {})

@@ -89,8 +89,8 @@ class BackupFeature(Feature):
         access = TargetAccess(machine, node.vault, node.settings, node.data_dir)
         uploader = Uploader(machine, epoch, node.links, access, node.local_chunks, node.fetcher)
         self._service = BackupService(node, RunServices(node.me, machine, epoch, node.driver, view, node.keys,
-                                                        node.in_use, uploader, node.snapshotter, node.checkpointer),
-                                      access)
+                                                        node.in_use, uploader, node.snapshotter, node.checkpointer,
+                                                        node.settings), access)
         self._copier = Copier(node.me, node.state, view, node.restore_source, node.storage, node.fetcher,
                               node.repair_mark, is_here=node.logged.is_here, copies=node.copies_on_any,
                               has_space=node.space.has_space, recheck=node.repairer.check_all)
@@ -157,6 +157,8 @@ class BackupFeature(Feature):
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
+        impact.lines += [f"At the restore: {line}" for line in machine.restore.differences()]
         impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster "
-                            "will write to it and prune it, and the old cluster will be refused."
+                            "will write to it and prune it, and the old cluster will be refused. Any snapshots that "
+                            "are newer than the restored state are kept until you remove them."
                             for target in machine.backups.targets()]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from raftmft.core.ancestors import ancestors_of
 from raftmft.core.backup.jobs import Job
 from raftmft.core.backup.targets import Target
 from raftmft.core.machine.state_machine import Machine
@@ -32,7 +33,8 @@ async def prune(machine: Machine, epoch: Epoch, job: Job, target: Target, agent:
     report = await agent.call(f"{SNAPSHOTS}:prune_target", {
         "keep": target.settings.keep, "protected": protected, "cluster_id": machine.settings.cluster_id,
         "dry_run": job.arguments.get("dry_run", False), "forget": job.arguments.get("forget", []), "spared": spared,
-        "incremental": job.arguments.get("incremental", False),
+        "incremental": job.arguments.get("incremental", False), "ancestors": ancestors_of(machine.settings),
+        "forget_diverged": job.arguments.get("forget_diverged", False),
         "now_ms": machine.stamp_ms or now_ms()},
         {"fence": fence, "progress": progress.report})
     summary = (f"{'would remove' if report['dry_run'] else 'removed'} {counted(report['removed'], 'snapshot')} and "

@@ -28,6 +28,7 @@ from raftmft.features.backup.progress import JobResult, Progress
 from raftmft.features.backup.uploader import Uploader
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.inuse import KEY_SIZE, InUse, key_of
+from raftmft.node.host.settings import Settings
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.epoch import Epoch
@@ -62,6 +63,7 @@ class RunServices:
     uploader: Uploader
     snapshotter: Snapshotter
     checkpointer: Checkpointer
+    settings: Settings
 
 
 class BackupRun:
@@ -117,7 +119,7 @@ class BackupRun:
         self._progress.begin("saving the snapshot")
         saved: dict[str, Any] | None = await agent.call(f"{PLANNING}:commit", {
             "cluster_key": key, "missing": self._missing, "is_last_try": is_last, "clock_ms": clock_ms,
-            "bytes_per_s": self._target.settings.bandwidth})
+            "bytes_per_s": self._target.settings.bandwidth, "host": node.settings.for_clients})
         return saved
 
     async def _needed(self, keys: set[int]) -> set[int]:

@@ -169,6 +169,14 @@ class Settings:
         return {key: getattr(self, key) for key in keys if getattr(self, key)}
 
     @property
+    def for_clients(self) -> dict[str, str]:
+        """The member's name, and the settings that decide how clients and rules can use this host, as text."""
+        keys = ["name", "listen", "sftp_port", "https_port", "ftp_port", "ftp_implicit_port", "https_certificate",
+                "https_rsa_certificate", "admin_listen", "admin_port", "admin_url", "admin_certificate"]
+        keys += ["ftp_passive_ports", "ftp_advertise"] if self.has_ftp else []
+        return {key: str(getattr(self, key)) for key in keys} | {"commands": ", ".join(self.commands)}
+
+    @property
     def passive_ports(self) -> range:
         """The ports for FTP's data connections."""
         return passive.port_range_of(self.ftp_passive_ports)

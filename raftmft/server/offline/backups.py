@@ -33,7 +33,7 @@ from raftmft.cluster.keyring import RingKey, name_of
 from raftmft.core import levels
 from raftmft.core.audit import packs
 from raftmft.core.audit.log import AuditLog, AuditWriter
-from raftmft.core.commands import ClusterPause, MemberSpec, Refound
+from raftmft.core.commands import ClusterPause, MemberSpec, Refound, RestoreOrigin
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
 from raftmft.core.machine.state_machine import discard, open_reader
@@ -234,7 +234,8 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
 
     def begin(refound: Refound, _: bytes) -> None:
         _store_packs(blocks, made, settings)
-        _begin(source, blocks.state, made, refound.member.id, refound, pause)
+        _store_snapshot(source, blocks.state, made, refound.member.id)
+        begin_journal(made, backup.index, backup.term, refound, pause, [RestoreOrigin(backup.cluster_id, backup.index)])
 
     return found_cluster(backup, made, settings, None if keys is None else _opened(source.name, backup, keys), begin)
 
@@ -286,11 +287,9 @@ def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:
                 store.append(chunk_id, blocks.pack(chunk_id))
 
 
-def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, refound: Refound, pause: ClusterPause) -> None:
-    """Writes the snapshot, and a journal that starts the new cluster and pauses it."""
+def _store_snapshot(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str) -> None:
     folder = SnapshotFolder(str(made.snapshots))
     with SnapshotWriter(folder, snapshot.index) as writer:
         for (_, block_id), block in zip(snapshot.blocks, blocks_of(source, source.name, snapshot), strict=True):
             writer.add(block, block_id)
         writer.finish(snapshot.term, Configuration((me,)).encode(), snapshot.raw_bytes)
-    begin_journal(made, snapshot.index, snapshot.term, refound, pause)

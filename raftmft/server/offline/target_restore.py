@@ -16,7 +16,7 @@ from pathlib import Path
 from raftmft.cluster.certificates import SealBroken, unseal
 from raftmft.core import levels
 from raftmft.core.audit.log import AuditLog
-from raftmft.core.commands import ClusterPause, Refound, RestoreBegin
+from raftmft.core.commands import ClusterPause, Refound, RestoreBegin, RestoreOrigin
 from raftmft.core.fs.content_registry import total_bytes
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.sqlite_errors import failure
@@ -67,7 +67,8 @@ def restore(repository: Repository, location: Location, snapshot: Snapshot, made
                                                  Configuration((refound.member.id,)).encode())
         source = RestoreBegin(str(location), snapshot.id, info.index, content_bytes, sealed, on_demand=on_demand)
         begin_journal(made, info.index, info.term, refound,
-                      ClusterPause(str(location), snapshot.id, info.time_ms, info.index), [source])
+                      ClusterPause(str(location), snapshot.id, info.time_ms, info.index),
+                      [source, RestoreOrigin(info.cluster_id, info.index)])
 
     progress("creating the cluster")
     try:

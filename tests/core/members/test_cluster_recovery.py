@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
+from raftmft.core.ancestors import ancestors_of
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, MEMBERS, World, content, path
 
@@ -55,6 +56,21 @@ def test_the_secrets_are_under_another_key_from_there_on(world: World, command: 
     assert not settings.owes_rotation, "who was cut off does not know this key"
     assert (settings.key, settings.sealed_host_key, settings.sealed_ca_key) == ("key2", b"host 2", b"ca 2")
     assert settings.host_public_key == line
+
+
+def test_the_ancestors_are_recorded_from_level_13(world: World) -> None:
+    world.ok(RECOVER)
+    assert ancestors_of(world.machine.settings) == {}
+    world.ok(c.MemberBoot("id-n1", b"upgraded", "1.0", 13))
+    world.ok(c.FeatureRaise(13))
+    recovered = world.index
+    world.ok(c.NoOp())  # the configuration with one voter
+    world.ok(replace(RECOVER, cluster_id="third id", key="key3"))
+    restored = world.index
+    world.ok(replace(RESTORE, cluster_id="fourth id", key="key4"))
+    assert world.refused(c.RestoreOrigin("fourth id", restored)) == Code.INVALID
+    world.ok(c.RestoreOrigin("third id", restored))
+    assert ancestors_of(world.machine.settings) == {"new id": recovered, "third id": restored}
 
 
 def test_nothing_that_was_in_progress_in_the_old_cluster_is_applied(world: World) -> None:

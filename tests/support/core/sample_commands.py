@@ -108,6 +108,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.KeyExported("m", ("first", "k"), 5),
     c.TokenCreate("t", "active", 5, "a"), c.CertAdd("m", "f", 5), c.CertRetire("m", "f"), c.CertRevoke("f", "a"),
     c.RestoreBegin("/b", "s", 5, 6, b"x", "t", "a"), c.RestoreEnd(5, 6, "/u/f"), c.RestoreAbandon("a"),
+    c.RestoreOrigin("id", 5, ("d",)),
     c.ClusterPause("/b", "s", 5, 6), c.ClusterResume(True, True, "a"),
     c.Refound("restore", SPEC, 5, "id", "b", "k", b"h", b"c", "ssh-ed25519 A", b"v"),
     c.LogoSet(b"\x89PNG", "a"),

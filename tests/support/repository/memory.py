@@ -15,6 +15,7 @@ from blake3 import blake3
 from raftmft.outbound.network import Buffer
 from raftmft.repository import keys
 from raftmft.repository.drafts import SnapshotDraft
+from raftmft.repository.history import History
 from raftmft.repository.parallel import batches
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, Snapshot, SnapshotInfo, contents_of, load_state
@@ -25,6 +26,7 @@ CLUSTER_KEY = b"k" * 32
 HOUR_MS = 3_600_000
 START_MS = 1_767_225_600_000
 """2026-01-01 00:00 UTC, a Thursday."""
+FIRST_CLUSTER = History("id1")
 
 
 class MemoryStorage:
@@ -117,7 +119,7 @@ def block_ids(state: Path) -> bytes:
 
 def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
             state: bytes | None = None, missing: Collection[bytes] = (), piece_ids: int = 1000,
-            clock_ms: int = 0, index: int = 0) -> Snapshot:
+            clock_ms: int = 0, index: int = 0, history: History = FIRST_CLUSTER) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
     repository.refresh()
     repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
@@ -127,7 +129,8 @@ def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], ho
         draft.add_contents(b"".join(piece))
     draft.add_state(folder / "state", block_ids(folder / "state"))
     info = info_at(START_MS + int(hour * HOUR_MS))
-    return draft.commit(replace(info, index=index or info.index), CLUSTER_KEY, missing=missing, clock_ms=clock_ms)
+    return draft.commit(replace(info, index=index or info.index, cluster_id=history.cluster_id), CLUSTER_KEY,
+                        missing=missing, clock_ms=clock_ms, ancestors=history.ancestors)
 
 
 def restored(repository: Repository, folder: Path, snapshot: Snapshot) -> dict[bytes, bytes]:

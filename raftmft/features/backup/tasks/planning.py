@@ -16,6 +16,7 @@ from typing import Any
 
 from blake3 import blake3
 
+from raftmft.core.ancestors import ancestors_of
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.machine import database
@@ -47,6 +48,7 @@ class Plan:
         self.draft = SnapshotDraft(task.repository)
         self.unreadable: list[bytes] = []
         """The index chunks that no member supplied."""
+        self.ancestors: dict[str, int] = {}
         self.copy: Path | None = None
         """A private copy of the state, if one was necessary."""
         self._lock = threading.Lock()
@@ -73,6 +75,7 @@ class Plan:
         contents = ContentList(self.draft, read_index, add)
         with closing(sqlite3.connect(f"{state.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as reader:
             self.info = _info(reader, term)
+            self.ancestors = ancestors_of(Settings(State(reader)))
             contents.add_all(reader, self.info)
         self.unreadable = contents.unreadable
 
@@ -166,7 +169,7 @@ def needed(task: Task, prefixes: list[bytes]) -> list[bytes]:
 
 
 def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bool,
-           bytes_per_s: int, clock_ms: int = 0) -> dict[str, Any] | None:
+           bytes_per_s: int, clock_ms: int = 0, host: dict[str, str] | None = None) -> dict[str, Any] | None:
     """Stores the state, and saves the snapshot. `missing` are the chunks that no member could supply.
 
     Unless this is the last try, nothing is saved and None is returned if the snapshot would not be complete.
@@ -180,7 +183,8 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     if made.copy is not None:
         made.draft.add_state(made.copy, made.block_ids, send_now=True)
     try:
-        snapshot = made.draft.commit(info, cluster_key, missing=missing, clock_ms=clock_ms)
+        snapshot = made.draft.commit(info, cluster_key, missing=missing, clock_ms=clock_ms, ancestors=made.ancestors,
+                                     host=host)
     except ContentLacking:
         if is_last_try:
             raise

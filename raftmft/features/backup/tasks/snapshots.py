@@ -10,6 +10,7 @@ from raftmft.repository import reports
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.facts import forget_facts
 from raftmft.repository.generations import Keep
+from raftmft.repository.history import History
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import latest_id, matching_id, read_snapshot, snapshot_ids
 from raftmft.repository.verify import verify
@@ -17,13 +18,14 @@ from raftmft.repository.verify import verify
 MAX_DAMAGED = 1000
 
 
-def listing(task: Task, newest: int, damaged: list[str]) -> dict[str, Any]:
+def listing(task: Task, newest: int, damaged: list[str], cluster_id: str, ancestors: dict[str, int]) -> dict[str, Any]:
     """Describes the newest snapshots."""
-    return reports.listing(task.repository, newest, damaged)
+    return reports.listing(task.repository, newest, damaged, History(cluster_id, ancestors))
 
 
 def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster_id: str, dry_run: bool,
-                 forget: list[str], spared: list[str], now_ms: int, incremental: bool) -> dict[str, Any]:
+                 forget: list[str], spared: list[str], now_ms: int, incremental: bool, ancestors: dict[str, int],
+                 forget_diverged: bool) -> dict[str, Any]:
     """Prunes the repository. The callback "fence" raises unless this process still performs the job.
 
     The snapshots in `spared` are protected too, unless `forget` names them.
@@ -33,7 +35,8 @@ def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster
         protected = [*protected, *set(spared) - {matching_id(task.repository, ids, given) for given in forget}]
     return reports.of_prune(prune(task.repository, Keep(**keep), protected=protected, dry_run=dry_run, forget=forget,
                                   cluster_id=cluster_id, now_ms=now_ms, fence=lambda: task.ask("fence"),
-                                  progress=task.progress, incremental=incremental))
+                                  progress=task.progress, incremental=incremental, ancestors=ancestors,
+                                  forget_diverged=forget_diverged))
 
 
 def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict[str, Any]:
