@@ -115,6 +115,7 @@ export const labels = {
   current_passphrase: "Current passphrase", new_passphrase: "New passphrase",
   read_percent: "Data to read (%)", region: "Region", secret_key: "Secret key", session_token: "Session token",
   snapshot: "Snapshot", ssh_rsa: "Accept RSA signatures with SHA-1", started_by: "Started by", steps: "Steps",
+  sse: "Server-side encryption", sse_kms_key_id: "KMS key",
   removed: "Affected snapshots", take_over: "Take over a repository that belongs to another cluster",
 };
 
@@ -130,6 +131,8 @@ export const hints = {
   passphrase: "At least 12 characters. Store it outside the cluster.",
   read_percent: "Leave empty to check only the structure. Enter 100 to read everything.",
   region: "Default: us-east-1.",
+  sse: "AES256, aws:kms or aws:kms:dsse, if the bucket requires it for new objects.",
+  sse_kms_key_id: "For aws:kms: the key's ID, ARN or alias.",
   take_over: "The other cluster's backups to it then fail.",
 };
 

@@ -16,6 +16,7 @@ from raftmft.cli.backup.credentials import s3_credentials, secret_line, secret_t
 from raftmft.cli.common.inputs import passphrase, read_text, variable
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
+from raftmft.outbound.s3.bucket import SSE_METHODS
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
 from raftmft.repository.storage.locations import Location, open_storage
@@ -29,6 +30,9 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_addressing": {"type": click.Choice(["path", "virtual"]),
                       "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS, "
                               "otherwise path]"},
+    "s3_sse": {"type": click.Choice(SSE_METHODS), "metavar": "METHOD",
+               "help": "Request this server-side encryption for new objects."},
+    "s3_sse_kms_key_id": {"metavar": "KEY", "help": "The ID, ARN or alias of the KMS key for --s3-sse aws:kms."},
     "s3_ca_file": {"metavar": "FILE",
                    "help": "PEM file with the CA of the S3 service.  [default: AWS_CA_BUNDLE, or the system's CAs]"},
     "s3_credentials_file": {"metavar": "FILE",
@@ -105,7 +109,7 @@ def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]
     usual_endpoint = "" if urls.names_host(url) else variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
     options = {"endpoint": given.get("s3_endpoint", usual_endpoint),
                "region": given.get("s3_region", variable("AWS_REGION", "AWS_DEFAULT_REGION")),
-               "addressing": given.get("s3_addressing", "")}
+               **{name: given.get(f"s3_{name}", "") for name in ("addressing", "sse", "sse_kms_key_id")}}
     is_tls = urls.bucket_of(url, **options).is_tls
     if file := given.get("s3_ca_file", variable("AWS_CA_BUNDLE") if is_tls else ""):
         from raftmft.outbound.tls import certificates_in

@@ -103,6 +103,7 @@ def show(client: Client, output: str, name: str) -> None:
         "name": one["name"], "url": one["url"], "protocol": one["protocol"],
         "server": address_text(one["host"], one["port"]), "region": one["s3_region"],
         "addressing": one["s3_addressing"], "trusts": "; ".join(one["trusts"]), "accepts_ssh-rsa": one["ssh_rsa"],
+        "encryption": one.get("s3_sse"), "kms_key": one.get("s3_sse_kms_key_id"),
         "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
         "client_certificate": one["client_certificate"] and counted(one["client_certificate"].count("-----BEGIN"),
                                                                     "certificate"),

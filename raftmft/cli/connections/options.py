@@ -14,6 +14,7 @@ import click
 from raftmft.cli.backup.credentials import require_private, s3_credentials, secret_line
 from raftmft.cli.common.inputs import combined, is_interactive, read_bytes, read_text, variable
 from raftmft.errors import ConfigError
+from raftmft.outbound.s3.bucket import SSE_METHODS
 from raftmft.text.encodings import text_of_bytes
 
 NONE = "none"
@@ -54,6 +55,10 @@ connection_options = combined(
     click.option("--s3-addressing", type=click.Choice(["path", "virtual", NONE]),
                  help="S3: send the bucket's name in the path or in the host name.  [default: virtual at AWS, "
                       "otherwise path]"),
+    click.option("--s3-sse", type=click.Choice([*SSE_METHODS, NONE]), metavar="METHOD",
+                 help="S3: request this server-side encryption for new objects."),
+    click.option("--s3-sse-kms-key-id", metavar="KEY",
+                 help="S3: the ID, ARN or alias of the KMS key for --s3-sse aws:kms."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
     click.option("--dry-run", is_flag=True, help="Test the connection with these settings, without saving them."),
 )

@@ -18,6 +18,7 @@ from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag, Line, Secret
 from raftmft.outbound import tls
 from raftmft.outbound.remote.endpoint import FTPS, S3, SFTP
+from raftmft.outbound.s3.bucket import SSE_METHODS, uses_kms
 
 MAX_PEM_CHARS = 64 << 10
 MAX_KEY_CHARS = 16 << 10
@@ -26,9 +27,9 @@ APPLIES_TO = {
     "host_key": (SFTP,), "ssh_rsa": (SFTP,), "implicit_tls": (FTPS,), "client_certificate": (FTPS,),
     "ca": (FTPS, S3), "fingerprint": (FTPS, S3), "s3_endpoint": (S3,), "s3_region": (S3,), "s3_addressing": (S3,),
     "password": (SFTP, FTPS), "key": (SFTP, FTPS), "key_passphrase": (SFTP, FTPS), "access_key": (S3,),
-    "secret_key": (S3,)}
+    "secret_key": (S3,), "s3_sse": (S3,), "s3_sse_kms_key_id": (S3,)}
 """The fields and secrets that only some kinds of connection have."""
-LEVEL_13_FIELDS = ("legacy_algorithms",)
+LEVEL_13_FIELDS = ("legacy_algorithms", "s3_sse", "s3_sse_kms_key_id")
 """They are stored only if they are set, so a connection without them is the same as at level 12."""
 SECRETS = {"password": "the password", "key": "the private key, for SFTP or for the client certificate of FTPS",
            "key_passphrase": "the passphrase of the private key", "access_key": "the access key ID of S3",
@@ -77,6 +78,8 @@ class Connection(Resource):
     s3_addressing: Annotated[Literal["", "path", "virtual"], _unless_none(str)] = Field(
         "", description="S3: whether the bucket's name is sent in the path or in the host name; default: virtual at "
                         "AWS, otherwise path")
+    s3_sse: _Word = Field("", description=f"S3: the server-side encryption of new objects: {', '.join(SSE_METHODS)}")
+    s3_sse_kms_key_id: _Word = Field("", description="S3: the ID, ARN or alias of the KMS key for aws:kms")
     note: values.Text = Field("", description="a one-line comment")
 
 
@@ -99,7 +102,7 @@ def changed(before: Fields, fields: Fields) -> Fields:
     """Returns the fields to store for the connection `before` with these canonical ones. Raises ValueError.
 
     A change of the kind of URL drops the stored fields that the new kind does not have. A new CA replaces the
-    stored fingerprints, and the reverse.
+    stored fingerprints, and the reverse. An encryption without KMS drops the stored KMS key.
     """
     if not (url := fields.get("url", before.get("url"))):
         raise ValueError(f"a connection needs a URL; {urls.FORMS}")
@@ -107,6 +110,8 @@ def changed(before: Fields, fields: Fields) -> Fields:
     kept = {name: before[name] for name in defaults if name in before and applies(name, kind)}
     if fields.get("ca") or fields.get("fingerprint"):
         kept |= {"ca": "", "fingerprint": ""}
+    if "s3_sse" in fields and not uses_kms(fields["s3_sse"]):
+        kept.pop("s3_sse_kms_key_id", None)
     spec = defaults | kept | fields
     _check_kind([name for name, value in spec.items() if value], kind)
     server = urls.server_of(spec)

@@ -52,10 +52,10 @@ def server_of(spec: Mapping[str, Any]) -> Endpoint:
 
 
 def _bucket(url: str, spec: Mapping[str, Any]) -> Endpoint:
-    bucket = urls.bucket_of(url, *(spec.get(f"s3_{name}", "") for name in ("endpoint", "region", "addressing")))
+    bucket = urls.bucket_of(url, *(spec.get(f"s3_{name}", "") for name in urls.BUCKET_OPTIONS))
     return Endpoint(kind=S3, host=bucket.host, port=bucket.port, addresses=[], directory=bucket.prefix.rstrip("/"),
                     bucket=bucket.name, region=bucket.region, is_path_style=not bucket.is_virtual,
-                    uses_tls=bucket.is_tls)
+                    uses_tls=bucket.is_tls, sse=bucket.sse, sse_kms_key_id=bucket.sse_kms_key_id)
 
 
 def _reworded(error: ConfigError) -> ValueError:

@@ -2,7 +2,8 @@
 
 An object appears only when it is complete. Content of up to one part is sent with a single request, and anything larger
 as a multipart upload, whose id is saved before the first part. A later attempt keeps the parts that the saved progress
-covers or whose MD5 is right. The upload is aborted when the service refuses it or the content has changed.
+covers or whose ETag is their MD5, which it never is with KMS. The upload is aborted when the service refuses it or the
+content has changed.
 
 The stage CLOSING is committed before the last bytes of the request that creates the object. If the object is missing
 after that stage, and no unfinished upload shows that it never existed, the partner may have collected it. Only an
@@ -179,7 +180,7 @@ class S3Delivery:
             await self._accept_if_equal(self._existing())
         elif response.status != 200:
             self._abort()
-            if response.status == 501 and self._condition:
+            if response.status == 501 and self._condition and not responses.is_about_encryption(response):
                 raise PushError(f"the service can neither show nor protect an existing {shown(self._target)}; allow "
                                 "s3:GetObject and s3:ListBucket for this key, or set overwrite=yes")
             raise self._objects.error_of(response, "PUT", self._key)

@@ -50,6 +50,9 @@ class Endpoint:
     is_path_style: bool = True
     uses_tls: bool = True
     """S3: False for an http:// endpoint."""
+    sse: str = ""
+    """S3: the server-side encryption of new objects (see `outbound.s3.bucket`)."""
+    sse_kms_key_id: str = ""
 
     stall_limit_s: float = STALL_LIMIT_S
     peek_limit_s: float = 2.0

@@ -50,7 +50,8 @@ class Objects:
         self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
         self._prefix = endpoint.directory.strip("/").encode(errors="surrogateescape")
         bucket = Bucket(endpoint.uses_tls, endpoint.host, endpoint.port, endpoint.bucket, "",
-                        endpoint.region or DEFAULT_REGION, not endpoint.is_path_style)
+                        endpoint.region or DEFAULT_REGION, not endpoint.is_path_style, endpoint.sse,
+                        endpoint.sse_kms_key_id)
         if not (endpoint.user.isascii() and endpoint.user.isprintable()):
             raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
         retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
@@ -83,7 +84,7 @@ class Objects:
         if key and code == "NoSuchKey":
             return checks.not_found(_path_of(key))
         text = str(self._service.error_of(response, method))
-        if code in _REFUSALS_OF_OBJECTS:
+        if code in _REFUSALS_OF_OBJECTS or (key and responses.is_about_encryption(response)):  # keys differ by object
             return FileError(f"{_shown(key)}: {text}" if key else text)
         return RemoteError(Step.DIRECTORY if code == "NoSuchBucket" else self.step, text)
 

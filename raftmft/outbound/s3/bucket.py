@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 DEFAULT_REGION = "us-east-1"
+SSE_METHODS = ("AES256", "aws:kms", "aws:kms:dsse")
+"""The values of the header x-amz-server-side-encryption."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,3 +21,11 @@ class Bucket:
     """Empty, or ends with a slash."""
     region: str
     is_virtual: bool
+    sse: str = ""
+    """The server-side encryption to request for new objects: one of SSE_METHODS, or "" for the bucket's default."""
+    sse_kms_key_id: str = ""
+
+
+def uses_kms(sse: str) -> bool:
+    """Whether a method of server-side encryption takes its keys from a key management service."""
+    return sse.startswith("aws:kms")

@@ -12,7 +12,7 @@ from urllib.parse import unquote_plus
 from xml.etree import ElementTree
 
 from raftmft.outbound.network import PermanentError, TransientError
-from raftmft.outbound.s3.bucket import Bucket
+from raftmft.outbound.s3.bucket import Bucket, uses_kms
 from raftmft.outbound.s3.http_client import Response
 from raftmft.text.display import clipped
 
@@ -21,10 +21,13 @@ MAX_CLOCK_SKEW_S = 15 * 60
 NOT_S3 = "the answer is not from an S3 service; check the host and the port"
 _TRANSIENT_STATUSES = {408, 429, 500, 502, 503, 504}
 _TRANSIENT_CODES = {"RequestTimeout", "SlowDown", "OperationAborted", "IncompleteBody", "BadDigest",
-                    "XAmzContentSHA256Mismatch", "InternalError", "ServiceUnavailable", "ConditionalRequestConflict"}
+                    "XAmzContentSHA256Mismatch", "InternalError", "ServiceUnavailable", "ConditionalRequestConflict",
+                    "ThrottlingException", "KMS.ThrottlingException"}
 _FULL = re.compile(r"quota|storage.?full|insufficient.?(storage|capacity)|cap.?exceeded", re.IGNORECASE)
 _PERMISSIONS = {"PUT": "s3:PutObject", "GET": "s3:GetObject and s3:ListBucket", "DELETE": "s3:DeleteObject",
                 "POST": "s3:PutObject"}
+_ENCRYPTION = re.compile(r"\bkms\b|server.side.encryption", re.IGNORECASE)
+_SSE_OPTIONS = "--s3-sse and --s3-sse-kms-key-id"
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _ETAG = re.compile(r"[!#-~]{0,200}")
 _CONTENT_RANGE = re.compile(r"bytes ([0-9]{1,18})-[0-9]+/([0-9]{1,18}|\*)")
@@ -141,6 +144,11 @@ def code_of(response: Response) -> str:
     return field_of(response, "Code")
 
 
+def is_about_encryption(response: Response) -> bool:
+    """Whether a refusal names server-side encryption or its key management service (KMS) as the cause."""
+    return bool(_ENCRYPTION.search(f"{code_of(response)} {field_of(response, 'Message')}"))
+
+
 def field_of(response: Response, name: str) -> str:
     """Returns the text of a top-level element of the body, or ""."""
     root = _document(response.body)
@@ -178,14 +186,30 @@ def error_of(response: Response, method: str, bucket: Bucket, secrets: Iterable[
         return PermanentError(f"the service answers with a redirect ({answer}), which is never followed; give the "
                               "bucket's own endpoint and region")
     if code == "AccessDenied":
-        alternative = advice.instead_of_deleting if method == "DELETE" else ""
         detail = "" if message.lower().rstrip(".") in ("", "access denied") else f" ({shown(message)})"
-        return PermanentError(f"access is denied{detail}; allow {_PERMISSIONS[method]} for this key{alternative}")
+        return PermanentError(f"access is denied; {_advice_for_denial(response, method, bucket, advice)}{detail}")
+    if is_about_encryption(response):
+        check = "the object's KMS key" if method == "GET" else f"the bucket's encryption, {_SSE_OPTIONS}"
+        return PermanentError(f"server-side encryption fails; check {check} ({answer}: {shown(message)})")
     if not code:
         check = "check the host and the port" + ("" if bucket.is_tls else ", and whether it needs https://")
         return PermanentError(f"the answer ({answer}) is not from an S3 service; {check}")
     return PermanentError(f"the service answers {answer} ({shown(message)}); check the {advice.settings} and the "
                           "bucket's settings")
+
+
+def _advice_for_denial(response: Response, method: str, bucket: Bucket, advice: Advice) -> str:
+    """S3 does not say which condition of a policy a request has failed, so any refused write may lack a header."""
+    allow = f"allow {_PERMISSIONS[method]} for this key"
+    if method == "DELETE":
+        return allow + advice.instead_of_deleting
+    if method == "GET":
+        return allow + ", and kms:Decrypt for the object's KMS key" * is_about_encryption(response)
+    if uses_kms(bucket.sse) or "kms:" in field_of(response, "Message"):
+        allow = f"allow {_PERMISSIONS[method]}, kms:GenerateDataKey and kms:Decrypt for this key"
+    if bucket.sse:
+        return f"{allow}, and check {_SSE_OPTIONS} against the bucket's policy"
+    return f"{allow}, or give --s3-sse if the bucket requires server-side encryption"
 
 
 def _document(body: bytes) -> ElementTree.Element | None:

@@ -77,6 +77,7 @@ class Service:
         Also raises ResponseTooLarge, and the retrier's errors, in which `action` is like "read config".
         """
         with_md5, may_be_done = self.needs_md5, False
+        encryption = _encryption_headers(self._bucket, method, query or {})
 
         def last_chance() -> None:
             nonlocal may_be_done
@@ -87,7 +88,7 @@ class Service:
         def send(has_md5: bool) -> Response:
             nonlocal may_be_done
             may_be_done = False
-            all_headers = {**(headers or {}), **_headers_of(body, method, has_md5)}
+            all_headers = {**(headers or {}), **encryption, **_headers_of(body, method, has_md5)}
             try:
                 response = self._send(method, key, query or {}, all_headers, body, limits, last_chance)
             except TransientError as error:
@@ -164,6 +165,14 @@ class Service:
         signed = {**dict(request.headers.items()), "User-Agent": f"raftmft/{__version__}",
                   "Accept-Encoding": "identity"}
         return self._http.request(method, target, signed, body, limits, before_last_piece)
+
+
+def _encryption_headers(bucket: Bucket, method: str, query: Mapping[str, str]) -> dict[str, str]:
+    """Only PutObject, CopyObject and CreateMultipartUpload take these. S3 refuses them for parts, GET and HEAD."""
+    creates_object = (method == "PUT" and "uploadId" not in query) or (method == "POST" and "uploads" in query)
+    headers = {"x-amz-server-side-encryption": bucket.sse,
+               "x-amz-server-side-encryption-aws-kms-key-id": bucket.sse_kms_key_id}
+    return {name: value for name, value in headers.items() if value and creates_object}
 
 
 def _headers_of(body: Buffer, method: str, has_md5: bool) -> dict[str, str]:

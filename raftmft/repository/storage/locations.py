@@ -16,7 +16,7 @@ from raftmft.repository.storage import urls
 from raftmft.repository.storage.base import Storage
 from raftmft.text.display import clipped
 
-OPTIONS = {"directory": (), "s3": ("endpoint", "region", "addressing", "ca"), "sftp": ("host_key", "ssh_rsa")}
+OPTIONS = {"directory": (), "s3": (*urls.BUCKET_OPTIONS, "ca"), "sftp": ("host_key", "ssh_rsa")}
 SECRETS = {"directory": (), "s3": ("access_key", "secret_key", "session_token"),
            "sftp": ("key", "key_passphrase", "password")}
 MAX_VALUE_CHARS = 512 << 10
@@ -49,7 +49,7 @@ class Location:
 
     def bucket(self) -> Bucket:
         """Returns the parts of an S3 location. Raises ConfigError."""
-        return urls.bucket_of(self.url, *(self.options.get(name, "") for name in ("endpoint", "region", "addressing")))
+        return urls.bucket_of(self.url, *(self.options.get(name, "") for name in urls.BUCKET_OPTIONS))
 
     def check(self) -> None:
         """Raises ConfigError if anything is missing or malformed. It does not contact the location."""

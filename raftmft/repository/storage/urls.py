@@ -7,15 +7,18 @@ from dataclasses import dataclass
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from raftmft.errors import ConfigError
-from raftmft.outbound.s3.bucket import DEFAULT_REGION, Bucket
+from raftmft.outbound.s3.bucket import DEFAULT_REGION, SSE_METHODS, Bucket, uses_kms
 from raftmft.text.addresses import host_of
 from raftmft.text.display import one_line
 
 MAX_URL_CHARS = 900
+BUCKET_OPTIONS = ("endpoint", "region", "addressing", "sse", "sse_kms_key_id")
+"""The parameters of `bucket_of` after the URL."""
 FORMS = "give an absolute directory, s3://BUCKET/PREFIX, https://HOST/BUCKET/PREFIX or sftp://USER@HOST/PATH"
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]")
 _DNS_LABEL = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
 _REGION = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}")
+_KMS_KEY = re.compile(r"[!-~]{1,2048}")
 _AWS_HOST = re.compile(r"(?:(?P<bucket>.+)\.)?(?P<service>s3(?:-fips)?(?:\.dualstack)?"
                        r"(?:[.-](?P<region>[a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.com(?:\.cn)?)")
 _SCP = re.compile(r"(?:sftp:)?(?P<login>[^/@]+@(?:\[[^\]/]+\]|[^:/\[]+)):(?P<path>.*)")
@@ -54,12 +57,14 @@ def directory_of(url: str) -> str:
     return _decoded(match[1]).rstrip("/")
 
 
-def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = "") -> Bucket:
+def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = "", sse: str = "",
+              sse_kms_key_id: str = "") -> Bucket:
     """Parses an S3 location. Without a host in `url` or `endpoint`, the bucket is at AWS. Raises ConfigError."""
     if region and not _REGION.fullmatch(region):
         raise ConfigError("--s3-region must be a name like eu-central-1")
     if addressing not in ("", "path", "virtual"):
         raise ConfigError("--s3-addressing must be path or virtual")
+    _check_encryption(sse, sse_kms_key_id)
     if names_host(url):
         if endpoint:
             raise ConfigError("the location already names a host; omit --s3-endpoint, or give s3://BUCKET/PREFIX")
@@ -88,7 +93,16 @@ def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = 
     is_tls = parts.scheme == "https"
     return Bucket(is_tls, f"{name}.{host}" if is_virtual else host, parts.port or (443 if is_tls else 80), name,
                   "".join(f"{step}/" for step in prefix), region or (aws and aws["region"]) or DEFAULT_REGION,
-                  is_virtual)
+                  is_virtual, sse, sse_kms_key_id)
+
+
+def _check_encryption(sse: str, kms_key_id: str) -> None:
+    if sse not in ("", *SSE_METHODS):
+        raise ConfigError(f"--s3-sse must be one of {', '.join(SSE_METHODS)}")
+    if kms_key_id and not uses_kms(sse):
+        raise ConfigError("--s3-sse-kms-key-id needs --s3-sse aws:kms; give both, or omit the key")
+    if kms_key_id and not _KMS_KEY.fullmatch(kms_key_id):
+        raise ConfigError("--s3-sse-kms-key-id must be the ID, ARN or alias of a KMS key, without spaces")
 
 
 def names_host(url: str) -> bool:

@@ -13,6 +13,7 @@ const LOCATIONS = {
     credential("access_key", "--s3-credentials-file FILE", { required: true }),
     credential("secret_key", "", { ...secret, required: true }),
     ...folded(credential("session_token", "", secret), ofLocation("addressing", "--s3-addressing {}"),
+      ofLocation("sse", "--s3-sse {}"), ofLocation("sse_kms_key_id", "--s3-sse-kms-key-id {}"),
       field("ca_certificate", "--s3-ca-file FILE", { ...file, sentAs: "options.ca" }))],
   sftp: [
     ofLocation("host_key", "--sftp-host-key {}", { ...file, required: true }),

@@ -118,6 +118,7 @@ def test_formats_of_a_credentials_file(text: str) -> None:
     ("https://host/bank?signature=s3cret", "contains ?"), ("https://host/bank --s3-endpoint other", "already names"),
     ("s3://bank --s3-endpoint https://host/bank", "no path"), ("s3://bank --s3-region a/b", "--s3-region"),
     ("https://192.0.2.1/bank --s3-addressing virtual", "needs a host name"),
+    ("s3://bank --s3-sse AES256 --s3-sse-kms-key-id k", "needs --s3-sse aws:kms"),
     ("s3://bank --s3-ca-file line", "no valid PEM"), ("s3://bank --s3-credentials-file line", "does not contain"),
     ("s3://bank --s3-credentials-file public", "chmod 600"), ("s3://bank --s3-credentials-file no", "cannot be read"),
     ("/mnt --s3-region north", "does not apply"), ("sftp://anna:s3cret@host/a", "must not contain a password"),

@@ -122,6 +122,9 @@ async def test_bad_input_gets_one_line_that_names_the_cause_and_no_secret(cluste
         (SFTP | {"host_key": f"@revoked * {HOST_KEY}\n192.0.2.7 {HOST_KEY}"}, "the host key must be"),
         (SFTP | {"host_key": DSA_KEY}, "DSA key; give another key of the server, or --legacy-algorithms"),
         (S3 | {"s3_endpoint": "http://h", "legacy_algorithms": True}, "does not use TLS"),
+        (S3 | {"s3_sse": "AES256", "s3_sse_kms_key_id": "k"}, "needs --s3-sse aws:kms"),
+        (S3 | {"s3_sse": "aws:kms", "s3_sse_kms_key_id": "a key"}, "ID, ARN or alias"),
+        (FTPS | {"s3_sse": "AES256"}, "s3_sse does not apply"),
         (SFTP | {"key": HOST_KEY}, "without .pub"),
         (SFTP | {"key": "PuTTY-User-Key-File-3: ssh-ed25519"}, "puttygen"),
         (S3 | {"access_key": ""}, "needs an access key and a secret key"),
@@ -227,9 +230,17 @@ async def test_options_that_older_members_would_ignore_need_level_13(tmp_path: P
     assert (await add(old, S3 | {"legacy_algorithms": False}))["legacy_algorithms"] is False
     assert "legacy_algorithms" not in endpoints.known("bank", old.machine).spec
     for line in (await refusal(old, "PATCH", "/connections/bank", **S3, legacy_algorithms=True),
+                 await refusal(old, "PATCH", "/connections/bank", s3_sse="AES256"),
                  await old.refusal("connections: {new: {url: 'ftps://acme@h', legacy_algorithms: true}}")):
         assert "needs feature level 13" in line
     old.machine.close()
+
+
+async def test_the_kms_key_is_kept_only_while_the_encryption_uses_one(cluster: Cluster) -> None:
+    await add(cluster, S3 | {"s3_sse": "aws:kms", "s3_sse_kms_key_id": "alias/bank"})
+    for given, expected in (("aws:kms:dsse", ("aws:kms:dsse", "alias/bank")), ("none", ("", ""))):
+        await cluster.do("PATCH", "/connections/bank", s3_sse=given)
+        assert (endpoint(cluster).sse, endpoint(cluster).sse_kms_key_id) == expected
 
 
 async def test_legacy_algorithms_are_off_until_they_are_allowed(cluster: Cluster) -> None:

@@ -25,7 +25,7 @@ from raftmft.repository.storage.s3 import S3Storage
 from tests.support.repository import proxy
 from tests.support.repository.proxy import Answer, FaultyProxy, s3_error
 from tests.support.repository.refusals import failure, failures
-from tests.support.repository.servers import ACCESS_KEY, HOST, SECRET_KEY, Minio
+from tests.support.repository.servers import ACCESS_KEY, HOST, KMS_KEY, SECRET_KEY, Minio
 
 pytestmark = pytest.mark.slow
 DATA = random.Random(1).randbytes(700_000)
@@ -191,13 +191,13 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
     policy = re.findall(r"```json\n(.*?)```", page, re.DOTALL)[0]
     policy = policy.replace("example-backups", location.bucket().name).replace("/files/", "/backups/")
 
-    def restricted(policy: str) -> Storage:
+    def restricted(policy: str, **options: str) -> Storage:
         form = {"Action": "AssumeRole", "Version": "2011-06-15", "Policy": json.dumps(json.loads(policy))}
         _, body = minio.request("POST", "/", urlencode(form).encode(),
                                 {"Content-Type": "application/x-www-form-urlencoded"}, "sts")
         tags = {"access_key": "AccessKeyId", "secret_key": "SecretAccessKey", "session_token": "SessionToken"}
-        return opened(replace(location, secrets={name: re.findall(f"<{tag}>(.*?)<", body.decode())[0]
-                                                 for name, tag in tags.items()}))
+        secrets = {name: re.findall(f"<{tag}>(.*?)<", body.decode())[0] for name, tag in tags.items()}
+        return opened(replace(location, options=options, secrets=secrets))
 
     append_only = restricted(policy.replace(', "s3:DeleteObject"', ""))
     append_only.put("config", b"x")
@@ -205,6 +205,16 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
     assert "allow s3:DeleteObject" in failure(append_only, lambda: append_only.delete("config"))
     restricted(policy).delete("config")
     assert list(append_only.list("")) == []
+
+    only_kms = json.loads(policy)
+    only_kms["Statement"].append({
+        "Effect": "Deny", "Action": ["s3:PutObject"], "Resource": ["arn:aws:s3:::*"],
+        "Condition": {"StringNotEquals": {"s3:x-amz-server-side-encryption": "aws:kms"}}})
+    plain = restricted(json.dumps(only_kms))
+    assert "give --s3-sse if" in failure(plain, lambda: plain.put("config", b"x"))
+    encrypting = restricted(json.dumps(only_kms), sse="aws:kms", sse_kms_key_id=KMS_KEY)
+    encrypting.put("config", DATA)
+    assert (encrypting.get("config", 5, 9), list(plain.list(""))) == (DATA[5:14], [("config", len(DATA))])
 
 
 def test_tls_with_a_virtual_host_and_an_unusual_prefix(minio: Minio, opened: Open,

@@ -53,7 +53,7 @@ CONNECTIONS = [
     {"url": "ftps://no@h", "implicit_tls": True, "ca": CA_PEM},
     {"url": "ftpes://007@h", "fingerprint": "12" * 32, "legacy_algorithms": True},
     {"url": "s3://bucket/1e3", "s3_endpoint": "h:9000", "s3_region": "007", "s3_addressing": "virtual",
-     "access_key": "007"}]
+     "access_key": "007", "s3_sse": "aws:kms", "s3_sse_kms_key_id": "007"}]
 
 
 def some(optional: dict[str, Any], **required: Any) -> Any:

@@ -33,6 +33,7 @@ MINIO = shutil.which("minio") or shutil.which("minio", path=Path(sys.prefix) / "
 SSHD = shutil.which("sshd", path="/usr/sbin:/usr/bin")
 HOST = "127.0.0.1"
 ACCESS_KEY, SECRET_KEY = "backup-access", "backup/s3cret+key"
+KMS_KEY = "test-key"
 _RETENTION = (b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
               b"<Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
 
@@ -87,7 +88,8 @@ class Minio:
     def start(self) -> None:
         environment = {"HOME": str(self.folder), "PATH": os.defpath, "MINIO_ROOT_USER": ACCESS_KEY,
                        "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off",
-                       "MINIO_DOMAIN": "s3.test", "MINIO_CI_CD": "on"}
+                       "MINIO_DOMAIN": "s3.test", "MINIO_CI_CD": "on",
+                       "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(32)).decode()}"}
         with open(self.folder / "log", "ab") as log:
             self.process = subprocess.Popen([str(MINIO), "server", "--quiet", "--address", self.address,
                                              self.folder / "data"], env=environment, stdout=log, stderr=log)

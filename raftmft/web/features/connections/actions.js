@@ -27,7 +27,9 @@ const FIELDS = {
     clearable("endpoint", "--s3-endpoint {}", { sentAs: "s3_endpoint" }),
     clearable("region", "--s3-region {}", { sentAs: "s3_region" }),
     needed("access_key", "--s3-credentials-file FILE", secret), needed("secret_key", "", secret),
-    ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }), ...trust, legacy)],
+    ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }),
+      clearable("sse", "--s3-sse {}", { sentAs: "s3_sse" }),
+      clearable("sse_kms_key_id", "--s3-sse-kms-key-id {}", { sentAs: "s3_sse_kms_key_id" }), ...trust, legacy)],
 };
 const note = folded(field("note", "--note {}"));
 /** They precede the fields of the secrets, so that a new value takes their place in the request. */

@@ -16,7 +16,7 @@ const subjectOf = (one) => ({
   name: one.name, server_url: one.url, host_key: one.host_key, ssh_rsa: one.ssh_rsa, implicit_tls: one.implicit_tls,
   ca_certificate: one.ca, server_fingerprint: one.fingerprint, own_certificate: one.client_certificate,
   endpoint: one.s3_endpoint, region: one.s3_region, addressing: one.s3_addressing, note: one.note,
-  legacy_algorithms: one.legacy_algorithms,
+  legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse, sse_kms_key_id: one.s3_sse_kms_key_id,
   ...Object.fromEntries(one.secrets.map((secret) => [`has_${secret === "key" ? "private_key" : secret}`, true])),
 });
 
@@ -51,7 +51,8 @@ function Connection({ query: { name = "?" } }) {
     const values = {
       state: stateOf(one), server_url: code(one.url), protocol: one.protocol, endpoint: one.s3_endpoint,
       region: one.s3_region, trusts: one.trusts.length && one.trusts.map((line) => html`<div>${text(line)}</div>`),
-      ssh_rsa: one.ssh_rsa, legacy_algorithms: one.legacy_algorithms,
+      ssh_rsa: one.ssh_rsa, legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse,
+      sse_kms_key_id: one.s3_sse_kms_key_id,
       stored_secrets: one.secrets.map((secret) => WORDS.secret[secret]).join(", "),
       used_by: one.used_by.length ? usedBy(one.used_by) : WORDS.unused, last_use: lastUse(one.last_use),
       note: one.note,
