@@ -60,6 +60,7 @@ class Scenario:
         self._settings = {"from": "out", "names": "*", "stable_for_s": choose.choice((0, 0, 1)), **choose.choice(AFTER)}
         self._known: dict[Offer, Knowledge] = {}
         self._quota_bytes = 0
+        self._has_moving_times = self._habits.times == Times.NOW
 
     def play(self, jobs: Jobs, folder: Path) -> None:
         """Raises AssertionError at the first violation."""
@@ -118,6 +119,7 @@ class Scenario:
 
     def _shift_times(self) -> None:
         self._habits.shift_s += self._random.choice((-3600, 3600))
+        self._has_moving_times = True
         self.story.append(f"times are shifted by {self._habits.shift_s} s")
 
     def _withdraw(self) -> None:
@@ -265,11 +267,10 @@ class Scenario:
         assert is_identical, "a client reads other files than those that were published"
 
     def _note_doubts(self) -> None:
-        """A stored file may be called lost if it has gone before the job could compare it after a change of its time."""
-        has_moving_times = self._habits.times == Times.NOW or any("shifted" in line for line in self.story)
+        """A stored file may be called lost if its time has changed, and it has gone before the job compared it."""
         for offer, known in self._known.items():
             if offer.fate not in (Fate.AVAILABLE, Fate.REMOVED):
-                known.may_be_lost |= not known.is_stored or has_moving_times
+                known.may_be_lost |= not known.is_stored or self._has_moving_times
 
     # --- queries ---------------------------------------------------------------------------------
     def _pick(self, offers: list[Offer]) -> Offer | None:

@@ -96,8 +96,8 @@ def sftp_server(outbox: Outbox) -> Iterator[dict[str, str]]:
 
     async def serve() -> None:
         stop = asyncio.Event()
-        server = await asyncssh.listen(HOST, 0, server_host_keys=[key], server_factory=_Login, gss_host=None, config=None,
-                                       sftp_factory=partial(_SftpFiles, outbox))
+        server = await asyncssh.listen(HOST, 0, server_host_keys=[key], server_factory=_Login, gss_host=None,
+                                       config=None, sftp_factory=partial(_SftpFiles, outbox))
         started.set_result((server.get_port(), partial(asyncio.get_running_loop().call_soon_threadsafe, stop.set)))
         await stop.wait()
         server.close()
