@@ -11,6 +11,7 @@
 //   confirm    the name of the value that must be typed to confirm
 //   confirmIf  confirmation is required only if this field is set
 //   trial      the body of a dry run, whose result is shown first
+//   trialIf    the dry run is made only if this field is set
 //   follow     a function that continues after the request, with its response, and returns the response to show
 //   result     the keys of the response to show
 //   show       a function that returns the markup of a response or dry run, instead of the keys in `result`

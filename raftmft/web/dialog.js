@@ -20,7 +20,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
   const wanted = action.confirm && (!action.confirmIf || typed[action.confirmIf]) && String(subject[action.confirm]);
   const isConfirmed = !wanted || typed.confirmed?.trim().normalize() === wanted.normalize();
   const isTried = trial && action.fields.every(({ name }) => trial.of[name] === typed[name]);
-  const mustTry = action.trial && !isTried;
+  const mustTry = action.trial && (!action.trialIf || typed[action.trialIf]) && !isTried;
   const preview = useImpact(action, values);
   const mayGo = (mustTry || isConfirmed) && !preview.isPending;
   const isDangerous = wanted || preview.impact?.needs_confirmation;

@@ -2,21 +2,27 @@
 
 from playwright.sync_api import expect
 
-from tests.support.browser.steps import ONE_NODE, do, picture, row, visit
+from tests.support.browser.steps import ONE_NODE, begin, do, picture, row, visit
 from tests.support.cluster.harness import wait_for
 
 
 @ONE_NODE
 def test_the_forms_set_every_kind_of_expectation_and_dismiss_a_miss(page, ann):
     visit(page, "expectations")
-    do(page, "Expect a file", {"Name": "orders", "File names": "orders-{{date}}.csv", "From user": "demo",
-                               "Deadline": "6:00", "Days": "Monday\nTuesday\nWednesday", "Time zone": "Europe/Berlin",
-                               "Holiday calendar": "25.12. Christmas\neaster+1 Easter Monday"})
+    form = begin(page, "Expect a file", {
+        "Name": "orders", "File names": "orders-{{date}}.csv", "From user": "demo", "Deadline": "6:00",
+        "Days": "Monday\nTuesday\nWednesday", "Time zone": "Europe/Berlin", "Do not import": "carnival",
+        "Holiday calendar": "25.12. Christmas\neaster+1 Easter Monday\neaster-48 Carnival", "Date offset": "-1",
+        "Days in the offset": "business"})
+    form.locator(".primary").click()
+    expect(form.get_by_role("group", name="Left out")).to_contain_text("easter-48 Carnival")
+    form.locator(".primary").click()
     do(page, "Expect a download", {"Name": "invoices", "In folder": "/demo/out", "Collect within": "4h"})
     expect(row(page, "orders")).to_contain_text("by 06:00 mon-wed Europe/Berlin")
     expect(row(page, "invoices")).to_contain_text("collected within 4 hours")
 
     visit(page, "expectation?name=orders")
+    expect(page.get_by_text("mon, tue, wed, thu, fri, except holidays")).to_be_visible()
     do(page, "Edit: orders", {"Schedule": "* * * * * *", "Minimum file size": "1KiB"})
     stored = ann.ask("GET", "/api/v1/expectations/orders").json
     assert (stored["by"], stored["min_bytes"], stored["holidays"]) == ("", 1024, ["12-25", "easter+1"])

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from contextlib import suppress
+from datetime import date
 from typing import Any
 from urllib.parse import quote
 
@@ -9,12 +12,15 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_text
+from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_bytes
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
+from raftmft.errors import ConfigError
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted, one_line
+from raftmft.text.encodings import text_of_bytes
+from raftmft.text.holidays import is_date
 from raftmft.text.schedules import FORMS
 
 ROUTE = "/api/v1/expectations"
@@ -41,6 +47,11 @@ _options = combined(
     click.option("--holiday-file", metavar="FILE",
                  help="Read the holidays from an iCalendar file, or from a file with one on each line. Together with "
                       "any --holiday, they replace the whole list."),
+    click.option("--holiday-include", multiple=True, metavar="TEXT",
+                 help="Take only the file's entries that contain this text, in any case. To search one field, begin "
+                      "with summary:, description:, category:, location: or kind:. Can be repeated."),
+    click.option("--holiday-exclude", multiple=True, metavar="TEXT",
+                 help="Leave out the file's entries that contain this text. Written like --holiday-include."),
     click.option("--window", "window_s", type=Period(), metavar="DURATION",
                  help="Count only files that arrive within this time before a deadline, such as 6h; 'none' to count "
                       "all since the previous deadline.  [default: none]"),
@@ -49,11 +60,16 @@ _options = combined(
     click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Do not count smaller files."),
     click.option("--date-offset", type=click.IntRange(-366, 366), metavar="DAYS",
                  help="Days to add to the deadline's date in the names; -1 for the day before.  [default: 0]"),
+    click.option("--offset-days", metavar="DAYS",
+                 help="The days that --date-offset counts: calendar, business, or days of the week such as sun-thu. "
+                      "The last two skip holidays.  [default: calendar]"),
     click.option("--collect-within", "collect_s", type=Period(), metavar="DURATION",
                  help="Instead of deadlines: report each file that nobody has completely downloaded within this time, "
                       "such as 4h."),
     click.option("--enabled/--disabled", default=None, help="Whether the expectation is checked."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
+    click.option("--dry-run", is_flag=True, default=None,
+                 help="Show the next deadline and all entries of the holiday file, without changing anything."),
 )
 
 
@@ -76,10 +92,11 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
     NAME is the name of the new expectation. Give --folder, --user or both, and one of --by, --schedule and
     --collect-within.
     """
-    _report(output, client.call("POST", ROUTE, {"name": name, **_body(fields)}), f"expectation {name} added")
+    _report(output, client.call("POST", ROUTE, {"name": name, **_body(fields)}), name, "added", fields["dry_run"])
 
 
-@expect.command("set", epilog="Example: raftmft expect set orders --by 07:30 --holiday-file holidays.ics")
+@expect.command("set", epilog="Example: raftmft expect set orders --holiday-file us.ics "
+                              "--holiday-include 'kind:Federal Holiday' --dry-run")
 @click.argument("name")
 @_options
 def set_expectation(client: Client, output: str, name: str, **fields: Any) -> None:
@@ -87,7 +104,7 @@ def set_expectation(client: Client, output: str, name: str, **fields: Any) -> No
 
     NAME is the expectation. Settings that you omit are kept, and so are its misses. A new schedule applies from now on.
     """
-    _report(output, client.call("PATCH", _route(name), _body(fields, needed=True)), f"expectation {name} changed")
+    _report(output, client.call("PATCH", _route(name), _body(fields, needed=True)), name, "changed", fields["dry_run"])
 
 
 @expect.command("list", epilog="Example: raftmft expect list")
@@ -110,12 +127,14 @@ def show(client: Client, output: str, name: str) -> None:
     """
     one = client.get(_route(name))
     exit_if_json(output, one)
-    holidays, more = one["holidays"][:MAX_LISTED_HOLIDAYS], len(one["holidays"]) - MAX_LISTED_HOLIDAYS
+    holidays, more = sorted(one["holidays"], key=_is_past), len(one["holidays"]) - MAX_LISTED_HOLIDAYS
+    business_days = ", ".join(one.get("business_days", ()))
     print_terms({
         "name": one["name"], "state": one["state"], "files": _files(one), "when": one["when"],
-        "holidays": ", ".join(holidays) + f" and {more} more" * (more > 0),
+        "holidays": ", ".join(holidays[:MAX_LISTED_HOLIDAYS]) + f" and {more} more" * (more > 0),
         "window": one["window_s"] and duration_text(one["window_s"]), "minimum_size_bytes": one["min_bytes"],
-        "date_offset": one["date_offset"], "note": one["note"], "disabled": not one["enabled"],
+        "date_offset": one["date_offset"], "offset_days": business_days and f"{business_days}, except holidays",
+        "note": one["note"], "disabled": not one["enabled"],
         "progress": _progress(one), "expected_next": one["expected_names"] != one["names"] and one["expected_names"],
         "last_file": one["last_file"] and f"{one['last_file']} at {second(one['last_arrival'])}",
         "misses": f"{one['open_misses']} open, {one['missed']} in total"})
@@ -126,6 +145,7 @@ def show(client: Client, output: str, name: str) -> None:
     if one["next_deadlines"]:
         click.echo("\n  ".join(["next deadlines:", *(deadline["local"] for deadline in one["next_deadlines"])]))
     print_problems("expectation", "is broken", one)
+    print_warnings(one.get("warnings", ()))
 
 
 @expect.command(cls=PreviewedCommand, epilog="Example: raftmft expect remove orders")
@@ -183,14 +203,45 @@ def _body(fields: dict[str, Any], *, needed: bool = False) -> dict[str, Any]:
     if empty := [name for name, value in fields.items() if value == "" and name != "note"]:
         raise click.UsageError(f"--{empty[0].replace('_', '-')} is empty; give it a value, or write none to remove it.")
     if (file := fields["holiday_file"]) is not None:
-        text = read_text(file, "the holiday file", other="cp1252", most_bytes=MAX_HOLIDAY_FILE_BYTES)
-        fields |= {"holiday_file": text or "\n", "holidays": fields["holidays"] or ("none",)}
+        fields |= {"holiday_file": _holiday_text(file) or "\n", "holidays": fields["holidays"] or ("none",)}
     return given(fields, needed=needed)
 
 
-def _report(output: str, value: dict[str, Any], text: str) -> None:
-    say(output, value, text + (value["deadline_local"] and f"; its next deadline is {value['deadline_local']}"))
+def _holiday_text(file: str) -> str:
+    data = read_bytes(file, "the holiday file", most_bytes=MAX_HOLIDAY_FILE_BYTES)
+    with suppress(UnicodeDecodeError):  # iCalendar permits folding a line inside a UTF-8 character
+        data = re.sub(rb"\r?\n[ \t](?=[\x80-\xbf])", b"", data).decode().encode()
+    try:
+        return text_of_bytes(data, other="cp1252")
+    except ValueError as error:
+        raise ConfigError(f"the holiday file {file}: {error}") from None
+
+
+def _report(output: str, value: dict[str, Any], name: str, done: str, is_dry_run: bool) -> None:
+    deadline = value["deadline_local"] and f"; its next deadline is {value['deadline_local']}"
+    names = f", for {value['expected_names']}" if is_dry_run and deadline else ""
+    say(output, value, one_line(f"expectation {name} {'would be ' * bool(is_dry_run)}{done}{deadline}{names}"))
+    if output != "json" and value.get("holiday_import"):
+        _print_import(value["holiday_import"], is_complete=is_dry_run)
     print_warnings(value["warnings"])
+
+
+def _print_import(imported: dict[str, Any], *, is_complete: bool) -> None:
+    click.echo("\n".join(map(one_line, imported["summary"])))
+    is_cut = False
+    for key, columns in (("taken", ("holiday", "name", "kind")), ("left_out", ("left out", "name", "kind", "reason"))):
+        rows = imported[key]
+        if not is_complete and len(rows) > MAX_LISTED_HOLIDAYS:
+            rows, is_cut = sorted(rows, key=lambda row: _is_past(row["day"]))[:MAX_LISTED_HOLIDAYS], True
+        if rows:
+            click.echo()
+            print_table(columns, [[row[field] for field in ("day", *columns[1:])] for row in rows])
+    if is_cut:
+        click.echo("\nthere are more: repeat the import with raftmft expect set --dry-run to list all")
+
+
+def _is_past(holiday: str) -> bool:
+    return is_date(holiday) and holiday < date.today().isoformat()
 
 
 def _files(one: dict[str, Any]) -> str:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import datetime
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import trio
 
@@ -20,7 +18,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import EXPECTED_FILES, not_yet
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
-from raftmft.features.expectations import model, references
+from raftmft.features.expectations import holiday_report, model, references
 from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.node.api.fields import Field, fields_of, limit_field, validating
 from raftmft.node.api.large_json import listing
@@ -28,21 +26,27 @@ from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.config.common.model import Fields
 from raftmft.node.config.impact import SHAPE, Amount, Impact
 from raftmft.node.host.clock import now_ms
-from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted
-from raftmft.text.holidays import holidays_in_file, holidays_of
+from raftmft.text.holiday_files import HolidayFile, read_holiday_file
+from raftmft.text.holidays import WEEKDAYS, holidays_of
 
 MAX_HOLIDAY_FILE_CHARS = 2 << 20
+MAX_FILTERS = 100
 MAX_SHOWN_DEADLINES, MAX_SHOWN_FILES = 5, 20
 WAITING, ARRIVED, MISSED, COLLECTED, DISABLED = "waiting", "arrived", "missed", "collected", "disabled"
 
-_BODY = (*fields_of(model.Expectation),
-         Field("holiday_file", "text", "further holidays: the text of an iCalendar file, or one holiday on each line",
-               most=MAX_HOLIDAY_FILE_CHARS))
+_FILTER = "one of these texts; summary:, description:, category:, location: or kind: before a text searches only there"
+_IMPORT_FIELDS = (
+    Field("holiday_file", "text", "further holidays: the text of an iCalendar file, or one holiday on each line",
+          most=MAX_HOLIDAY_FILE_CHARS),
+    Field("holiday_include", "texts", f"take only the entries of holiday_file that contain {_FILTER}"),
+    Field("holiday_exclude", "texts", "leave out the entries of holiday_file that contain one of these texts"))
+_BODY = (*fields_of(model.Expectation), *_IMPORT_FIELDS,
+         Field("dry_run", "flag", "only check the request and describe its result"))
 MISS = {"id": int, "name": str, "user": str, "deadline": str, "text": str, "state": str, "resolved": (str, None),
         "resolution": str, "file": str}
 EXPECTATION = {
@@ -52,8 +56,9 @@ EXPECTATION = {
     "deadline_local": str, "last_file": str, "last_arrival": (str, None), "open_misses": int, "missed": int,
     "problems": [str]}
 _DETAILS = {"next_deadlines": [{"time": str, "local": str}],
-            "current_files": [{"file": str, "size": int, "time": str}]}
-_SET = {"warnings": [str], "deadline": (str, None), "deadline_local": str}
+            "current_files": [{"file": str, "size": int, "time": str}], "business_days": [str], "warnings": [str]}
+_SET = {"warnings": [str], "deadline": (str, None), "deadline_local": str, "expected_names": str,
+        "holiday_import": (holiday_report.IMPORT, None)}
 
 
 class ExpectationsApi:
@@ -102,15 +107,19 @@ class ExpectationsApi:
     async def _show(self, call: Call) -> Any:
         expectation = await self._known(call.path["name"])
         progress, upcoming = self._expectations.store.progress(expectation.name), []
+        warnings, business_days = [], []
         if progress.deadline_ms and not _zone_problems(expectation.spec):
             schedule = Schedule(expectation.spec)
             upcoming = [{"time": iso(moment), "local": schedule.label(moment)}
                         for moment in schedule.upcoming(progress.deadline_ms - 1, MAX_SHOWN_DEADLINES)]
+            warnings = holiday_report.warnings(expectation.spec, self._clock())
+            if "offset_days" in expectation.spec:
+                business_days = [WEEKDAYS[day] for day in sorted(schedule.business_days())]
         files = self._expectations.collection.waiting(expectation.name, MAX_SHOWN_FILES) or [
             (one.file, one.size, one.time_ms)
             for one in self._expectations.deadlines.counted(progress, MAX_SHOWN_FILES)]
         return self._shown(expectation, self._machine.catalog.has) | {
-            "next_deadlines": upcoming,
+            "next_deadlines": upcoming, "business_days": business_days, "warnings": warnings,
             "current_files": [{"file": file, "size": size, "time": iso(time_ms)} for file, size, time_ms in files]}
 
     async def _set(self, call: Call) -> Any:
@@ -119,18 +128,24 @@ class ExpectationsApi:
             raise Rejected(Code.CONFLICT, not_yet(EXPECTED_FILES, level))
         before = await self._known(call.path["name"]) if call.path else None
         name = before.name if before else composed(call.body.pop("name"))
+        is_dry_run = call.body.pop("dry_run", False)
         with validating():
-            spec = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
-            schedules.check_level(spec["schedule"], level)
+            spec, file = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
+            model.check_level(spec, level)
             command = set_command(name, spec, before.version if before else 0, self._clock(), call.actor)
         terms, exists = Terms.of(spec), self._machine.catalog.has
         for kind, called in references.references(terms):  # not users: an LDAP directory may create them later
             if kind == FOLDER and (before is None or before.terms.folder != terms.folder) and not exists(kind, called):
                 raise BadRequest(catalog.missing(kind, called))
-        if before is None or spec != before.spec:
+        if is_dry_run and before is None and self._expectations.store.get(name):
+            raise Rejected(Code.EXISTS, f"the expectation {name} already exists")
+        if not is_dry_run and (before is None or spec != before.spec):
             await self._epoch.value(command)
-        return {"warnings": [*references.problems(terms, exists), *self._warnings(terms)],
-                "deadline": iso_or_none(command.deadline_ms), "deadline_local": command.label}
+        return {"warnings": [*references.problems(terms, exists), *self._warnings(terms),
+                             *holiday_report.warnings(spec, self._clock(), file)],
+                "deadline": iso_or_none(command.deadline_ms), "deadline_local": command.label,
+                "expected_names": command.names or terms.names,
+                "holiday_import": file and holiday_report.described(file)}
 
     async def _remove(self, call: Call) -> Any:
         expectation = await self._known(call.path["name"])
@@ -206,17 +221,23 @@ def shown_miss(miss: Miss) -> dict[str, Any]:
             "file": miss.file}
 
 
-def _spec(before: Fields, body: Fields, moment_ms: int) -> Fields:
-    """Returns the stored spec `before`, changed by the body of a request. Raises ValueError."""
-    spec = model.changed(before, {name: value for name, value in body.items() if name != "holiday_file"})
-    if not body.get("holiday_file"):
-        return spec
-    zone = ZoneInfo(spec["zone"])
+def _spec(before: Fields, body: Fields, moment_ms: int) -> tuple[Fields, HolidayFile | None]:
+    """Returns the stored spec `before`, changed by the body of a request, and its holiday file. Raises ValueError."""
+    fields = dict(body)
+    text, include, exclude = (fields.pop(field.name, ()) for field in _IMPORT_FIELDS)
+    spec = model.changed(before, fields)
+    if not text:
+        if include or exclude:
+            raise ValueError("a holiday filter applies only while a file is imported; give --holiday-file too")
+        return spec, None
+    if len(include) + len(exclude) > MAX_FILTERS:
+        raise ValueError(f"give at most {MAX_FILTERS} holiday filters")
+    schedule = Schedule(spec)
     try:
-        more = holidays_in_file(body["holiday_file"], zone, datetime.fromtimestamp(moment_ms / 1000, zone).date())
+        file = read_holiday_file(str(text), schedule.zone, schedule.day_of(moment_ms), include, exclude)
     except ValueError as error:
         raise ValueError(f"holiday file: {error}") from None
-    return model.changed(spec, {"holidays": holidays_of([*spec["holidays"], *more])})
+    return model.changed(spec, {"holidays": holidays_of([*spec["holidays"], *file.taken])}), file
 
 
 def _state(terms: Terms, progress: Progress, open_misses: int) -> str:

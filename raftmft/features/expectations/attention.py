@@ -2,29 +2,56 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, date, datetime
 from functools import partial
+from typing import NamedTuple
 
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.machine.state_machine import Machine
+from raftmft.features.expectations.holiday_report import ending
 from raftmft.features.expectations.references import is_broken
 from raftmft.node.api.attention import FILES_MISSING, Entry, clipped_error, command_for, named, only
 from raftmft.node.api.checks import ItemChecks
+from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.state import ReplicatedState
 
 MAX_MISSES_EXAMINED = 50
 
 
-def expectation_checks(state: ReplicatedState) -> ItemChecks[bool]:
-    """Returns the checks that find the broken expectations."""
+class Problems(NamedTuple):
+    """The problems of one expectation. `calendar_end` is the last date of its holidays if that is near or past."""
+
+    is_broken: bool
+    calendar_end: str
+
+
+def expectation_checks(state: ReplicatedState) -> ItemChecks[Problems]:
+    """Returns the checks that find broken expectations and holiday calendars that run out."""
     machine = state.machine
     return ItemChecks("expectations", "expect", state, (ExpectationSet,), machine.expectations.store.names,
-                      lambda: partial(is_broken, machine))
+                      lambda: partial(_problems, machine, datetime.fromtimestamp(now_ms() // 1000, UTC).date()))
 
 
-def entries(machine: Machine, broken: Sequence[str]) -> list[Entry]:
+def entries(machine: Machine, problems: Mapping[str, Problems]) -> list[Entry]:
     """Returns at most one entry of each kind."""
-    return [*_missed_files(machine), *_broken_expectations(broken)]
+    return [*_missed_files(machine), *_broken_expectations([name for name, one in problems.items() if one.is_broken]),
+            *_ending_calendars({name: one.calendar_end for name, one in problems.items() if one.calendar_end})]
+
+
+def _problems(machine: Machine, today: date, name: str) -> Problems | None:
+    one = machine.expectations.store.get(name)
+    if one is None or not one.terms.enabled:
+        return None
+    found = Problems(is_broken(machine, one), ending(one.spec.get("holidays", ()), today))
+    return found if any(found) else None
+
+
+def _ending_calendars(ends: Mapping[str, str]) -> Iterator[Entry]:
+    if ends:
+        yield Entry("expiring-holidays", len(ends),
+                    f"The holiday calendar of {named('expectation', ends)} has no dates after {max(ends.values())}, so "
+                    "later holidays cause misses.", command_for("expect show", next(iter(ends))), only(ends))
 
 
 def _missed_files(machine: Machine) -> Iterator[Entry]:

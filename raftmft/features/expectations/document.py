@@ -9,14 +9,13 @@ from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.levels import EXPECTED_FILES, not_yet
-from raftmft.features.expectations import references
-from raftmft.features.expectations.model import Expectation, changed
+from raftmft.features.expectations import holiday_report, references
+from raftmft.features.expectations.model import Expectation, changed, check_level
 from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
 from raftmft.node.config.sections import Export, without_defaults
 from raftmft.node.config.stored import Stored
-from raftmft.node.runtime import schedules
 from raftmft.text.display import counted
 
 KIND, SECTION = "expectation", "expectations"
@@ -48,12 +47,16 @@ def _plan_one(plan: Plan, name: str, given: Fields, present: records.Expectation
     if plan.stored.level < EXPECTED_FILES:
         raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
     spec = changed({}, given)
-    schedules.check_level(spec["schedule"], plan.stored.level)
+    check_level(spec, plan.stored.level)
     if present is None or spec != present.spec:
         plan.add(Phase.DEPENDENTS, set_command(name, spec, present.version if present else 0, plan.now_ms,
                                                  plan.actor))
+        defaults = Expectation.defaults()
         plan.describe("change" if present else "add", KIND, name,
-                      differences(present.spec if present else Expectation.defaults(), spec, is_new=present is None))
+                      differences(defaults | (present.spec if present else {}), defaults | spec, is_new=not present))
+        if present is None or spec["holidays"] != present.spec["holidays"]:
+            for line in holiday_report.warnings(spec, plan.now_ms):
+                plan.warn(f"{KIND} {name}: {line}")
     return spec
 
 

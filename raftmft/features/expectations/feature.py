@@ -39,7 +39,7 @@ class ExpectationsFeature(Feature):
     exported_tables = ("expectations",)
     panel = "expectations"
     gauges, counters = GAUGES, COUNTERS
-    checks: ItemChecks[bool]
+    checks: ItemChecks[attention.Problems]
     plan = staticmethod(document.plan_all)
     dependents = staticmethod(references.dependents)
 
@@ -55,7 +55,7 @@ class ExpectationsFeature(Feature):
         return ExpectationsApi(self._node.state, self._node.epoch).operations()
 
     def attention(self, now_ms: int) -> list[Entry]:
-        return attention.entries(self._machine, list(self.checks.problems()))
+        return attention.entries(self._machine, self.checks.problems())
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         expectations = self._machine.expectations

@@ -9,9 +9,11 @@ from zoneinfo import ZoneInfo
 
 from pydantic import Field
 
+from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.expectations.records import DATE_PLACEHOLDERS, MAX_COUNT, PLACEHOLDER
 from raftmft.core.expectations.registry import MAX_PERIOD_S
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.levels import not_yet
 from raftmft.core.names import bytes_of, text_of
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
@@ -23,6 +25,7 @@ from raftmft.text.holidays import WEEKDAYS, holidays_of
 from raftmft.text.schedules import FORMS
 
 MAX_TIMES, MAX_DATE_OFFSET = 24, 366
+BUSINESS = "business"
 _TIME = re.compile(r"([0-9]{1,2})(?:[:.h]?([0-5][0-9]))?(?::00)? ?(am|pm)?")
 _DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _DAY_SETS = {"daily": "mon-sun", "all": "mon-sun", "*": "mon-sun", "weekdays": "mon-fri", "weekends": "sat-sun"}
@@ -80,6 +83,21 @@ def days_of(text: str) -> str:
     return f"{names[0]}-{names[-1]}" if 2 < len(days) == max(days) - min(days) + 1 else ",".join(names)
 
 
+def weekdays_in(days: str) -> frozenset[int]:
+    """Returns the numbers of days of the week as `days_of` spells them. Monday is 0."""
+    ranges = [[WEEKDAYS.index(name) for name in part.split("-")] for part in (days or "mon-sun").split(",")]
+    return frozenset(day for ends in ranges for day in range(ends[0], ends[-1] + 1))
+
+
+def _offset_days(text: str) -> str:
+    if text.lower() in ("calendar", BUSINESS):
+        return BUSINESS if text.lower() == BUSINESS else ""
+    try:
+        return days_of(text) or "mon-sun"
+    except ValueError:
+        raise ValueError(f"give calendar, business, or days like sun-thu, not '{clipped(text, 40)}'") from None
+
+
 def _offset(text: str) -> int:
     if not re.fullmatch(r"[+-]?[0-9]{1,4}", text):
         raise ValueError(f"give a number of days, like -1 for the day before, not '{clipped(text, 40)}'")
@@ -121,6 +139,9 @@ class Expectation(Resource):
     min_bytes: Size = Field(0, description="a smaller file does not count")
     date_offset: Annotated[int, Field(ge=-MAX_DATE_OFFSET, le=MAX_DATE_OFFSET), _optional(_offset, 0)] = Field(
         0, description="days that are added to the deadline's date for the placeholders; -1 is the day before")
+    offset_days: Annotated[Text, _optional(_offset_days)] = Field(
+        "", description="the days that date_offset counts: calendar (default), business, or days of the week like "
+                        "sun-thu; the last two skip holidays")
     collect_s: _Period = Field(
         0, description="instead of deadlines: seconds within which each file must be completely downloaded")
     enabled: Flag = Field(True, description="whether the expectation is checked; default: true")
@@ -128,7 +149,10 @@ class Expectation(Resource):
 
 
 def changed(before: Fields, given: Fields) -> Fields:
-    """Returns the complete spec that results from giving fields to a stored one, or to {}. Raises ValueError."""
+    """Returns the spec that results from giving fields to a stored one, or to {}. Raises ValueError.
+
+    It has every field, except for an empty `offset_days`, so that specs of earlier versions compare as equal.
+    """
     fields, defaults = Expectation.read(given), Expectation.defaults()
     resets = {name: defaults[name] for field, names in _REPLACES.items() if fields.get(field) for name in names}
     spec = defaults | before | resets | fields
@@ -137,8 +161,19 @@ def changed(before: Fields, given: Fields) -> Fields:
         if fields.get("zone", "UTC") not in ("UTC", zone):
             raise ValueError(f"the schedule has the time zone {zone}, but zone is {spec['zone']}; give only one")
         spec |= {"schedule": cron, "zone": zone}
+    if fields.get("offset_days") and not spec["date_offset"]:
+        raise ValueError("offset_days applies only to a date offset; add for example --date-offset -1")
+    if not (spec["offset_days"] and spec["date_offset"]):
+        del spec["offset_days"]
     _check(spec, defaults)
     return spec
+
+
+def check_level(spec: Fields, level: int) -> None:
+    """Raises ValueError if a member that supports only this feature level would compute other deadlines or names."""
+    schedules.check_level(spec["schedule"], level)
+    if "offset_days" in spec and level < CONFINED_LINKS:
+        raise ValueError(f"offset_days: {not_yet(CONFINED_LINKS, level)}")
 
 
 def _check(spec: Fields, defaults: Fields) -> None:

@@ -33,10 +33,9 @@ def problems(terms: Terms, exists: Callable[[str, str], bool]) -> list[str]:
             for kind, name in references(terms) if not exists(kind, name)]
 
 
-def is_broken(machine: Machine, name: str) -> bool:
-    """Returns whether an expectation is enabled, and its user or folder is missing."""
-    one = machine.expectations.store.get(name)
-    return one is not None and one.terms.enabled and bool(problems(one.terms, machine.catalog.has))
+def is_broken(machine: Machine, one: Expectation) -> bool:
+    """Returns whether an expectation's user or folder is missing."""
+    return bool(problems(one.terms, machine.catalog.has))
 
 
 def naming(expectations: Iterable[Expectation], kind: str, name: str) -> list[str]:

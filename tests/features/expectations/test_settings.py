@@ -2,39 +2,15 @@
 
 from datetime import UTC, date, datetime
 from itertools import islice
-from zoneinfo import ZoneInfo
 
 import pytest
 
-from raftmft.core.levels import FULL_BACKUPS
+from raftmft.core.levels import CONFINED_LINKS, FULL_BACKUPS
 from raftmft.features.expectations.model import changed
 from raftmft.features.expectations.schedule import Schedule
 from raftmft.node.api.operations import V1
-from raftmft.text.holidays import holidays_in_file, holidays_of, is_holiday
+from raftmft.text.holidays import holidays_of, is_holiday
 from tests.support.node.document_world import Cluster
-
-BERLIN = ZoneInfo("Europe/Berlin")
-CALENDAR = """\ufeffBEGIN:VCALENDAR
-BEGIN:VTIMEZONE
-BEGIN:DAYLIGHT
-DTSTART:19700329T020000
-RRULE:FREQ=YEARLY;BYMONTH=3;BYDAY=-1SU
-END:DAYLIGHT
-END:VTIMEZONE
-BEGIN:VEVENT
-DTSTART;VALUE=DATE:20270101
-END:VEVENT
-BEGIN:VEVENT
-{}
-END:VEVENT
-END:VCALENDAR
-"""
-
-
-def in_calendar(*lines):
-    """The holidays of an event, without the New Year's Day that every calendar has."""
-    text = CALENDAR.format("\n".join(lines)).replace("\n", "\r\n")
-    return [day for day in holidays_in_file(text, BERLIN, date(2027, 1, 1)) if day != "2027-01-01"]
 
 
 @pytest.mark.parametrize("fields, start, expected", [
@@ -62,34 +38,24 @@ def test_deadlines_are_the_same_forward_and_backward(fields, start, expected):
 def test_holidays_are_read_as_people_write_them():
     assert holidays_of(["25.12., 1.5.2027", "12-31..01-01", "Easter + 1", "11-4th-thu"]) == [
         "01-01", "11-4th-thu", "12-25", "12-31", "2027-05-01", "easter+1"]
-    text = 'Name;Date\n"Easter Monday";29.03.2027\n\n# closed\n2027-12-24 .. 2027-12-25 Christmas\neaster\n2019-01-01'
-    assert holidays_in_file(text, UTC, date(2027, 1, 1)) == ["2027-03-29", "2027-12-24", "2027-12-25", "easter"]
     assert all(is_holiday(date.fromisoformat(day), {"easter"}) for day in ("2024-03-31", "2025-04-20", "2038-04-25"))
-    for wrong, error in (("12-25\n02-30", "line 2"), ("03/04/2027", "2027-03-04"), ("", "no current holidays"),
-                         ("BEGIN:VCALENDAR\nBEGIN:VEVENT", "incomplete")):
-        with pytest.raises(ValueError, match=error):
-            holidays_in_file(wrong, UTC, date(2027, 1, 1))
 
 
-@pytest.mark.parametrize("lines, expected", [
-    (["DTSTART;VALUE=DATE:20271224", "DTEND;VALUE=DATE:2027", " 1226"], ["2027-12-24", "2027-12-25"]),
-    (["DTSTART:20271223T230000Z", "DTEND:20271224T230000Z"], ["2027-12-24"]),
-    (['DTSTART;TZID="(UTC+01:00) Berlin":20271224T000000', "DURATION:P1D", "BEGIN:VALARM", "DURATION:P5D",
-      "END:VALARM"], ["2027-12-24"]),
-    (["DTSTART:19901003", "RRULE:FREQ=YEARLY"], ["10-03"]),
-    (["DTSTART:20201126", "RRULE:FREQ=YEARLY;BYDAY=TH;BYMONTH=11;BYSETPOS=4"], ["11-4th-thu"]),
-    (["DTSTART:20250526", "RRULE:FREQ=YEARLY;COUNT=4;BYMONTH=5;BYDAY=-1MO", "EXDATE:20260525"],
-     ["2027-05-31", "2028-05-29"]),
-    (["DTSTART:20270214", "DESCRIPTION:Observance\\nTo hide observances, go to Settings"], []),
-    (["DTSTART:20270214", "STATUS:CANCELLED"], []),
+@pytest.mark.parametrize("fields, deadline, expected", [
+    ({"days": "mon-fri", "offset_days": "calendar"}, "03-08", "03-07"),
+    ({"days": "mon-fri"}, "03-08", "03-05"), ({"days": "mon-fri"}, "03-30", "03-25"),
+    ({"days": "mon-fri", "date_offset": 2}, "03-25", "03-31"), ({"days": "sun-thu"}, "03-07", "03-04"),
+    ({}, "03-08", "03-07"), ({"days": "mon"}, "03-08", "03-05"),
+    ({"days": "sun", "offset_days": "sun-thu"}, "03-07", "03-04"),
+    ({"by": "", "schedule": "0 6 1 * *"}, "03-01", "02-26"), ({"by": "", "schedule": "0 6 * * 1#1"}, "03-01", "02-26"),
+    ({"by": "", "schedule": "0 0 6 * 3 1-6"}, "03-08", "03-06"), ({"by": "", "schedule": "every 6h"}, "03-08", "03-07"),
 ])
-def test_icalendar_events(lines, expected):
-    assert in_calendar(*lines) == expected
-
-
-def test_an_event_that_cannot_be_stored_is_refused_by_name():
-    with pytest.raises(ValueError, match="'Stand-up' .* repeats other than yearly"):
-        in_calendar("SUMMARY:Stand-up", "DTSTART:20270104", "RRULE:FREQ=WEEKLY")
+def test_a_date_offset_counts_business_days(fields, deadline, expected):
+    spec = changed({}, {"user": "ann", "by": "06:00", "names": "{{mm}}-{{dd}}", "date_offset": -1,
+                        "offset_days": "business", "holidays": ["easter-2", "easter+1"], **fields})
+    period = Schedule(spec).period_after(int(datetime.fromisoformat(f"2027-{deadline}T01:00Z").timestamp() * 1000))
+    assert (period.label[5:10], period.names) == (deadline, expected)
+    assert "offset_days" not in changed(spec, {"date_offset": 0})
 
 
 async def test_invalid_settings_get_one_line(tmp_path):
@@ -103,6 +69,7 @@ async def test_invalid_settings_get_one_line(tmp_path):
             ({"names": "{{day}}.csv"}, "the placeholders are"), ({"names": "in/*.csv"}, "without a slash"),
             ({"date_offset": -1}, "needs a placeholder"), ({"holidays": ["01-01..12-31"]}, "every deadline"),
             ({"by": "", "collect_s": 60, "min_count": 2}, "applies only to deadlines"),
+            ({"offset_days": "business"}, "applies only to a date offset"), ({"offset_days": "x"}, "give calendar"),
             ({"name": "a:b"}, "name must have")):
         status, line = await cluster.api.refused("POST", f"{V1}/expectations",
                                                  {"name": "e", "user": "ann", "by": "6", **fields})
@@ -115,7 +82,8 @@ async def test_export_and_apply(tmp_path):
         folders: {inbox: {}}
         expectations:
           orders: {folder: inbox, user: acme, names: "o-{{date}}.csv", by: 18:00, days: [mon, tue], date_offset: -1,
-                   zone: Europe/Berlin, holidays: [2027-12-24, 12-25], window_s: 6h, min_bytes: 1KiB}
+                   zone: Europe/Berlin, holidays: [2027-12-24, 12-25], window_s: 6h, min_bytes: 1KiB,
+                   offset_days: business}
           monthly: {folder: /:inbox/sub/, schedule: 0 6 1 * * Asia/Tokyo, enabled: no}
           pickup: {folder: inbox, collect_s: 4h}""")
     assert result["warnings"] == ["expectation orders: user acme does not exist, so it misses every deadline"]
@@ -125,6 +93,16 @@ async def test_export_and_apply(tmp_path):
     result = await first.apply_file("folders: {}\nexpectations: {pickup: {folder: inbox, collect_s: 4h}}", prune=True)
     assert "remove folder inbox: expectation pickup names it; without it, it sees no new files" in result["losses"]
     assert list(first.machine.expectations.store.names()) == ["pickup"]
+
+
+async def test_business_days_need_feature_level_13(tmp_path):
+    cluster = Cluster(tmp_path, CONFINED_LINKS - 1)
+    document = "expectations: {e: {user: ann, by: 06:00, names: '{{date}}', date_offset: -1, offset_days: DAYS}}"
+    assert "feature level 13" in await cluster.refusal(document.replace("DAYS", "business"))
+    await cluster.apply_file(document.replace("DAYS", "calendar"))
+    assert "offset_days" not in cluster.machine.expectations.store.get("e").spec
+    _, line = await cluster.api.refused("PATCH", f"{V1}/expectations/e", {"offset_days": "business"})
+    assert "feature level 13" in line
 
 
 async def test_everything_needs_feature_level_10(tmp_path):

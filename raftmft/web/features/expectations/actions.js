@@ -1,5 +1,6 @@
 // Actions on expected files and their misses.
 
+import { importReport } from "./import-report.js";
 import {
   bytes, field, file, flag, folded, linesOf, list, needed, operator, period, picker, whole,
 } from "../../actions/fields.js";
@@ -28,21 +29,27 @@ const ofDeadlines = [
   ...folded(
     field("holidays", "--holiday {}", { ...list, emptied: "none" }),
     field("holiday_file", "--holiday-file FILE", { ...file, most: MAX_HOLIDAY_FILE_BYTES }),
+    field("holiday_include", "--holiday-include {}", list),
+    field("holiday_exclude", "--holiday-exclude {}", list),
     renamed("cron", "schedule", "--schedule {}"),
     field("window_s", "--window {}", period),
     field("min_count", "--min-count {}", whole),
     field("date_offset", "--date-offset {}", whole),
+    field("offset_days", "--offset-days {}", { emptied: "calendar", offers: ["calendar", "business"] }),
     ...others),
 ];
 const ofCollection = [...whichFiles, needed("collect_s", "--collect-within {}", period), ...folded(...others)];
 
-const add = (fields) => operator("POST /expectations", "expect add {name}", { fields: [needed("name"), ...fields] });
-const edit = (fields) => operator("PATCH /expectations/{name}", "expect set {name}", { fields, edits: true });
+const add = (fields, more) =>
+  operator("POST /expectations", "expect add {name}", { fields: [needed("name"), ...fields], ...more });
+const edit = (fields, more) =>
+  operator("PATCH /expectations/{name}", "expect set {name}", { fields, edits: true, ...more });
+const previewed = { trial: { dry_run: true }, trialIf: "holiday_file", show: importReport };
 
 export const ACTIONS = {
-  expectAdd: add(ofDeadlines),
+  expectAdd: add(ofDeadlines, previewed),
   expectAddCollection: add(ofCollection),
-  expectSet: edit(ofDeadlines),
+  expectSet: edit(ofDeadlines, previewed),
   expectSetCollection: edit(ofCollection),
   expectRemove: operator("DELETE /expectations/{name}", "expect remove {name}", {
     confirm: "name", leadsTo: "expectations", impact: "expect-remove?name" }),

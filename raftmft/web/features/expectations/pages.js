@@ -1,6 +1,7 @@
 // The pages for expected files: all expectations with their misses, and one expectation.
 
 import { DAYS } from "./actions.js";
+import { holidayWarnings } from "./import-report.js";
 import { useAnswer } from "../../api.js";
 import { quoted, size } from "../../shared/format.js";
 import { html } from "../../preact.js";
@@ -31,6 +32,7 @@ const subjectOf = (one) => ({
   weekdays: daysOf(one.days), time_zone: one.zone, holidays: one.holidays, cron: one.schedule,
   window_s: period(one.window_s), min_count: one.min_count, date_offset: one.date_offset || "",
   least_bytes: one.min_bytes || "", collect_s: period(one.collect_s), unchecked: !one.enabled, note: one.note,
+  offset_days: one.offset_days,
 });
 
 const addButtons = () =>
@@ -86,6 +88,7 @@ function Expectation({ query: { name = "?", state, before } }) {
       expected_names: one.expected_names !== one.names && one.expected_names,
       holidays: one.holidays.join(", "), window_s: period(one.window_s),
       least_bytes: one.min_bytes && size(one.min_bytes), date_offset: one.date_offset,
+      offset_days: one.business_days?.length && WORDS.businessDays(one.business_days),
       last_file: one.last_file && html`${text(one.last_file)}, ${when(one.last_arrival)}`,
       miss_counts: WORDS.missCounts(one), note: one.note,
     };
@@ -94,6 +97,7 @@ function Expectation({ query: { name = "?", state, before } }) {
     return html`
       ${pageActions(buttons([...actions, "expectRemove"], subjectOf(one), one.name))}
       ${problems(one)}
+      ${holidayWarnings(one)}
       ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}
       ${one.current_files.length > 0 && html`
         ${section(filesTitle)}
@@ -119,4 +123,5 @@ export const PAGES = {
 export const PROBLEMS = {
   "missed-files": ["bad", (name) => href(name ? "expectation" : "expectations", { name, state: "open" })],
   "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
+  "expiring-holidays": ["warn", oneOrAll("expectation", "expectations")],
 };

@@ -5,6 +5,7 @@ import { action, edit } from "../../shared/phrases.js";
 
 const EDIT = "Only the fields that you change are saved. The history of misses is kept.";
 const WHICH = "Give a folder, a sender, or both.";
+const PREVIEWED = { tried: "Nothing has been saved yet. Check which days would have no deadline." };
 const OF_COLLECTION = { hints: { file_names: "Example: *.csv. Default: any name." } };
 
 export const TEXTS = {
@@ -13,6 +14,7 @@ export const TEXTS = {
   problems: {
     "missed-files": ["Missed files", "Show missed files"],
     "broken-expectations": ["Expected files", "Show the expectation"],
+    "expiring-holidays": ["Holiday calendars", "Show the expectation"],
   },
   words: {
     mon: "Monday", tue: "Tuesday", wed: "Wednesday", thu: "Thursday", fri: "Friday", sat: "Saturday", sun: "Sunday",
@@ -21,6 +23,7 @@ export const TEXTS = {
     file_names: "File names", arrives_in: "In folder", sender: "From user", by_time: "Deadline", weekdays: "Days",
     time_zone: "Time zone", holidays: "Holidays", holiday_file: "Holiday calendar", cron: "Schedule",
     window_s: "Window", min_count: "Minimum number of files", least_bytes: "Minimum file size",
+    holiday_include: "Import only", holiday_exclude: "Do not import", offset_days: "Days in the offset",
     date_offset: "Date offset", collect_s: "Collect within", unchecked: "Disabled",
     expected: "Expected", due_when: "When", arrivals: "Progress", next_deadline: "Next deadline",
     expectation: "Expectation", deadline: "Deadline", what_happened: "What happened", last_file: "Last file",
@@ -35,19 +38,22 @@ export const TEXTS = {
     holidays: "Days without deadlines, one per line: 2027-12-24, 12-25 for every year, 12-24..12-31, easter+1 or "
       + "05-last-mon.",
     holiday_file: "An iCalendar file (.ics), or a list of dates. Its days are added to the holidays.",
+    holiday_include: "Texts, one per line, of which a calendar entry must contain one. Example: kind:Federal Holiday.",
+    holiday_exclude: "Texts, one per line. Calendar entries that contain one are left out.",
     cron: "Instead of a deadline and days. Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin.",
     window_s: "Only files within this time before a deadline count. Example: 6h. Default: since the previous deadline.",
     min_count: "Default: 1.",
     least_bytes: "Smaller files do not count. Example: 1KiB.",
     date_offset: "Days to add to the date in the file names. Enter -1 for the day before the deadline.",
+    offset_days: "Enter business, or days such as sun-thu. Both skip holidays. Default: all calendar days.",
     collect_s: "Example: 4h.",
   },
   actions: {
     expectAdd: action("Expect a file", `Reports a miss whenever the file has not arrived by a deadline. ${WHICH}`,
-      { submit: "Add" }),
+      { submit: "Add", ...PREVIEWED }),
     expectAddCollection: action("Expect a download", "Reports a miss for each new file that nobody except its uploader "
       + `has completely downloaded in time. ${WHICH}`, { submit: "Add", ...OF_COLLECTION }),
-    expectSet: edit(`${EDIT} A new schedule applies from now on.`),
+    expectSet: edit(`${EDIT} A new schedule applies from now on.`, PREVIEWED),
     expectSetCollection: edit(EDIT, OF_COLLECTION),
     expectRemove: action("Remove", "These files are no longer checked. To keep the history, disable the expectation "
       + "instead."),
@@ -56,7 +62,8 @@ export const TEXTS = {
     missDismissAll: action("Dismiss all", "Closes all open misses of the expectation. They stay in the history."),
   },
   expectations: {
-    all: "Expectations", misses: "Misses", nextDeadlines: "Next deadlines",
+    all: "Expectations", misses: "Misses", nextDeadlines: "Next deadlines", leftOut: "Left out",
+    businessDays: (days) => `${days.join(", ")}, except holidays`,
     arrivedFiles: "Files for the next deadline", waitingFiles: "Files waiting to be collected",
     none: ["No expected files", "Add an expectation to be alerted when a partner's file does not arrive."],
     noMisses: ["No misses", "A miss appears here, and triggers the rules on file-missed."],
