@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.outbound import network
 from raftmft.outbound.remote import s3
-from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, Remote, RemoteError
+from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, Remote, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import BucketPartner, on_minio
 from tests.support.repository.proxy import CUT, Answer, FaultyProxy, s3_error
@@ -54,6 +54,20 @@ def test_a_listing_that_repeats_itself_ends(remote: Remote, s3_proxy: FaultyProx
     for operation in (lambda: list(remote.entries(b"")), lambda: remote.stat(b"a")):
         with pytest.raises(RemoteError, match="does not end"):
             operation()
+
+
+def test_unusable_keys_are_left_out_and_a_listing_without_a_token_is_truncated(remote: Remote, s3_proxy: FaultyProxy
+                                                                               ) -> None:
+    prefixes = "".join(f"<CommonPrefixes><Prefix>outbox/{name}/</Prefix></CommonPrefixes>" for name in ("", ".."))
+    objects = "".join(f"<Contents><Key>outbox/{name}</Key><Size>1</Size></Contents>" for name in ("", ".", "a"))
+    s3_proxy.inject(Answer(200, f"<ListBucketResult><IsTruncated>true</IsTruncated>{prefixes}{objects}"
+                                "</ListBucketResult>".encode()))
+    entries: list[Entry] = []
+    with pytest.raises(Truncated, match="cannot continue"):
+        entries.extend(remote.entries(b""))
+    assert [(entry.name, entry.is_directory, bool(entry.left_out)) for entry in entries] == [
+        (b"/", True, True), (b"..", True, True), (b"/", False, True), (b".", False, True), (b"a", False, False)]
+    assert "begin with outbox// " in entries[0].left_out
 
 
 def test_a_cut_response_is_requested_again_and_a_wrong_one_is_refused(remote: Remote, s3_proxy: FaultyProxy) -> None:

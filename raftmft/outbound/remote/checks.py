@@ -6,7 +6,7 @@ import posixpath
 import time
 
 from raftmft.core.names import bytes_of, text_of
-from raftmft.outbound.remote.base import Changed, Entry, Exists, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import Changed, Entry, Exists, NotFound, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
@@ -14,6 +14,10 @@ MAX_ENTRIES = 500_000
 MAX_LISTING_BYTES = 64 << 20
 MAX_LISTING_S = 1800.0
 MAX_PATH_CHARACTERS = 120
+# The values of `Entry.left_out` that several clients use.
+LINK_TO_DIRECTORY = "it is a symbolic link to a directory"
+BROKEN_LINK = "it is a symbolic link whose target is missing, inaccessible or not a regular file"
+SPECIAL_FILE = "it is not a regular file"
 
 
 class ListingBounds:
@@ -30,7 +34,7 @@ class ListingBounds:
         self._entries = self._bytes = 0
 
     def count(self, entries: int, size_bytes: int) -> None:
-        """Adds what has been received. Raises RemoteError beyond a limit."""
+        """Adds what has been received. Raises Truncated beyond a limit."""
         self._entries += entries
         self._bytes += size_bytes
         if self._entries > MAX_ENTRIES or self._bytes > MAX_LISTING_BYTES:
@@ -39,8 +43,7 @@ class ListingBounds:
             limit = f"takes more than {MAX_LISTING_S / 60:.0f} minutes"
         else:
             return
-        raise RemoteError(Step.LIST, f"the listing of {shown(self._directory)} {limit}; ask the server's operator to "
-                                     "move old files out of it")
+        raise truncated(self._directory, f"it {limit}", "ask the server's operator to move old files out of it")
 
 
 def shown(path: bytes) -> str:
@@ -79,6 +82,11 @@ def require_unless_gone(path: bytes, found: Entry | None, expected: Entry) -> No
 def not_found(path: bytes) -> NotFound:
     """Returns the error for a missing file or directory."""
     return NotFound(f"{shown(path)} does not exist on the server; check the path")
+
+
+def truncated(directory: bytes, cause: str, advice: str) -> Truncated:
+    """Returns the error for a listing that is incomplete."""
+    return Truncated(f"the listing of {shown(directory)} is incomplete: {cause}; {advice}")
 
 
 def changed(path: bytes) -> Changed:

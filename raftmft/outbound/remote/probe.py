@@ -17,7 +17,7 @@ from itertools import islice
 
 from raftmft.child.link import Link
 from raftmft.outbound.remote import clients
-from raftmft.outbound.remote.base import FileError, RemoteError, Step
+from raftmft.outbound.remote.base import Entry, FileError, RemoteError, Step, Truncated
 from raftmft.outbound.remote.dialing import NO_FINGERPRINT
 from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
 from raftmft.text.display import clipped, counted
@@ -61,12 +61,28 @@ def probe(endpoint: Endpoint, *, max_probe_s: float = MAX_PROBE_S) -> dict[str, 
 
 
 def _try_steps(endpoint: Endpoint, passed: dict[Step, str]) -> None:
+    entries: list[Entry] = []
+    warning = ""
     with closing(clients.connect(endpoint, passed.__setitem__)) as remote:
         passed[Step.DIRECTORY] = remote.check_directory()
-        entries = list(islice(remote.entries(b""), MAX_COUNTED_ENTRIES + 1))
-    directories = sum(entry.is_directory for entry in entries)
-    counts = f"{counted(len(entries) - directories, 'file')} and {counted(directories, 'directory', 'directories')}"
-    passed[Step.LIST] = counts if len(entries) <= MAX_COUNTED_ENTRIES else f"more than {MAX_COUNTED_ENTRIES} entries"
+        try:
+            for entry in islice(remote.entries(b""), MAX_COUNTED_ENTRIES + 1):
+                entries.append(entry)
+        except Truncated as error:
+            if not entries:
+                raise
+            warning = f", but {error}"
+    passed[Step.LIST] = _summary(entries) + warning
+
+
+def _summary(entries: list[Entry]) -> str:
+    if len(entries) > MAX_COUNTED_ENTRIES:
+        return f"more than {MAX_COUNTED_ENTRIES} entries"
+    usable = [entry for entry in entries if not entry.left_out]
+    directories = sum(entry.is_directory for entry in usable)
+    counts = f"{counted(len(usable) - directories, 'file')} and {counted(directories, 'directory', 'directories')}"
+    others = len(entries) - len(usable)
+    return counts + (f", and {counted(others, 'entry', 'entries')} that jobs leave out" if others else "")
 
 
 def _fingerprint_of(endpoint: Endpoint) -> str:

@@ -15,7 +15,7 @@ from itertools import zip_longest
 from urllib.parse import quote
 
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Entry, FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import Entry, FileError, OnPassed, RemoteError, Step, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.s3_objects import IF_ABSENT, MAX_PARTS, Objects, if_match, is_condition_false
 from raftmft.outbound.s3 import responses
@@ -25,6 +25,8 @@ from raftmft.outbound.s3.service import SLOW_LIMITS
 MAX_COPY_BYTES = 5_000_000_000
 """S3 copies a larger object only in parts."""
 COPY_PART_BYTES = 1 << 30
+_NO_NAMES = (b"", b".", b"..")
+_NO_PATH = 'have nothing, "." or ".." in the place of a directory\'s name'
 _COPIED_HEADERS = ("content-type", "content-encoding", "content-disposition", "x-amz-meta-")
 
 
@@ -54,11 +56,17 @@ class S3Remote:
         self._objects.step = Step.LIST
         prefix = self._prefix(directory)
         bounds = checks.ListingBounds(_bytes_of(prefix or self._bucket))
-        for page in self._objects.pages(prefix):
-            found = [Entry(_bytes_of(each[len(prefix):].removesuffix("/")), True, 0, None) for each in page.prefixes]
-            found += [_entry_of(listed, prefix) for listed in page.objects if not listed.key.endswith("/")]
-            bounds.count(len(found), sum(len(entry.name) for entry in found))
-            yield from (entry for entry in found if entry.name not in (b"", b".", b".."))
+        seen: set[tuple[bytes, bool]] = set()  # a service that ignores the token repeats a page
+        try:
+            for page in self._objects.pages(prefix):
+                found = _entries_in(page, prefix)
+                yield from (entry for entry in found if (entry.name, entry.is_directory) not in seen)
+                seen.update((entry.name, entry.is_directory) for entry in found)
+                bounds.count(len(found), sum(len(entry.name) for entry in found))
+        except FileError as error:
+            if not seen or isinstance(error, Truncated):
+                raise
+            raise checks.truncated(_bytes_of(prefix or self._bucket), "a later page was refused", str(error)) from None
 
     def stat(self, path: bytes) -> Entry | None:
         """See Remote. A key sorts before all others that begin with it."""
@@ -161,6 +169,23 @@ class S3Remote:
 
 def _bytes_of(key: str) -> bytes:
     return key.encode(errors="surrogateescape")
+
+
+def _entries_in(page: responses.Page, prefix: str) -> list[Entry]:
+    """Services and proxies may normalize a path with "//", "." or "..", so a request for it could hit another key."""
+    entries = []
+    for below in page.prefixes:
+        name = _bytes_of(below[len(prefix):].removesuffix("/"))
+        reason = f"the keys that begin with {checks.shown(_bytes_of(below))} {_NO_PATH}" if name in _NO_NAMES else ""
+        entries.append(Entry(name or b"/", True, 0, None, left_out=reason))
+    for listed in page.objects:
+        entry = _entry_of(listed, prefix)
+        if entry.name not in _NO_NAMES and not entry.name.endswith(b"/"):
+            entries.append(entry)
+        elif listed.size or not listed.key.endswith("/"):  # otherwise it is the placeholder of a directory
+            reason = f"the key {checks.shown(_bytes_of(listed.key))} does not end with the name of a file"
+            entries.append(entry._replace(name=entry.name or b"/", left_out=reason))
+    return entries
 
 
 def _entry_of(listed: responses.Listed, prefix: str) -> Entry:

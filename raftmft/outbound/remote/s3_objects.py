@@ -89,11 +89,12 @@ class Objects:
         return RemoteError(Step.DIRECTORY if code == "NoSuchBucket" else self.step, text)
 
     def pages(self, prefix: str, **options: str) -> Iterator[responses.Page]:
-        """Yields the keys and further prefixes that begin with `prefix`. Any page may be empty."""
+        """Yields the keys and further prefixes that begin with `prefix`. Any page may be empty. Raises Truncated."""
+        incomplete = partial(checks.truncated, _path_of(prefix or self._endpoint.bucket))
         with self._errors():
             yield from self._service.pages("list it", prefix, partial(self.error_of, method="GET", key=""),
                                            needs_sizes=False, max_pages=MAX_PAGES, encoding_type="url", delimiter="/",
-                                           **options)
+                                           incomplete=incomplete, **options)
 
     def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes, None, None]:
         """Yields an object range by range, up to the length that the responses state. `size` is the listed one.

@@ -67,11 +67,15 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """One page of a listing. `token` requests the next page, and is empty on the last."""
+    """One page of a listing. `token` requests the next page, and is empty on the last.
+
+    A page that `is_truncated` and has no token cannot be continued.
+    """
 
     objects: list[Listed]
     prefixes: list[str]
     token: str
+    is_truncated: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,9 +110,8 @@ def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
     if is_truncated not in ("true", "false"):
         raise TransientError(_MALFORMED)
     token = root.findtext("{*}NextContinuationToken", "") if is_truncated == "true" else ""
-    if is_truncated == "true" and not token:
-        raise PermanentError("the service cannot continue a listing; use one that supports ListObjectsV2")
-    return Page(objects, [key_in(entry, "Prefix") for entry in root.iterfind("{*}CommonPrefixes")], token)
+    prefixes = [key_in(entry, "Prefix") for entry in root.iterfind("{*}CommonPrefixes")]
+    return Page(objects, prefixes, token, is_truncated == "true")
 
 
 def parts_of(body: bytes) -> tuple[list[Part], bool]:

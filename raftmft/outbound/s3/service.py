@@ -117,26 +117,37 @@ class Service:
         return self._retrier.run(action, attempt)
 
     def pages(self, action: str, prefix: str, refusal: Callable[[Response], Exception], *, needs_sizes: bool = True,
-              max_pages: int = MAX_PAGES, **options: str) -> Iterator[responses.Page]:
+              max_pages: int = MAX_PAGES, incomplete: Callable[[str, str], Exception] | None = None,
+              **options: str) -> Iterator[responses.Page]:
         """Yields the listing of the keys that begin with `prefix`. Raises `refusal(response)`, or as `request` does.
 
         Any page may be empty, such as one that covers only deleted versions. `options` are added to the query.
+        With `incomplete`, a page that cannot be continued is yielded before `incomplete(cause, advice)` is raised.
         """
         query = {"list-type": "2", "prefix": prefix} | {name.replace("_", "-"): options[name] for name in options}
         seen_tokens: set[int] = set()
+
+        def problem_of(page: responses.Page) -> tuple[str, str] | None:
+            if page.is_truncated and not page.token:
+                return "the service cannot continue a listing", "use one that supports ListObjectsV2"
+            if hash(page.token) in seen_tokens or (page.token and len(seen_tokens) >= max_pages):
+                return "the listing does not end", "check the service and any proxy in front of it"
+            return None
 
         def read(response: Response) -> responses.Page:
             if response.status != 200:
                 raise refusal(response)
             page = responses.page_of(response.body, needs_sizes=needs_sizes)
-            if hash(page.token) in seen_tokens or len(seen_tokens) >= max_pages:
-                raise PermanentError("the listing does not end; check the service and any proxy in front of it")
+            if not incomplete and (problem := problem_of(page)):
+                raise PermanentError("; ".join(problem))
             if not all(key.startswith(prefix) for key in [*page.prefixes, *(listed.key for listed in page.objects)]):
                 raise PermanentError(f"the service lists objects outside the prefix; check {self._advice.addressing}")
             return page
 
         while True:
             yield (page := self.request(action, "GET", "", read, query=query))
+            if incomplete and (problem := problem_of(page)):
+                raise incomplete(*problem)
             if not page.token:
                 return
             seen_tokens.add(hash(page.token))
