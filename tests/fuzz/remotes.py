@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from email.message import Message
 
-from raftmft.outbound.ftps import parsing
+from raftmft.outbound.ftps import formats, parsing
 from raftmft.outbound.network import PermanentError, TransientError
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import Bucket
@@ -24,8 +24,10 @@ def run_ftp(data: bytes) -> None:
     parsing.time_of(text)
     parsing.directory_in(text)
     assert not (parsing.says_missing(text) and parsing.says_denied(text))
+    parsing.says_truncated(parsing.without_path(data[:8], text), 0)
+    formats.long_listing_of(parsing.lines_of(data))
     for line in parsing.lines_of(data):
-        for listed in [parsing.facts_of(line), *(parsing.long_listing_of([line]) or ())]:
+        for listed in [parsing.facts_of(line), formats.name_of(line), *formats.long_listing_of([line])[0]]:
             assert listed is None or (listed.name in line and 0 <= (listed.size or 0) < 1 << 63)
 
 
@@ -34,7 +36,9 @@ def ftp_seeds() -> Sequence[bytes]:
             b'"/a ""b""" is the current directory', b"20240229235960.123", b"12345", b"No such file, or access denied",
             b"type=cdir;modify=20240101000000; .\r\nType=file;Size=12;Modify=20240101000000.5; a; b\r\n",
             b"total 8\n-rw-r--r--    1 0        0    7 Sep 09  2001 a\nlrwxrwxrwx 1 u g 3 2024-01-02 03:04 b -> a\n",
-            b"01-15-24  03:04PM       <DIR>          a\r\n01-15-2024  15:04                 1234 b\r\n"]
+            b"01-15-24  03:04PM       <DIR>          a\r\n01-15-2024  15:04                 1234 b\r\n",
+            b"V1 3390 2024/01/05 1 15 FB 80 800 PS A.B\n"
+            b"U 12 01/05/24 10:00:00 *FILE F\nU *MEM F.M\nA.B;1 2 5-JAN-2024 \n"]
 
 
 def run_s3(data: bytes) -> None:

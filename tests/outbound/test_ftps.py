@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 import threading
 from collections.abc import Iterator
@@ -11,10 +12,10 @@ from dataclasses import replace
 import pytest
 
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, Remote, RemoteError, Step
+from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, Remote, RemoteError, Step, Truncated
 from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import DirectoryPartner
-from tests.support.partners.scripted import MTIME, ScriptedServer, Session, server_context
+from tests.support.partners.scripted import HOST, MTIME, ScriptedServer, Session, server_context
 
 CONTENT = b"0123456789"
 A = Entry(b"a", False, len(CONTENT), MTIME)
@@ -51,12 +52,23 @@ def test_every_format_of_listings_gives_the_same_entries(server: ScriptedServer,
             list(remote.entries(b"missing/too"))
 
 
-def test_a_server_without_size_and_mdtm_is_usable(server: ScriptedServer) -> None:
-    server.style = "unix"
-    server.script = {"SIZE": "500 Unknown", "MDTM": "500 Unknown", "FEAT": "500 Unknown"}
+def test_pasv_is_used_from_the_moment_that_the_port_of_epsv_is_blocked(server: ScriptedServer, remote: Remote) -> None:
+    with socket.socket() as blocked:
+        blocked.bind((HOST, 0))
+        server.script["EPSV"] = f"229 Passive (|||{blocked.getsockname()[1]}|)"
+        server.script["PASV"] = lambda session, _: "227 Passive (127,0,0,1,{},{})".format(
+            *divmod(session.listener.getsockname()[1], 256))
+        with closing(remote.read(b"a", A)) as abandoned:  # which ends the control connection
+            next(abandoned)
+        assert read(remote) == CONTENT
+    assert server.commands.count("EPSV") == 1 and len(server.sessions) == 2
+
+
+def test_an_unusual_greeting_and_auth_ssl_are_accepted(server: ScriptedServer) -> None:
+    server.greeting = "\r\n220-Société\r\n2200 Main Street\r\n220 Ready\r\n"
+    server.script["AUTH"] = lambda session, name: session.do_AUTH(name) if name == "SSL" else "504 Unknown"
     with closing(connect(server.endpoint)) as remote:
-        [entry] = remote.entries(b"")
-        assert entry == A._replace(mtime=None) and b"".join(remote.read(b"a", entry)) == CONTENT
+        assert read(remote) == CONTENT
 
 
 def test_the_address_in_the_reply_to_pasv_is_ignored(server: ScriptedServer, remote: Remote) -> None:
@@ -129,7 +141,7 @@ def test_a_cut_listing_is_requested_again(server: ScriptedServer, remote: Remote
     server.sends_close_notify = False
     assert list(remote.entries(b"")) == [A]
     server.script["MLSD"] = lambda session, _: session.send(b"type=file;size=10; a\r\ntype=file;size=3; beginn")
-    with pytest.raises(RemoteError, match="cut off"):
+    with pytest.raises(Truncated, match="cut off"):
         list(remote.entries(b""))
 
 
@@ -164,7 +176,7 @@ def test_a_name_cannot_add_a_command(server: ScriptedServer, remote: Remote) -> 
     server.style = "dos"
     server.script["MLSD"] = lambda session, _: session.send(b"type=file; x\rDELE /a\r\ntype=file; y\nDELE a\r\n")
     entries = list(remote.entries(b""))
-    assert len(entries) == 2
+    assert ["line break" in entry.left_out for entry in entries] == [True, True]
     for entry in entries:
         with pytest.raises(FileError, match="line break"):
             remote.delete(entry.name, entry)
@@ -183,7 +195,7 @@ def test_nothing_is_sent_without_tls(server: ScriptedServer) -> None:
     server.script = {"AUTH": "502 Not implemented"}
     with pytest.raises(RemoteError, match="does not offer TLS"):
         connect(server.endpoint)
-    assert server.commands == ["AUTH TLS"]
+    assert server.commands == ["AUTH TLS", "AUTH SSL"]
     server.script = {"PROT": "536 Not supported"}
     with pytest.raises(RemoteError, match="does not encrypt data"):
         connect(server.endpoint)
@@ -215,4 +227,4 @@ def test_an_endless_or_dripping_listing_is_cut_off(server: ScriptedServer, remot
         remote._control._endpoint = replace(server.endpoint, stall_limit_s=0.3)  # only for data connections
     with pytest.raises(RemoteError, match=cause) as failure:
         list(remote.entries(b""))
-    assert failure.value.step == Step.LIST
+    assert failure.value.step == Step.LIST if pause_s else isinstance(failure.value, Truncated)

@@ -162,6 +162,13 @@ def test_a_file_that_the_server_has_truncated_does_not_get_its_name(server: Scri
     assert TARGET not in server.files
 
 
+def test_a_server_that_reports_no_sizes_gets_the_file(server: ScriptedServer) -> None:
+    server.style = "other"
+    server.script = dict.fromkeys(("SIZE", "MDTM"), "502 Not implemented")
+    Event(server.endpoint, b"content").push()
+    assert server.files == {TARGET: b"content"}
+
+
 def test_a_drop_box_gets_advice(server: ScriptedServer) -> None:
     server.script = dict.fromkeys(("MLST", "RNFR"), "550 Permission denied")
     event = Event(server.endpoint)

@@ -1,7 +1,8 @@
-"""Parses the replies and listings of an FTP server (RFC 959, 2428 and 3659). Nothing in them is trusted."""
+"""Parses the replies and the MLSD listings of an FTP server (RFC 959, 2428 and 3659). Nothing in them is trusted."""
 
 from __future__ import annotations
 
+import posixpath
 import re
 from datetime import UTC, datetime
 from enum import Enum, auto
@@ -11,25 +12,36 @@ _EXTENDED_PORT = re.compile(r"\(([!-~])\1\1([0-9]{1,5})\1\)")
 _PORT = re.compile(r"(?:[0-9]{1,3}, ?){4}([0-9]{1,3}), ?([0-9]{1,3})")
 _QUOTED = re.compile(r'"((?:[^"]|"")*)"')
 _TIME = re.compile(r"([0-9]{4})" + r"([0-9]{2})" * 5 + r"(?:\.[0-9]+)?")
-_SIZE = re.compile(r"[0-9]{1,18}")
-# The size and the date end the columns, whose number varies. Exactly one space precedes the name.
-_UNIX_MODE = re.compile(rb"[-dlbcps][-rwxsStTlL]{9}")
-_UNIX_DATE = re.compile(rb" [0-9]{1,18} +(?:[A-Za-z]{3} +[0-9]{1,2} +(?:[0-9]{1,2}:[0-9]{2}|[0-9]{4})"
-                        rb"|[0-9]{4}-[0-9]{2}-[0-9]{2} [0-9]{2}:[0-9]{2}) ")
-_DOS_COLUMNS = re.compile(rb"[0-9]{2}-[0-9]{2}-[0-9]{2,4} +[0-9]{2}:[0-9]{2}(?:[AP]M)? +"
-                          rb"(?:<(DIR|JUNCTION|SYMLINKD?)> +|([0-9]{1,18}) )")
-_TOTAL = re.compile(rb"total [0-9]+")
+_UNQUOTED = re.compile(r"/\S*")
+_SIZE = re.compile(r"([0-9]{1,18})(?: bytes)?", re.IGNORECASE)
 _MISSING = re.compile(r"no such|not found|no files|n[o']t exist|cannot find|can't find", re.IGNORECASE)
 _DENIED = re.compile(r"denied|permission|not permitted|not allowed|forbidden|no access", re.IGNORECASE)
+_EMPTY = re.compile(r"no (?:data ?sets|members|entries|objects|matching)|is empty|empty dir", re.IGNORECASE)
+_UNREADABLE = re.compile(r"failed to open directory|we were unable to read")  # vsftpd and Pure-FTPd, with the code 226
+# Pure-FTPd is translated when it is compiled, into encodings that depend on the language.
+_TRUNCATED_IN_OTHER_SCRIPTS = (("обрезан", "koi8-r"), ("截短", "gbk"), ("截短", "big5"), ("결과 표시", "euc-kr"))
+_TRUNCATED = re.compile("|".join([
+    r"tr[ou]n[ckq]|too many (?:files|entries)|incomplete|partial list",
+    r"beschr.{1,2}nkt|afrundet|afgekort|avkortet|zkr.{1,2}cen|skrateny|csonk|obci.{1,2}te|shkurtuar|saltmas|t'en file",
+    *(re.escape(word.encode(encoding).decode("latin-1")) for word, legacy in _TRUNCATED_IN_OTHER_SCRIPTS
+      for encoding in (legacy, "utf-8"))]), re.IGNORECASE)
+_COUNT = re.compile(r"\b([0-9]{1,18}) (?:matches total|(?:files|entries|items) (?:total|listed))", re.IGNORECASE)
+_LINK_TYPES = ("os.unix=slink", "os.unix=symlink", "link")
 
 
 class Kind(Enum):
-    """What a name in a listing is. OTHER is a symbolic link, a special file, or the directory or its parent."""
+    """What a line of a listing is. SELF is the directory or its parent, and UNKNOWN a name without a type."""
 
     FILE = auto()
     DIRECTORY = auto()
-    OTHER = auto()
+    LINK = auto()
+    SPECIAL = auto()
+    SELF = auto()
     UNKNOWN = auto()
+    NOT_UNDERSTOOD = auto()
+
+
+_KINDS = {"file": Kind.FILE, "dir": Kind.DIRECTORY, "cdir": Kind.SELF, "pdir": Kind.SELF, "": Kind.UNKNOWN}
 
 
 class Listed(NamedTuple):
@@ -51,13 +63,14 @@ def passive_port(text: str, *, is_extended: bool) -> int | None:
 
 def directory_in(text: str) -> str:
     """Returns the path in the reply to PWD, or ""."""
-    match = _QUOTED.search(text)
-    return match[1].replace('""', '"') if match else ""
+    if match := _QUOTED.search(text):
+        return match[1].replace('""', '"')
+    return match[0] if (match := _UNQUOTED.fullmatch(text.strip())) else ""
 
 
 def size_of(text: str) -> int | None:
     """Parses the reply to SIZE, or a size fact."""
-    return int(text) if _SIZE.fullmatch(text := text.strip()) else None
+    return int(match[1]) if (match := _SIZE.fullmatch(text.strip())) else None
 
 
 def time_of(text: str) -> int | None:
@@ -81,9 +94,33 @@ def says_denied(text: str) -> bool:
     return bool(_DENIED.search(text)) and not _MISSING.search(text)
 
 
+def says_empty(text: str) -> bool:
+    """Whether the refusal of a listing means that the directory is empty, as for ProFTPD and z/OS."""
+    return bool(_MISSING.search(text) or _EMPTY.search(text)) and not _DENIED.search(text)
+
+
+def says_unreadable(text: str) -> bool:
+    """Whether the reply after an empty listing means that the directory could not be read, in spite of its code."""
+    return bool(_UNREADABLE.search(text))
+
+
+def says_truncated(text: str, line_count: int) -> bool:
+    """Whether the reply after a listing says that it is incomplete, or counts more entries than have arrived."""
+    text = _QUOTED.sub("", text)
+    return bool(_TRUNCATED.search(text)) or any(int(count) > line_count for count in _COUNT.findall(text))
+
+
+def without_path(path: bytes, text: str) -> str:
+    """Returns the text of a reply without the path that it repeats, whose words must not be taken for the reason."""
+    whole, name = path.decode("latin-1"), posixpath.basename(path).decode("latin-1")
+    text = re.sub(rf"(?<!\w){re.escape(whole)}(?!\w)", "", text, count=1)
+    return text.removeprefix(f"{name}:").removesuffix(f": {name}")
+
+
 def lines_of(listing: bytes) -> list[bytes]:
-    """Returns the lines that are not empty. Some servers end them with LF only."""
-    lines = listing.split(b"\r\n" if listing.endswith(b"\r\n") else b"\n")
+    """Returns the lines that are not empty. Some servers end them with LF only, or do not end the last one."""
+    has_crlf = listing[:listing.rfind(b"\n") + 1].endswith(b"\r\n")
+    lines = listing.split(b"\r\n") if has_crlf else [line.removesuffix(b"\r") for line in listing.split(b"\n")]
     return [line for line in lines if line]
 
 
@@ -96,22 +133,6 @@ def facts_of(line: bytes) -> Listed | None:
         return None
     pairs = (fact.partition("=") for fact in text.decode("latin-1").lower().split(";"))
     facts = {key: value for key, _, value in pairs}
-    kind = {"file": Kind.FILE, "dir": Kind.DIRECTORY, "": Kind.UNKNOWN}.get(facts.get("type", ""), Kind.OTHER)
+    type_name = facts.get("type", "")
+    kind = Kind.LINK if type_name.startswith(_LINK_TYPES) else _KINDS.get(type_name, Kind.SPECIAL)
     return Listed(name, kind, size_of(facts.get("size", "")), time_of(facts.get("modify", "")))
-
-
-def long_listing_of(lines: list[bytes]) -> list[Listed] | None:
-    """Parses the output of LIST in the format of Unix or of IIS. Returns None if any line has another format."""
-    found = []
-    for line in lines:
-        if _UNIX_MODE.match(line) and (date := _UNIX_DATE.search(line)):
-            kind = {b"-": Kind.FILE, b"d": Kind.DIRECTORY}.get(line[:1], Kind.OTHER)
-            name = line[date.end():]
-            found.append(Listed(name.partition(b" -> ")[0] if line.startswith(b"l") else name, kind,
-                                int(date[0].split()[0])))
-        elif columns := _DOS_COLUMNS.match(line):
-            kind = Kind.FILE if columns[2] else Kind.DIRECTORY if columns[1] == b"DIR" else Kind.OTHER
-            found.append(Listed(line[columns.end():], kind, int(columns[2] or 0)))
-        elif not _TOTAL.fullmatch(line):
-            return None
-    return found

@@ -7,7 +7,7 @@ again.
 
 FTP writes sequentially, so what an earlier attempt left is the beginning of what it sent. It is read back and compared
 before REST continues it. Where that is refused or too slow, the saved progress says which content was sent. FTP does
-not acknowledge bytes, so the size of the file is checked after every upload.
+not acknowledge bytes, so the size of the file is checked after every upload, unless the server reports none.
 
 FTP has no exclusive creation, and RNTO replaces a file on most servers. The target is therefore checked just before.
 Where RNTO does not replace a file, as in IIS, the old file has a backup name until the new one is in its place.
@@ -201,9 +201,9 @@ class FtpsDelivery:
                     data.send(piece)
                 if path == self._target:
                     await journal.save(sent(Stage.CLOSING))
-            if (stored := self._look_up(path).entry) and stored.size != source.position:
+            if (stored := self._remote.size_of(path)) not in (None, source.position):
                 raise (CannotResume if offset else FileError)(
-                    f"the server has {stored.size} of the {source.position} bytes of {shown(path)}; check the network "
+                    f"the server has {stored} of the {source.position} bytes of {shown(path)}; check the network "
                     "and the server's log")
         except FileError:
             if journal.progress.stage == Stage.CLOSING and not self._was_closed:

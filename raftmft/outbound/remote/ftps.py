@@ -1,7 +1,8 @@
 """The client of a partner's FTPS server.
 
 Commands name files by absolute paths, so that no name is taken for an option or a home directory. A listing is
-requested after CWD, because servers expand wildcards in the argument of LIST.
+requested after CWD, because servers expand wildcards in the argument of LIST. On z/OS, IBM i and OpenVMS, the login
+directory has no such path. There, the client enters one directory after another, and then sends the bare name.
 
 The code 550 can mean "does not exist" or "not permitted". Where its text does not say which, the parent directory is
 checked.
@@ -22,12 +23,17 @@ from raftmft.outbound.ftps.parsing import Kind, Listed
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
-from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, Refused, Reply, can_send
+from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, Dialect, Refused, Reply, can_send
+from raftmft.outbound.remote.ftps_listing import Lister, Listing
 
 ENTRIES_PER_BATCH = 32
 _BUSY = 450
-_VSFTPD_NO_FILE = "Could not get file size."
-_VSFTPD_NOT_LISTED = "failed to open directory"
+_NO_FILE = ("Could not get file size.", "Can't check for file existence")
+"""How vsftpd and Pure-FTPd answer for a missing name."""
+_ZOS_PREFIX = "working directory name prefix"
+"""z/OS accepts CWD to any name, which it takes for the beginning of the names of data sets."""
+_LEFT_OUT = {Kind.SPECIAL: checks.SPECIAL_FILE,
+             Kind.NOT_UNDERSTOOD: "this line of the server's listing has an unknown format"}
 
 
 class FtpsRemote:
@@ -36,27 +42,36 @@ class FtpsRemote:
     def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
         self._endpoint = endpoint
         self._trust = dialing.Trust(endpoint)
-        self._control = Control(endpoint, self._trust, on_passed)
-        self._has_mlsd = bool({"MLST", "MLSD"} & self._control.features)
-        self._has_mlst = "MLST" in self._control.features
-        self._omits_close_notify = False
+        self._dialect = Dialect()
+        self._control = Control(endpoint, self._trust, on_passed, self._dialect)
+        self._dialect.has_mlsd = bool({"MLST", "MLSD"} & self._control.features)
+        self._dialect.has_mlst = "MLST" in self._control.features
+        self._working_directory: bytes | None = b""
+        """Relative to the login directory, or None if it is not known in that form."""
+        self._visible_directories: set[bytes] = set()
+        """Those whose listing has shown entries. A drop box lists none, whatever it contains."""
         home = self._control.home
         self._directory = checks.joined(home if home.startswith(b"/") else b"", checks.directory_of(endpoint))
 
     def check_directory(self) -> str:
         """See Remote."""
         self._begin(Step.DIRECTORY)
-        with self._inside(self._directory):
-            return checks.shown(self._directory)
+        self._enter(self._directory)
+        return checks.shown(self._directory)
 
     def entries(self, directory: bytes) -> Iterator[Entry]:
         """See Remote."""
         path = self._begin(Step.LIST, directory)
         bounds = checks.ListingBounds(path)
-        listing = [listed for listed in self._list(path, bounds) if listed.kind != Kind.OTHER]
-        for start in range(0, len(listing), ENTRIES_PER_BATCH):
-            bounds.count(0, 0)
-            yield from self._completed(path, listing[start:start + ENTRIES_PER_BATCH])
+        listing = self._list(path, bounds)
+        bounds.restart_counting()
+        for start in range(0, len(listing.entries), ENTRIES_PER_BATCH):
+            if start:
+                bounds.count(0, 0)
+            self._begin(Step.LIST)
+            yield from self._completed(path, listing.entries[start:start + ENTRIES_PER_BATCH])
+        if listing.truncated:
+            raise listing.truncated
 
     def stat(self, path: bytes) -> Entry | None:
         """See Remote."""
@@ -69,13 +84,13 @@ class FtpsRemote:
         position = offset
         is_too_long = False
         try:
-            data = self._control.open_data("RETR", whole, offset)
+            data = self._open_data("RETR", whole, offset)
         except Refused as refused:
             checks.require(whole, self._look_up(whole), expected)
             error = self._refusal("read", whole, refused.reply)
             raise (CannotResume(str(error)) if offset and refused.reply.code != _BUSY else error) from None
         if data:
-            with self._transferring(data):
+            with self._control.transferring(data):
                 while piece := data.receive():
                     position += len(piece)
                     if is_too_long := offset > 0 and position > expected.size:  # REST may have been ignored
@@ -94,7 +109,7 @@ class FtpsRemote:
             is_complete = position == expected.size > 0
         else:
             is_complete = reply.is_ok and (position == expected.size or data.has_close_notify
-                                           or self._omits_close_notify)
+                                           or self._dialect.omits_close_notify)
         if is_complete:
             return checks.require_unless_gone(whole, found, expected)
         checks.require(whole, found, expected)
@@ -127,17 +142,26 @@ class FtpsRemote:
         """Returns the path that is sent to the server."""
         return checks.joined(self._directory, path)
 
+    def size_of(self, path: bytes) -> int | None:
+        """Returns the size of a file, or None if the server does not report one."""
+        path = self._begin(Step.TRANSFER, path)
+        with suppress(FileError):
+            if (listed := self._find(path)) and listed.kind != Kind.LINK:
+                return listed.size
+        return None
+
     def remove(self, path: bytes) -> None:
         """Deletes a file without comparing it. Raises FileError."""
         path = self._begin(Step.TRANSFER, path)
-        if not (reply := self._control.ask("DELE", path)).is_ok:
+        if not (reply := self._ask("DELE", path)).is_ok:
             raise self._refusal("delete", path, reply) if self._look_up(path) else checks.not_found(path)
 
     def rename(self, path: bytes, target: bytes) -> None:
         """Renames a file. Whether that replaces `target` depends on the server. Raises FileError."""
         old, new = self._begin(Step.TRANSFER, path), self.path_of(target)
-        if (reply := self._control.ask("RNFR", old)).code == 350:
-            reply = self._control.ask("RNTO", new)
+        old_name, new_name = self._names_of(old, new)
+        if (reply := self._control.ask("RNFR", old_name)).code == 350:
+            reply = self._control.ask("RNTO", new_name)
         if not reply.is_ok:
             raise self._refusal("rename", old, reply)
 
@@ -145,11 +169,11 @@ class FtpsRemote:
         """Tries to create a directory and its parents. A drop box may refuse that and still take files."""
         path = self._begin(Step.TRANSFER, path)
         missing = []
-        while path.strip(b"/") and not self._is_directory(path):
+        while path.strip(b"/") and not self._change_to(path).is_ok:
             missing.append(path)
             path = posixpath.dirname(path)
         for directory in reversed(missing):
-            self._control.ask("MKD", directory)
+            self._ask("MKD", directory)
 
     @contextmanager
     def storing(self, path: bytes, offset: int = 0) -> Iterator[DataConnection]:
@@ -159,13 +183,13 @@ class FtpsRemote:
         """
         path = self._begin(Step.TRANSFER, path)
         try:
-            data = self._control.open_data("STOR", path, offset)
+            data = self._open_data("STOR", path, offset)
         except Refused as refused:
             error = self._refusal("store", path, refused.reply)
             raise (CannotResume(str(error)) if offset else error) from None
         if data is None:
             raise self._control.failure("the server closed the data connection; check the server's log")
-        with self._transferring(data):
+        with self._control.transferring(data):
             try:
                 yield data
             except ConnectionError:  # the server may have a reason, such as a full disk
@@ -180,23 +204,10 @@ class FtpsRemote:
     def _begin(self, step: Step, path: bytes = b"") -> bytes:
         """Makes sure that there is a control connection, and returns the whole path."""
         if not self._control.is_alive():
-            self._control = Control(self._endpoint, self._trust, lambda step, detail: None)
+            self._control = Control(self._endpoint, self._trust, lambda step, detail: None, self._dialect)
+            self._working_directory = b""
         self._control.step = step
         return self.path_of(path)
-
-    @contextmanager
-    def _transferring(self, data: DataConnection) -> Iterator[None]:
-        """Abandons the transfer after an exception. The caller finishes it otherwise."""
-        try:
-            yield
-        except OSError as error:
-            raise self._control.lost(error, "data connection") from None
-        except BaseException:
-            self._control.close()
-            raise
-        finally:
-            if self._control.is_closed:
-                data.close()
 
     def _refusal(self, verb: str, path: bytes, reply: Reply) -> FileError:
         is_full = reply.code in (452, 552)
@@ -204,34 +215,58 @@ class FtpsRemote:
         return FileError(f"the server refuses to {verb} {checks.shown(path)} ({self._control.shown(reply)}); {advice}")
 
     def _change_to(self, path: bytes) -> Reply:
-        return self._control.ask("CWD", path) if path else Reply(250, "")
+        """Returns the reply to the last CWD."""
+        reply = Reply(250, "")
+        if path.startswith(b"/"):
+            self._working_directory = None
+            return self._control.ask("CWD", path)
+        if path != self._working_directory:
+            self._return_home()
+            for name in filter(None, path.split(b"/")):
+                if not (reply := self._control.ask("CWD", name)).is_ok:
+                    return reply
+                self._working_directory = None
+            self._working_directory = path
+        return reply
 
     def _return_home(self) -> None:
-        """Servers whose paths do not begin with a slash, such as those of mainframes, get relative paths."""
         control = self._control
-        if not control.is_closed and not self._directory.startswith(b"/"):
-            if not control.home or not control.ask("CWD", control.home).is_ok:
-                self._control.close()
-                self._begin(control.step)
+        if self._working_directory != b"" and not (control.home and control.ask("CWD", control.home).is_ok):
+            control.close()
+            self._begin(control.step)
+        self._working_directory = b""
+
+    def _names_of(self, *paths: bytes) -> list[bytes]:
+        """Returns the arguments that name these files. It may change the directory, and replace the connection."""
+        if all(path.startswith(b"/") for path in paths):
+            return list(paths)
+        directories = {posixpath.dirname(path) for path in paths}
+        if len(directories) == 1 and self._change_to(directories.pop()).is_ok:
+            return [posixpath.basename(path) for path in paths]
+        self._return_home()
+        return list(paths)
+
+    def _ask(self, verb: str, path: bytes) -> Reply:
+        [name] = self._names_of(path)
+        return self._control.ask(verb, name)
+
+    def _open_data(self, verb: str, path: bytes, offset: int) -> DataConnection | None:
+        [name] = self._names_of(path)
+        return self._control.open_data(verb, name, offset)
 
     def _is_directory(self, path: bytes) -> bool:
-        if (is_directory := self._change_to(path).is_ok) and path:
-            self._return_home()
-        return is_directory
+        if _ZOS_PREFIX in (reply := self._change_to(path)).text:
+            self._working_directory = None
+            return False
+        return reply.is_ok
 
-    @contextmanager
-    def _inside(self, path: bytes) -> Iterator[None]:
+    def _enter(self, path: bytes) -> None:
         if not (reply := self._change_to(path)).is_ok:
             raise checks.not_found(path) if self._is_missing(path, reply) else self._refusal("open", path, reply)
-        try:
-            yield
-        finally:
-            if path:
-                self._return_home()
 
     def _is_missing(self, path: bytes, reply: Reply) -> bool:
         """Whether a refusal means that the name does not exist. Returns False if that cannot be established."""
-        text = _without(path, reply)
+        text = _reason_in(reply, path)
         if parsing.says_missing(text) or parsing.says_denied(text) or reply.is_temporary:
             return parsing.says_missing(text)
         with suppress(FileError):
@@ -239,129 +274,125 @@ class FtpsRemote:
         return False
 
     def _in_parent(self, path: bytes) -> Listed | None:
-        """Finds a name in the listing of its directory. Raises FileError if that cannot be listed."""
+        """Finds a name in the listing of its directory. Raises FileError if that cannot be listed completely."""
         parent, name = posixpath.split(path)
         if not name:
             return Listed(name, Kind.DIRECTORY)
-        with suppress(NotFound):
-            return next((each for each in self._list(parent, checks.ListingBounds(parent)) if each.name == name), None)
+        try:
+            listing = self._list(parent, checks.ListingBounds(parent))
+        except NotFound:
+            return None
+        self._begin(self._control.step)
+        if found := next((each for each in listing.entries if each.name == name), None):
+            return found
+        if listing.truncated:
+            raise FileError(f"the server does not show whether {checks.shown(path)} exists, because "
+                            f"{listing.truncated}")
+        if any(each.kind == Kind.NOT_UNDERSTOOD and name in each.name for each in listing.entries):
+            return Listed(name, Kind.NOT_UNDERSTOOD)
         return None
 
     def _look_up(self, path: bytes) -> Entry | None:
-        parent, name = posixpath.split(path)
-        reply = self._control.ask("MLST" if self._has_mlst else "SIZE", path)
-        if self._has_mlst and reply.code in UNKNOWN_COMMAND:
-            self._has_mlst = False
-            return self._look_up(path)
-        listed = None
-        if reply.is_ok and self._has_mlst:
-            lines = reply.text.encode("latin-1").split(b"\n")[1:2]
-            listed = parsing.facts_of(b"".join(lines).removeprefix(b"250-").removeprefix(b" "))
-        elif reply.is_ok and (size := parsing.size_of(reply.text)) is not None:
-            if (time_reply := self._control.ask("MDTM", path)).is_temporary:  # it must not change the file's identity
-                raise self._refusal("check", path, time_reply)
-            return Entry(name, False, size, _time_in(time_reply))
-        elif parsing.says_missing(_without(path, reply)):
+        if (listed := self._find(path)) is None:
             return None
-        elif not reply.is_ok and (parsing.says_denied(_without(path, reply)) or reply.is_temporary):
+        parent, name = posixpath.split(path)
+        if not self._dialect.has_mlst and listed.kind == Kind.FILE and listed.size is not None and listed.mtime is None:
+            reply = self._ask("MDTM", path)
+            if reply.is_temporary:  # it must not change the file's identity
+                raise self._refusal("check", path, reply)
+            if reply.is_ok or not self._dialect.has_mlsd:
+                return Entry(name, False, listed.size, _time_in(reply))
+            listed = self._in_parent(path) or listed  # only MLSD has the time
+        return next(self._completed(parent, [listed._replace(name=name)]))
+
+    def _find(self, path: bytes) -> Listed | None:
+        """Returns what MLST, SIZE or the listing shows of a name. Returns None only if it is known to be missing."""
+        parent, name = posixpath.split(path)
+        has_mlst = self._dialect.has_mlst
+        reply = self._ask("MLST" if has_mlst else "SIZE", path)
+        if has_mlst and reply.code in UNKNOWN_COMMAND:
+            self._dialect.has_mlst = False
+            return self._find(path)
+        reason = _reason_in(reply, path)
+        if reply.is_ok and has_mlst:
+            lines = reply.text.encode("latin-1").split(b"\n")[1:2]
+            if listed := parsing.facts_of(b"".join(lines).removeprefix(b"250-").removeprefix(b" ")):
+                return Listed(name, Kind.DIRECTORY) if listed.kind == Kind.SELF else listed
+        elif reply.is_ok and (size := parsing.size_of(reply.text)) is not None:
+            return Listed(name, Kind.FILE, size)
+        elif parsing.says_missing(reason):
+            return None
+        elif reply.is_temporary:
             raise self._refusal("check", path, reply)
         elif self._is_directory(path):
-            return Entry(name, True, 0, None)
-        elif reply.text == _VSFTPD_NO_FILE and self._is_directory(parent):  # saves a listing for each missing name
+            return Listed(name, Kind.DIRECTORY)
+        elif reply.text in _NO_FILE and self._is_directory(parent):  # saves a listing for each missing name
             return None
-        listed = listed or self._in_parent(path)
-        if listed is None or listed.kind == Kind.OTHER:
-            return None
-        return next(self._completed(parent, [listed._replace(name=name)]), None)
+        if reply.is_ok or not parsing.says_denied(reason):
+            return self._in_parent(path)
+        with suppress(FileError):  # the server may deny this command for every file
+            if (listed := self._in_parent(path)) or parent in self._visible_directories:
+                return listed
+        raise self._refusal("check", path, reply)
 
     def _completed(self, directory: bytes, batch: list[Listed]) -> Iterator[Entry]:
         """Asks for what the listing does not show, or shows differently from `stat`."""
         paths = {listed: posixpath.join(directory, listed.name) for listed in batch}
-        lacking = [listed for listed in batch if listed.kind != Kind.DIRECTORY and can_send(paths[listed])
-                   and b"/" not in listed.name and (listed.size is None or listed.mtime is None)]
-        replies = self._control.ask_all([(verb, paths[listed]) for listed in lacking for verb in ("SIZE", "MDTM")])
-        answers = {listed: (replies[2 * index], replies[2 * index + 1]) for index, listed in enumerate(lacking)}
+        lacking = [listed for listed in batch if _lacks_facts(listed) and can_send(paths[listed])]
+        names = self._names_of(*(paths[listed] for listed in lacking))
+        replies = self._control.ask_all([(verb, name) for name in names for verb in ("SIZE", "MDTM")])
+        answers = {listed: replies[2 * index:2 * index + 2] for index, listed in enumerate(lacking)}
         for listed in batch:
-            size, mtime = listed.size, listed.mtime
             if listed in answers:
-                size_reply, time_reply = answers[listed]
-                if size_reply.is_ok:
-                    size = parsing.size_of(size_reply.text)
-                mtime = _time_in(time_reply) if mtime is None else mtime
-            is_unclear = listed.kind == Kind.UNKNOWN and size is None and listed in answers
-            if listed.kind == Kind.DIRECTORY or (is_unclear and self._is_directory(paths[listed])):
+                yield self._entry_of(paths[listed], listed, *answers[listed])
+            elif listed.kind == Kind.DIRECTORY:
                 yield Entry(listed.name, True, 0, None)
             else:
-                yield Entry(listed.name, False, size or 0, mtime)
+                unusable = "" if can_send(paths[listed]) else "FTP cannot address a name that long or with a line break"
+                yield Entry(listed.name, False, listed.size or 0, listed.mtime,
+                            left_out=_LEFT_OUT.get(listed.kind, unusable))
 
-    def _list(self, path: bytes, bounds: checks.ListingBounds) -> list[Listed]:
-        with self._inside(path):
-            try:
-                listing = self._list_here(bounds)
-            except Refused as refused:
-                raise self._refusal("list", path, refused.reply) from None
-        return [listed for listed in listing if listed.name not in (b"", b".", b"..")]
+    def _entry_of(self, path: bytes, listed: Listed, size_reply: Reply, time_reply: Reply) -> Entry:
+        """SIZE and MDTM follow a link, whereas a listing describes the link itself."""
+        name = listed.name
+        size = parsing.size_of(size_reply.text) if size_reply.is_ok else None
+        if listed.kind == Kind.LINK:
+            if self._is_directory(path):
+                return Entry(name, True, 0, None, left_out=checks.LINK_TO_DIRECTORY)
+            if size is None and size_reply.code not in UNKNOWN_COMMAND:
+                return Entry(name, False, 0, None, left_out=checks.BROKEN_LINK)
+            return Entry(name, False, size or 0, _time_in(time_reply))
+        size = listed.size if size is None else size
+        if listed.kind == Kind.UNKNOWN and size is None and self._is_directory(path):
+            return Entry(name, True, 0, None)
+        return Entry(name, False, size or 0, _time_in(time_reply) if listed.mtime is None else listed.mtime)
 
-    def _list_here(self, bounds: checks.ListingBounds) -> list[Listed]:
-        if self._has_mlsd:
-            try:
-                listing = [parsing.facts_of(line) for line in self._lines("MLSD", b"", bounds)]
-                if None not in listing:
-                    return [listed for listed in listing if listed]
-            except Refused as refused:
-                if refused.reply.code not in UNKNOWN_COMMAND:
-                    raise
-            self._has_mlsd = self._has_mlst = False
-        lines: list[bytes] = []
-        with suppress(Refused):  # Without -a, names that begin with a dot are hidden. Some servers take it for a name.
-            lines = self._lines("LIST", b"-a", bounds)
-        long_listing = parsing.long_listing_of(lines or self._lines("LIST", b"", bounds))
-        if long_listing is not None:
-            return long_listing
-        return [Listed(name.removeprefix(b"./"), Kind.UNKNOWN) for name in self._lines("NLST", b"", bounds)]
+    def _list(self, path: bytes, bounds: checks.ListingBounds) -> Listing:
+        def control() -> Control:
+            if self._control.is_closed:  # a listing beyond our limits was abandoned
+                self._begin(self._control.step)
+                self._enter(path)
+            return self._control
 
-    def _lines(self, verb: str, argument: bytes, bounds: checks.ListingBounds) -> list[bytes]:
-        """Returns a listing. One that lacks close_notify is requested again, unless this server never sends that."""
-        listing, is_clean = self._receive_listing(verb, argument, bounds)
-        if not is_clean and not self._omits_close_notify:
-            second, is_clean = self._receive_listing(verb, argument, bounds)
-            self._omits_close_notify = not is_clean and second == listing
-            listing = second if is_clean else max(listing, second, key=len)
-        if not is_clean and listing and not listing.endswith(b"\n"):
-            raise self._control.failure("the listing was cut off; check the network and the server's log")
-        return parsing.lines_of(listing)
-
-    def _receive_listing(self, verb: str, argument: bytes, bounds: checks.ListingBounds) -> tuple[bytes, bool]:
+        self._enter(path)
         try:
-            data = self._control.open_data(verb, argument)
+            listing = Lister(control, path, bounds).listing()
         except Refused as refused:
-            if parsing.says_missing(refused.reply.text):  # how ProFTPD and others report an empty directory
-                return b"", True
-            raise
-        if data is None:
-            return b"", True
-        bounds.restart_counting()
-        listing = bytearray()
-        with self._transferring(data):
-            while piece := data.receive():
-                bounds.count(piece.count(b"\n"), len(piece))
-                listing += piece
-        data.finish(is_upload=False)
-        reply = self._control.final_reply()
-        if _VSFTPD_NOT_LISTED in reply.text or reply.code == 550:
-            raise Refused(reply)
-        if not reply.is_ok:
-            raise self._control.failure(f"the listing failed ({self._control.shown(reply)}); check the firewalls for "
-                                        "the server's passive ports, and the server's log")
-        return bytes(listing), data.has_close_notify
+            raise self._refusal("list", path, refused.reply) from None
+        if listing.entries:
+            self._visible_directories.add(path)
+        return listing
+
+
+def _lacks_facts(listed: Listed) -> bool:
+    is_incomplete = listed.kind in (Kind.FILE, Kind.UNKNOWN) and (listed.size is None or listed.mtime is None)
+    return (is_incomplete or listed.kind == Kind.LINK) and b"/" not in listed.name
 
 
 def _time_in(reply: Reply) -> int | None:
     return parsing.time_of(reply.text) if reply.is_ok else None
 
 
-def _without(path: bytes, reply: Reply) -> str:
-    """Returns the text of a reply without the path that it repeats, whose words must not be taken for the reason."""
-    text = reply.text.replace(path.decode("latin-1"), "", 1)
-    name = posixpath.basename(path).decode("latin-1")
-    return text.removeprefix(f"{name}:").removesuffix(f": {name}")
+def _reason_in(reply: Reply, path: bytes) -> str:
+    """Returns what a reply says about a file. "Command not found" says nothing about it."""
+    return "" if reply.code in UNKNOWN_COMMAND else parsing.without_path(path, reply.text)

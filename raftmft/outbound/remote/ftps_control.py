@@ -17,6 +17,7 @@ import ssl
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from raftmft.outbound import dialer
@@ -63,6 +64,22 @@ class Refused(Exception):
         self.reply = reply
 
 
+class _NoPassivePort(Exception):
+    def __init__(self, text: str, *, was_offered: bool) -> None:
+        super().__init__(text)
+        self.was_offered = was_offered
+
+
+@dataclass(slots=True)
+class Dialect:
+    """What has been learned about a server. It outlasts a control connection."""
+
+    has_epsv: bool = True
+    has_mlsd: bool = False
+    has_mlst: bool = False
+    omits_close_notify: bool = False
+
+
 class _Framing(ftplib.FTP):
     """Reads lines that end only at LF, and never returns a part of one."""
 
@@ -78,11 +95,22 @@ class _Framing(ftplib.FTP):
             raise OSError("a line of the reply is too long") if len(line) >= self.maxline else EOFError
         return line.removesuffix(b"\n").removesuffix(b"\r").decode("latin-1")
 
+    def getmultiline(self) -> str:
+        """Skips empty lines before a reply. A line such as "2200 Main Street" does not end a greeting."""
+        while not (line := self.getline()).strip():
+            pass
+        lines = [line]
+        if line[3:4] == "-":
+            while lines[-1][:4].rstrip() != line[:3]:
+                lines.append(self.getline())
+        return "\n".join(lines)
+
 
 class Control:
     """Logs in when it is created. Methods raise RemoteError, and close the connection unless that is a FileError."""
 
-    def __init__(self, endpoint: Endpoint, trust: dialing.Trust, on_passed: OnPassed) -> None:
+    def __init__(self, endpoint: Endpoint, trust: dialing.Trust, on_passed: OnPassed, dialect: Dialect) -> None:
+        self.dialect = dialect
         self.is_closed = False
         self.step = Step.HANDSHAKE
         """The step that an error is reported for."""
@@ -91,7 +119,6 @@ class Control:
         self.home = b""
         self._endpoint = endpoint
         self._trust = trust
-        self._has_epsv = True
         self._used_s = time.monotonic()
         sock = dialing.dial(endpoint, on_passed)
         self._framing = _Framing(sock, endpoint.stall_limit_s)
@@ -154,6 +181,20 @@ class Control:
             raise
         data.close()
         return None
+
+    @contextmanager
+    def transferring(self, data: DataConnection) -> Iterator[None]:
+        """Abandons the transfer, and this connection, after an exception. The caller finishes it otherwise."""
+        try:
+            yield
+        except OSError as error:
+            raise self.lost(error, "data connection") from None
+        except BaseException:
+            self.close()
+            raise
+        finally:
+            if self.is_closed:
+                data.close()
 
     def is_alive(self) -> bool:
         """Whether the server still answers. It asks only after a pause, or if the server has sent something."""
@@ -229,7 +270,8 @@ class Control:
     def _start_tls(self, on_passed: OnPassed) -> None:
         if not self._endpoint.is_implicit_tls:
             self._read_greeting()
-            if (reply := self.ask("AUTH", b"TLS")).code != 234:
+            # Older servers know TLS only by the name SSL. The handshake still requires TLS 1.2.
+            if (reply := self.ask("AUTH", b"TLS")).code != 234 and self.ask("AUTH", b"SSL").code not in (234, 334):
                 raise self.failure(f"the server does not offer TLS ({self.shown(reply)}), and plain FTP is never used; "
                                    "ask its operator to enable FTPS")
         # A new reader discards any plaintext that followed the reply.
@@ -282,21 +324,30 @@ class Control:
         if (reply := self.ask("PWD")).is_ok:
             self.home = parsing.directory_in(reply.text).encode("latin-1")
 
-    def _dial_data(self) -> DataConnection:
+    def _dial_passive(self, verb: str) -> socket.socket:
         """Dials only the control connection's address. That in a reply may be private, or a third party's."""
-        if self._has_epsv:
-            self._has_epsv = (reply := self.ask("EPSV")).is_ok
-        if not self._has_epsv:
-            reply = self.ask("PASV")
-        port = parsing.passive_port(reply.text, is_extended=self._has_epsv) if reply.is_ok else None
-        if port is None:
-            raise self.failure(f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow "
-                               "passive mode")
+        reply = self.ask(verb)
+        if not reply.is_ok or not (port := parsing.passive_port(reply.text, is_extended=verb == "EPSV")):
+            raise _NoPassivePort(f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow "
+                                 "passive mode", was_offered=False)
         try:
-            sock = dialer.connect([self._address], port)
+            return dialer.connect([self._address], port)
         except OSError as error:
-            raise self.failure(f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
-                               "server's range of passive ports in the firewalls") from None
+            raise _NoPassivePort(f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
+                                 "server's range of passive ports in the firewalls", was_offered=True) from None
+
+    def _dial_data(self) -> DataConnection:
+        """Some firewalls and servers open only the port of PASV. Once that has been needed, EPSV is not tried again."""
+        problem = None
+        for verb in ("EPSV", "PASV") if self.dialect.has_epsv else ("PASV",):
+            try:
+                sock = self._dial_passive(verb)
+                break
+            except _NoPassivePort as error:
+                problem = problem if problem and problem.was_offered else error
+        else:
+            raise self.failure(str(problem))
+        self.dialect.has_epsv = verb == "EPSV"
         control = self._framing.timed.socket
         assert isinstance(control, ssl.SSLSocket)
         return DataConnection(sock, self._trust.context, self._endpoint.host, control.session,
@@ -327,7 +378,7 @@ def can_send(argument: bytes) -> bool:
 
 
 def _connect(endpoint: Endpoint, on_passed: OnPassed) -> None:
-    Control(endpoint, dialing.Trust(endpoint), on_passed).close()
+    Control(endpoint, dialing.Trust(endpoint), on_passed, Dialect()).close()
 
 
 def _command(verb: str, argument: bytes) -> str:
