@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.outbound.remote import checks, s3_objects
-from raftmft.outbound.remote.base import Changed, Entry, Exists, FileError, NotFound, Remote, RemoteError, Step
+from raftmft.outbound.remote.base import Changed, Entry, Exists, FileError, NotFound, Remote, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import S3
 from tests.support import tiers
@@ -119,31 +119,40 @@ def test_a_move_replaces_no_other_file(each_partner: Partner, remote: Remote) ->
     assert each_partner.files() == {"a": b"first", "done/a": b"other"}
 
 
-def test_a_listing_is_complete_or_fails(each_partner: Partner, remote: Remote, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_listing_is_complete_or_truncated(each_partner: Partner, remote: Remote,
+                                            monkeypatch: pytest.MonkeyPatch) -> None:
     count = tiers.scaled(70, 2500)
     for number in range(count):
         each_partner.put(f"{number}", b"x" * number)
     assert {int(entry.name): entry.size for entry in remote.entries(b"")} == {number: number for number in range(count)}
     monkeypatch.setattr(checks, "MAX_ENTRIES", count - 1)
-    with pytest.raises(RemoteError, match="more than .* entries") as failure:
-        listed(remote)
-    assert failure.value.step == Step.LIST and not isinstance(failure.value, FileError)
+    entries = []
+    with pytest.raises(Truncated, match="more than .* entries"):
+        entries.extend(remote.entries(b""))
+    assert len(entries) > count // 2 and remote.stat(entries[0].name) == entries[0]
 
 
 @pytest.mark.parametrize("kind", ["sftp", "ftps", "implicit_ftps"])
-def test_links_and_special_files_are_omitted_and_old_times_are_exact(kind: str, request: pytest.FixtureRequest) -> None:
+def test_only_links_to_files_are_followed_and_old_times_are_exact(kind: str, request: pytest.FixtureRequest) -> None:
     partner: DirectoryPartner = request.getfixturevalue(f"{kind}_partner")
     partner.put("old", b"content", mtime=1_000_000_007)
     (partner.directory / "link").symlink_to("old")
     (partner.directory / "loop").symlink_to(".")
+    (partner.directory / "dangling").symlink_to("missing")
     os.mkfifo(partner.directory / "pipe")
     with closing(connect(replace(partner.endpoint, directory=partner.directory.name))) as remote:
-        assert list(remote.entries(b"")) == [Entry(b"old", False, 7, 1_000_000_007)]
+        assert sorted(remote.entries(b"")) == [
+            Entry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
+            link := Entry(b"link", False, 7, 1_000_000_007),
+            Entry(b"loop", True, 0, None, left_out=checks.LINK_TO_DIRECTORY), Entry(b"old", False, 7, 1_000_000_007),
+            Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE)]
+        assert b"".join(remote.read(b"link", link)) == b"content"
+        remote.delete(b"link", link)
         assert remote.stat(bytes(partner.directory / "old")) == Entry(b"old", False, 7, 1_000_000_007)
 
 
 def test_a_refusal_or_an_outage_of_sshd_is_not_a_missing_file(tmp_path: Path) -> None:
-    with Sshd(tmp_path, "-P lstat,opendir") as sshd, closing(connect(on_sshd(sshd).endpoint)) as remote:
+    with Sshd(tmp_path, "-P lstat,stat,opendir") as sshd, closing(connect(on_sshd(sshd).endpoint)) as remote:
         for operation in (lambda: remote.stat(b"a"), lambda: listed(remote)):
             with pytest.raises(FileError, match="refuses to .* rights"):
                 operation()

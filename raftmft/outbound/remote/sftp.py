@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+import re
 import socket
 from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import contextmanager, suppress
@@ -15,7 +16,7 @@ from raftmft.outbound import network
 from raftmft.outbound.network import PermanentError, TransientError
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import CannotResume, Entry, FileError, OnPassed, RemoteError, Step, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.sftp import reading, session
 from raftmft.outbound.sftp.link import Login
@@ -26,6 +27,11 @@ ENTRIES_PER_BATCH = 500
 NAMES = OptionNames(key_options="the connection's key, passphrase and host key", host_key="the host key",
                     allow_sha1="give the connection --ssh-rsa", allow_legacy=dialing.ALLOW_LEGACY)
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
+_REFUSED = (asyncssh.SFTPPermissionDenied, asyncssh.SFTPOpUnsupported, asyncssh.SFTPFailure)
+_BROKEN_SESSION = (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection, asyncssh.SFTPBadMessage)
+_LONG_NAME = re.compile(rb"([-dlbcps])[-rwxsStT]{9}")
+_TYPES = {b"-": asyncssh.FILEXFER_TYPE_REGULAR, b"d": asyncssh.FILEXFER_TYPE_DIRECTORY,
+          b"l": asyncssh.FILEXFER_TYPE_SYMLINK}
 
 
 class SftpRemote:
@@ -36,6 +42,7 @@ class SftpRemote:
         self._directory = checks.directory_of(endpoint)
         self._on_passed = on_passed
         self._step = Step.CONNECT
+        self._has_stat = False
         try:
             self._session = session.Session(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
@@ -50,8 +57,9 @@ class SftpRemote:
         """See Remote."""
         path = self._path(b"")
         with self._errors("open", path, Step.DIRECTORY):
-            if self._session.call(lambda: self._sftp.stat(path)).type == asyncssh.FILEXFER_TYPE_REGULAR:
-                raise FileError(f"{checks.shown(path)} is a file; give the directory that contains it")
+            with suppress(*_REFUSED):  # the server may still list it
+                if self._session.call(lambda: self._sftp.stat(path)).type == asyncssh.FILEXFER_TYPE_REGULAR:
+                    raise FileError(f"{checks.shown(path)} is a file; give the directory that contains it")
             with suppress(asyncssh.SFTPError):
                 return checks.shown(os.fsencode(self._session.call(lambda: self._sftp.realpath(path))))
         return checks.shown(path)
@@ -61,15 +69,23 @@ class SftpRemote:
         path = self._path(directory)
         listing = self._scan(path)
 
-        async def next_batch() -> list[Entry]:
+        async def next_batch() -> tuple[list[Entry], Truncated | None]:
             batch: list[Entry] = []
-            while len(batch) < ENTRIES_PER_BATCH and (entry := await anext(listing, None)):
-                batch.append(entry)
-            return batch
+            try:
+                while len(batch) < ENTRIES_PER_BATCH and (entry := await anext(listing, None)):
+                    batch.append(entry)
+            except Truncated as error:
+                return batch, error
+            return batch, None
 
         with self._errors("list", path, Step.LIST):
-            while batch := self._session.call(next_batch):
+            while True:
+                batch, truncated = self._session.call(next_batch)
                 yield from batch
+                if truncated:
+                    raise truncated
+                if not batch:
+                    return
 
     def stat(self, path: bytes) -> Entry | None:
         """See Remote."""
@@ -165,29 +181,77 @@ class SftpRemote:
 
     async def _scan(self, path: bytes) -> AsyncIterator[Entry]:
         bounds = checks.ListingBounds(path)
-        async for found in self._sftp.scandir(path):
-            self._session.note_progress()
-            name, attributes = os.fsencode(found.filename), found.attrs
-            bounds.count(1, len(name))
-            if name in (b"", b".", b".."):
-                continue
-            is_complete = attributes.type != asyncssh.FILEXFER_TYPE_UNKNOWN and attributes.size is not None
-            if is_complete or b"/" in name:
-                entry = _entry_of(name, attributes)
-            else:
-                entry = await self._look_up(posixpath.join(path, name))
-            if entry:
-                yield entry
+        has_entries = False
+        try:
+            async for found in self._sftp.scandir(path):
+                self._session.note_progress()
+                name = os.fsencode(found.filename)
+                bounds.count(1, len(name))
+                if name not in (b"", b".", b".."):
+                    yield await self._completed(path, found)
+                    has_entries = True
+        except asyncssh.SFTPError as error:
+            if not has_entries or isinstance(error, _BROKEN_SESSION):
+                raise
+            raise checks.truncated(path, f"the server ended it with an error ({clipped(error.reason, 80)})",
+                                   "check the server's log") from None
+
+    async def _completed(self, directory: bytes, found: asyncssh.SFTPName) -> Entry:
+        """Asks for the attributes that a listing lacks. If the server does not send them, the listed ones apply."""
+        name, attributes = os.fsencode(found.filename), found.attrs
+        if b"/" in name:
+            return _entry_of(name, attributes)
+        path = posixpath.join(directory, name)
+        lacks_facts = attributes.type == asyncssh.FILEXFER_TYPE_REGULAR and None in (attributes.size, attributes.mtime)
+        if lacks_facts or attributes.type == asyncssh.FILEXFER_TYPE_UNKNOWN:
+            with _unless_refused():
+                attributes = await self._attributes_of(path)
+        if attributes.type == asyncssh.FILEXFER_TYPE_UNKNOWN:
+            if mode := _LONG_NAME.match(os.fsencode(found.longname or b"")):
+                attributes.type = _TYPES.get(mode[1], asyncssh.FILEXFER_TYPE_SPECIAL)
+        return await self._followed(path, attributes)
 
     async def _look_up(self, path: bytes) -> Entry | None:
+        """Some servers refuse STAT, or find no file with it. The listing decides until STAT has shown a file."""
         try:
-            try:
-                attributes = await self._sftp.lstat(path)
-            except asyncssh.SFTPOpUnsupported:
-                attributes = await self._sftp.stat(path)
-        except _NOT_FOUND:
-            return None
-        return _entry_of(posixpath.basename(path), attributes)
+            entry = await self._followed(path, await self._attributes_of(path))
+        except (*_NOT_FOUND, *_REFUSED) as error:
+            if not self._has_stat:
+                with _unless_refused():
+                    return await self._in_parent(path)
+            if isinstance(error, _NOT_FOUND):
+                return None
+            raise
+        self._has_stat |= not entry.is_directory
+        return entry
+
+    async def _in_parent(self, path: bytes) -> Entry | None:
+        parent, name = posixpath.split(path)
+        bounds = checks.ListingBounds(parent)
+        match = None
+        with suppress(*_NOT_FOUND):
+            async for found in self._sftp.scandir(parent or b"."):  # to its end, which closes the handle
+                self._session.note_progress()
+                bounds.count(1, len(found.filename))
+                match = found if found.filename == name else match
+        return await self._completed(parent, match) if match else None
+
+    async def _attributes_of(self, path: bytes) -> asyncssh.SFTPAttrs:
+        try:
+            return await self._sftp.lstat(path)
+        except _REFUSED:
+            return await self._sftp.stat(path)
+
+    async def _followed(self, path: bytes, attributes: asyncssh.SFTPAttrs) -> Entry:
+        """Returns the entry of a name, which for a link to a file has the attributes of that file."""
+        name = posixpath.basename(path)
+        if attributes.type != asyncssh.FILEXFER_TYPE_SYMLINK:
+            return _entry_of(name, attributes)
+        with _unless_refused():
+            target = _entry_of(name, await self._sftp.stat(path))
+            if not target.left_out:
+                return target._replace(left_out=checks.LINK_TO_DIRECTORY) if target.is_directory else target
+        return Entry(name, False, 0, None, left_out=checks.BROKEN_LINK)
 
     async def _make_directories(self, path: bytes) -> None:
         if not await self._sftp.isdir(path):
@@ -201,9 +265,20 @@ def login_of(endpoint: Endpoint) -> Login:
                  ssh_rsa=endpoint.allows_ssh_rsa, legacy_algorithms=endpoint.allows_legacy_algorithms)
 
 
-def _entry_of(name: bytes, attributes: asyncssh.SFTPAttrs) -> Entry | None:
+@contextmanager
+def _unless_refused() -> Iterator[None]:
+    """Suppresses the server's refusal of a request, but not the loss of the session."""
+    try:
+        yield
+    except _BROKEN_SESSION:
+        raise
+    except asyncssh.SFTPError:
+        pass
+
+
+def _entry_of(name: bytes, attributes: asyncssh.SFTPAttrs) -> Entry:
     if attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY:
         return Entry(name, True, 0, None)
     if attributes.type in (asyncssh.FILEXFER_TYPE_REGULAR, asyncssh.FILEXFER_TYPE_UNKNOWN):  # not all report a type
         return Entry(name, False, attributes.size or 0, attributes.mtime)
-    return None
+    return Entry(name, False, 0, None, left_out=checks.SPECIAL_FILE)

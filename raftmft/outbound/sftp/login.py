@@ -10,12 +10,13 @@ import importlib
 import socket
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import asyncssh
 
 from raftmft.outbound import dialer
 from raftmft.outbound.push_link import PushError
-from raftmft.outbound.sftp import algorithms
+from raftmft.outbound.sftp import algorithms, tolerance
 from raftmft.outbound.sftp.algorithms import DSA, SHA1_RSA, Algorithms
 from raftmft.outbound.sftp.link import Login
 
@@ -61,6 +62,11 @@ class _Client(asyncssh.SSHClient):
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
         self._connection = conn
+        tolerance.accept_any_version_line(conn)
+
+    def kbdint_auth_requested(self) -> Any:
+        tolerance.accept_any_prompt(self._connection)
+        return NotImplemented  # asyncssh answers with the password
 
     def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
         self.shown.append(key)
@@ -127,7 +133,8 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
                 sock=dial(login), client_factory=lambda: client, known_hosts=(known, [], []),
                 server_host_key_algs=wanted, username=login.user, password=login.password or None,
                 client_keys=_key_pairs(key, SHA1_RSA in allowed.host_keys), config=None, agent_path=None, gss_host=None,
-                x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S, **options)
+                x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S,
+                utf8_decode_errors=tolerance.DECODE_ERRORS, **options)
         except asyncssh.PermissionDenied:
             raise PushError(f"the server refused the login of {login.user}; check user, key and password"
                             f"{_hint_for_key(key, allowed, names)}") from None

@@ -15,6 +15,7 @@ from raftmft.outbound.push_link import Journal, PushError, Source, report_end, s
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import PUSH_NAMES, OptionNames, log_in
+from raftmft.outbound.sftp.tolerance import start_sftp
 from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
 
 
@@ -25,7 +26,7 @@ async def _push(node: Link, order: Order, names: OptionNames) -> None:
     async def in_session(work: Callable[[Delivery], Awaitable[None]]) -> None:
         async with await log_in(order, names) as connection:
             try:
-                await work(Delivery(await connection.start_sftp_client(), order, source, journal))
+                await work(Delivery(await start_sftp(connection), order, source, journal))
             except (*DISCONNECTED, asyncssh.ConnectionLost, ConnectionError):
                 raise PushError("the connection was lost; the next attempt resumes the push") from None
             except asyncssh.SFTPError as error:

@@ -15,6 +15,7 @@ from raftmft.child.link import Link
 from raftmft.outbound.push_link import PushError, reason_of, shown
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import UnknownHostKey, log_in
+from raftmft.outbound.sftp.tolerance import start_sftp
 from raftmft.outbound.sftp.transfer import look_up
 
 
@@ -23,7 +24,7 @@ async def _probe(order: Order) -> str:
     directory = posixpath.dirname(target)
     async with await log_in(order) as connection:
         try:
-            sftp = await connection.start_sftp_client()
+            sftp = await start_sftp(connection)
             entry = await look_up(sftp, directory or b".")
             is_target_directory = (await look_up(sftp, target)).is_directory
         except asyncssh.Error as error:

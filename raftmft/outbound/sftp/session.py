@@ -18,6 +18,7 @@ import asyncssh
 
 from raftmft.outbound import network
 from raftmft.outbound.network import PermanentError, TransientError
+from raftmft.outbound.sftp.tolerance import start_sftp
 
 T = TypeVar("T")
 LogIn = Callable[[], Awaitable[asyncssh.SSHClientConnection]]
@@ -124,7 +125,7 @@ class Session:
         _ensure_local_user()
         try:
             self._connection = await log_in()
-            self.sftp = await self._connection.start_sftp_client()
+            self.sftp = await start_sftp(self._connection)
         except asyncssh.ChannelOpenError:
             raise PermanentError("the server accepts the login but offers no SFTP; enable it for this user") from None
 

@@ -1,0 +1,85 @@
+"""The SFTP client with the dialects and faults of servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from asyncssh import constants as sftp
+from asyncssh.packet import String, UInt32
+
+from raftmft.outbound.remote.base import Entry, RemoteError, Truncated
+from raftmft.outbound.remote.clients import connect
+from tests.support.partners.directories import on_sshd
+from tests.support.partners.scripted_sftp import MTIME, ScriptedSftp, status
+from tests.support.repository.servers import Sshd
+
+A = Entry(b"a", False, 7, MTIME)
+DIRECTORY = Entry(b"directory", True, 0, None)
+
+
+@pytest.fixture
+def server() -> Iterator[ScriptedSftp]:
+    with ScriptedSftp() as scripted:
+        scripted.files |= {b"a": b"content", b"directory": None}
+        yield scripted
+
+
+def assert_pulled(server: ScriptedSftp, file: Entry = A) -> None:
+    with closing(connect(server.endpoint)) as remote:
+        remote.check_directory()
+        assert list(remote.entries(b"")) == [file, DIRECTORY]
+        assert b"".join(remote.read(b"a", file)) == b"content"
+        remote.delete(b"a", file)
+        assert remote.stat(b"a") is None and b"a" not in server.files
+
+
+@pytest.mark.slow
+def test_the_banner_and_the_version_line_may_have_any_encoding(tmp_path: Path) -> None:
+    (tmp_path / "banner").write_bytes("Accès réservé\n".encode("latin-1"))
+    with Sshd(tmp_path, settings=[f"Banner {tmp_path}/banner", "VersionAddendum Société"]) as sshd:
+        with closing(connect(on_sshd(sshd).endpoint)) as remote:
+            assert list(remote.entries(b"")) == []
+
+
+def test_the_password_is_sent_once_to_a_prompt_in_any_language(server: ScriptedSftp) -> None:
+    server.prompt = "Contraseña: ".encode("latin-1")
+    assert_pulled(server)
+    server.answers.clear()
+    with pytest.raises(RemoteError, match="refused the login"):
+        connect(replace(server.endpoint, password="wrong"))
+    assert server.answers == ["wrong"]
+
+
+@pytest.mark.parametrize("text", [b"", String(b"non trouv\xe9"), String(b"\xe9") + String(b"fran\xe7ais")])
+def test_a_status_may_have_any_encoding_and_a_reply_may_be_padded(server: ScriptedSftp, text: bytes) -> None:
+    server.status_text, server.padding = text, b"\0"
+    server.extensions = String("limits@openssh.com") + String("1")  # which it then refuses
+    server.end_of_listing = sftp.FXP_NAME, UInt32(0)
+    assert_pulled(server)
+
+
+@pytest.mark.parametrize("listed", [0, sftp.FILEXFER_ATTR_SIZE,
+                                    sftp.FILEXFER_ATTR_SIZE | sftp.FILEXFER_ATTR_PERMISSIONS])
+def test_attributes_that_a_listing_lacks_are_requested(server: ScriptedSftp, listed: int) -> None:
+    server.listed_flags = listed
+    assert_pulled(server)
+
+
+@pytest.mark.parametrize("code", [sftp.FX_NO_SUCH_FILE, sftp.FX_PERMISSION_DENIED, sftp.FX_OP_UNSUPPORTED])
+def test_without_stat_and_attributes_the_listing_decides(server: ScriptedSftp, code: int) -> None:
+    server.listed_flags, server.stat_refusal = 0, code
+    assert_pulled(server, Entry(b"a", False, 0, None))
+
+
+def test_a_listing_that_ends_with_an_error_is_truncated(server: ScriptedSftp) -> None:
+    server.end_of_listing = status(sftp.FX_FAILURE, String("I/O error"))
+    with closing(connect(server.endpoint)) as remote:
+        entries = remote.entries(b"")
+        assert [next(entries), next(entries)] == [A, DIRECTORY]
+        with pytest.raises(Truncated, match="is incomplete: .*I/O error"):
+            next(entries)
+        assert remote.stat(b"a") == A
