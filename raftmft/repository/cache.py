@@ -172,7 +172,7 @@ class Cache:
             lacking += [ids[start + at // ID_SIZE] for at in sorted(json.loads(positions))]
         return packs - {None}, lacking
 
-    def places(self, ids: Sequence[bytes]) -> list[Place]:
+    def places(self, ids: Sequence[bytes], *, only_usable: bool = False) -> list[Place]:
         """Returns all copies of these blobs in listed packs. Those in retired or truncated packs come last."""
         if not ids:
             return []
@@ -180,7 +180,8 @@ class Cache:
             FROM wanted w CROSS JOIN blobs b ON b.id = w.id CROSS JOIN listed l ON l.number = b.pack
             WHERE typeof(b.offset) = 'integer' AND b.offset BETWEEN 0 AND {MAX_PACK_BYTES}
               AND typeof(b.length) = 'integer' AND b.length BETWEEN 1 AND {2 * MAX_BLOB_BYTES}
-            ORDER BY b.pack NOT IN usable""", (b"".join(ids),))
+              AND (NOT ?2 OR +b.pack IN usable)
+            ORDER BY b.pack NOT IN usable""", (b"".join(ids), only_usable))
         return list(map(Place._make, rows))
 
 

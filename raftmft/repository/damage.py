@@ -6,13 +6,15 @@ suspicion, since the cache may be at fault, and the verdict comes from reading t
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterable, Iterator, Mapping
 
 from blake3 import blake3
 
 from raftmft.repository import packs
-from raftmft.repository.cache import number_of
+from raftmft.repository.cache import Cache, number_of
+from raftmft.repository.indexes import Indexes
 from raftmft.repository.objects import read_object
 from raftmft.repository.parallel import in_parallel
 from raftmft.repository.repository import Repository
@@ -56,6 +58,21 @@ def suspected_packs(repository: Repository) -> dict[str, str]:
     return {pack.name: damage for pack, damage in examine(repository, suspects) if damage}
 
 
+def has_missing_packs(repository: Repository) -> bool:
+    """Returns whether a current index names a pack that is gone although nothing has retired it."""
+    def find(cache: Cache) -> bool:
+        indexes = Indexes(repository.records, cache)
+        indexes.load()
+        gone = {number for (number,) in cache.db.execute(
+            """SELECT n.value FROM json_each(?) AS given CROSS JOIN indexes i ON i.name = given.value,
+               json_each(i.numbers) AS n WHERE n.value NOT IN (SELECT number FROM listed)""",
+            (json.dumps(list(indexes.current)),))}
+        retired = cache.db.execute("SELECT name FROM retired WHERE name NOT LIKE '%-%'").fetchall()
+        return bool(gone.difference(number_of(name) for (name,) in retired))
+
+    return repository.catalog.use(find)
+
+
 def retire_damaged(repository: Repository, found: Mapping[str, str]) -> list[str]:
     """Retires packs, given the damage of each, and lists the target again. Returns a line for each.
 
@@ -71,6 +88,11 @@ def retire_damaged(repository: Repository, found: Mapping[str, str]) -> list[str
     return [f"{packs.path_of(name)} in {repository} {damage}" for name, damage in found.items()]
 
 
+def retire_suspects(repository: Repository) -> list[str]:
+    """Retires those of the reader's suspects that are damaged. See `retire_damaged`."""
+    return retire_damaged(repository, suspected_packs(repository))
+
+
 def _read(repository: Repository, name: str, length: int) -> bytes | str:
     try:
         return read_object(repository.storage, repository.keys, packs.path_of(name), 0, length)
@@ -84,7 +106,7 @@ def _read(repository: Repository, name: str, length: int) -> bytes | str:
 def _usable(repository: Repository, names: Iterable[str]) -> list[str]:
     if not (wanted := sorted(names)):
         return []
-    usable = repository.catalog.use(lambda cache: cache.usable())
+    usable = repository.catalog.use(Cache.usable)
     return [name for name in wanted if number_of(name) in usable]
 
 

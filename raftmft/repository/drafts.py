@@ -3,11 +3,14 @@
 The check does not look up each blob. When a piece of a list (idlists.py) and all blobs that it names have been found, a
 *proof* records their packs (facts.py). Packs never change, so a later draft only checks that those packs are still
 usable according to its own listing of the target. A piece without such a proof is checked blob by blob.
+
+A listing does not show altered bytes, so the draft also reads the essential blobs (rotation.py).
 """
 
 from __future__ import annotations
 
 import os
+import random
 import struct
 import tempfile
 from collections.abc import Collection, Iterator, Mapping
@@ -20,19 +23,31 @@ from blake3 import blake3
 
 from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.repository.cache import Cache
-from raftmft.repository.errors import ContentLacking, RepositoryError
+from raftmft.repository.damage import retire_suspects
+from raftmft.repository.errors import ContentLacking, DamageFound, RepositoryError
 from raftmft.repository.facts import Facts, decode_packs, encode_packs
 from raftmft.repository.generations import MAX_CLOCK_SKEW_MS
 from raftmft.repository.idlists import IdList, IdListWriter
 from raftmft.repository.records import SNAPSHOT
 from raftmft.repository.repository import PackBuffer, Repository
-from raftmft.repository.snapshots import STATE_BLOCK_BYTES, Snapshot, SnapshotInfo, decode_snapshot, new_id
+from raftmft.repository.rotation import read_essential
+from raftmft.repository.snapshots import (
+    STATE_BLOCK_BYTES,
+    Snapshot,
+    SnapshotInfo,
+    decode_snapshot,
+    new_id,
+    read_snapshot,
+)
 from raftmft.text.display import counted
 
 STATE_PIECE_IDS = 128
 """Changed blocks are scattered, and each one changes its piece, so the pieces of the state's list are short."""
+MAX_AUDIT_PIECES = 512
+"""Their ids are in the snapshot, whose size is limited. They name about half a million packs."""
 MAX_SPOOL_MEMORY_BYTES = 8 << 20
 MAX_REPORTED_IDS = 10_000
+_NEXT_TO_READ = b"next to read"
 
 
 class SnapshotDraft:
@@ -51,6 +66,9 @@ class SnapshotDraft:
         self._content_pieces: list[bytes] = []
         self._chunks = 0
         self._state: tuple[int, IdList] | None = None
+        self._audit_pieces = b""
+        self._essential: list[bytes] = []  # concatenated ids, except those of content pieces and upper pieces
+        self._new: set[bytes] = set()
 
     @property
     def written_bytes(self) -> int:
@@ -75,6 +93,11 @@ class SnapshotDraft:
         self._chunks += chunks
         return True
 
+    def mark_audit_packs(self, piece_ids: bytes, chunk_ids: bytes) -> None:
+        """Names the pieces of the contents that list the packs of the audit log and nothing else, and those packs."""
+        self._audit_pieces = piece_ids
+        self._essential.append(chunk_ids)
+
     def add_state(self, path: Path, block_ids: bytes, *, send_now: bool = False) -> None:
         """Copies the blocks of the state's file that the target lacks. The file may change once this has returned.
 
@@ -97,6 +120,8 @@ class SnapshotDraft:
                         if blake3(block).digest() != block_id:
                             raise RepositoryError(mismatch)
                         (self._buffer if send_now else self._blocks).add(block_id, block)
+                        self._new.add(block_id)
+        self._essential += [block_ids, *piece_ids]
         self._state = size, self._list_of(piece_ids, depth=1)
 
     def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = (),
@@ -104,8 +129,8 @@ class SnapshotDraft:
                host: Mapping[str, str] | None = None) -> Snapshot:
         """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
 
-        Raises ContentLacking otherwise, after which the caller may begin another draft. Raises NotOwner if the
-        repository belongs to another cluster.
+        Raises ContentLacking otherwise, or DamageFound, after which the caller may begin another draft. Raises NotOwner
+        if the repository belongs to another cluster.
         """
         assert self._state is not None, "add_state comes first"
         repository, excused, snapshot_id = self._repository, set(missing), new_id(info.time_ms)
@@ -113,6 +138,8 @@ class SnapshotDraft:
                  "state_list": self._state[1], "content_list": self._list_of(self._content_pieces, depth=1),
                  "missing_list": self._list_of(sorted(excused), depth=0),
                  "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
+        if 0 < len(self._audit_pieces) <= MAX_AUDIT_PIECES * ID_SIZE:
+            value["audit_list"] = IdList(1, self._audit_pieces)
         if 0 < clock_ms < info.time_ms - MAX_CLOCK_SKEW_MS:
             value["clock_ms"] = clock_ms
         value |= {key: dict(given) for key, given in (("ancestors", ancestors), ("host", host)) if given}
@@ -121,13 +148,16 @@ class SnapshotDraft:
         repository.check_owner(info.cluster_id)
         for blob_id, content in chain(self._blocks, self._pieces):
             self._buffer.add(blob_id, content)
+            self._new.add(blob_id)
         self._buffer.flush()
         repository.refresh()
         losses = repository.catalog.losses
         self._check(excused)
+        self._read_essential()
         self.facts.save()
         repository.write_index()
         repository.records.write(SNAPSHOT, snapshot_id, value)
+        read_snapshot(repository, snapshot_id)
         # This process may have stalled since the check, while a prune ran. A prune retires packs and then lists the
         # snapshots, so either it has seen this snapshot, or its work is visible here.
         repository.refresh()
@@ -175,6 +205,15 @@ class SnapshotDraft:
         writer.add(b"".join(ids))
         root = writer.finish()
         return IdList(root.depth + depth, root.ids) if root.ids else root
+
+    def _read_essential(self) -> None:
+        ids = split_ids(b"".join((*self._essential, *self._content_pieces, *self._upper_pieces)))
+        reused = [blob_id for blob_id in dict.fromkeys(ids) if blob_id not in self._new]
+        # Without a record, a fixed start would have a member that often loses its cache read only the first blobs.
+        start = int(self.facts.get(_NEXT_TO_READ) or random.getrandbits(32))
+        self.facts.put(_NEXT_TO_READ, b"%d" % read_essential(self._repository, self._new, reused, start))
+        if lines := retire_suspects(self._repository):
+            raise DamageFound(lines)
 
     def _check(self, excused: set[bytes]) -> None:
         repository = self._repository

@@ -44,3 +44,11 @@ class ContentLacking(RepositoryError):
     def __init__(self, message: str, ids: Sequence[bytes] = ()) -> None:
         super().__init__(message)
         self.ids = list(ids)
+
+
+class DamageFound(ContentLacking):
+    """A snapshot was not committed because packs that it needs are damaged. They are retired, and `lines` name them."""
+
+    def __init__(self, lines: Sequence[str]) -> None:
+        super().__init__(f"the snapshot was not saved because {lines[0]}; run the backup again")
+        self.lines = list(lines)

@@ -69,7 +69,7 @@ class Indexes:
                 replaced = range(_first_of(name), sequence_of(name))
 
     def write(self) -> list[str]:
-        """Writes indexes for the usable packs that are in no current one. Returns the indexes that this replaces.
+        """Writes indexes for the listed packs that are in no current one. Returns the indexes that this replaces.
 
         `load` must have run to its end.
         """
@@ -88,20 +88,24 @@ class Indexes:
         return absorbed
 
     def clean(self) -> list[str]:
-        """Writes indexes that make those with retired or missing packs unnecessary. Returns all unnecessary indexes.
+        """Writes indexes that make those with missing packs unnecessary. Returns all unnecessary indexes.
 
         `load` must have run to its end.
         """
         kept = {name for name in self.current if not self._cache.db.execute(
-            "SELECT 1 FROM indexes i, json_each(i.numbers) WHERE i.name = ? AND value NOT IN usable",
+            "SELECT 1 FROM indexes i, json_each(i.numbers) WHERE i.name = ? "
+            "AND value NOT IN (SELECT number FROM listed)",
             (name,)).fetchone()}
         self._store(self._uncovered(kept), self._next_sequence(), self._next_sequence())
         return [name for name in self.names if name not in kept]
 
     def _uncovered(self, names: Collection[str]) -> dict[int, int]:
-        """Returns the numbers of the usable packs that are in none of these indexes, and the space that each needs."""
+        """Returns the numbers of the listed packs that are in none of these indexes, and the space that each needs.
+
+        Retired packs are included: if a trailer is damaged, only an index leads to the intact blobs before it.
+        """
         return dict(self._cache.db.execute(
-            f"""SELECT number, length(trailer) + {_PACK_OVERHEAD_BYTES} FROM usable JOIN trailers USING (number)
+            f"""SELECT number, length(trailer) + {_PACK_OVERHEAD_BYTES} FROM listed JOIN trailers USING (number)
                 WHERE number NOT IN (SELECT n.value FROM json_each(?) AS given
                                      CROSS JOIN indexes i ON i.name = given.value, json_each(i.numbers) AS n)""",
             (json.dumps(list(names)),)))

@@ -8,6 +8,7 @@ that, because a pack is deleted only after these steps:
 3. The caller's `fence` has confirmed that no such run has begun yet, and the repository's owner is unchanged.
 4. A new listing shows that every blob in it that any snapshot needs, including snapshots that have appeared in the
    meantime, is also in a pack that is not retired.
+5. Those other copies have been read. A pack that fails is retired too, so it does not count in step 4.
 
 A pack never ceases to be retired. If a prune stops after step 2, readers still use the pack, and the next prune copies
 what is needed from it. The record is deleted by a later prune that finds the pack gone.
@@ -27,8 +28,10 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
+from raftmft.core.manifest import split_ids
 from raftmft.repository import packs
 from raftmft.repository.cache import EACH_ID, Cache, number_of
+from raftmft.repository.damage import retire_suspects
 from raftmft.repository.errors import NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
 from raftmft.repository.history import History
@@ -238,6 +241,8 @@ class _Prune:
             unreadable += [name for name in batch if name not in readable]
             self._usage.add(readable.values())
         if unreadable := unreadable + self._usage.unreadable():
+            if not self.report.dry_run:
+                self._retire_suspects()
             others = f" and {counted(len(unreadable) - 1, 'other')}" if len(unreadable) > 1 else ""
             raise RepositoryError(f"no data was deleted from {self._repository} because snapshot {unreadable[0]}"
                                   f"{others} cannot be read; run raftmft backup verify, and remove what is lost with "
@@ -290,11 +295,15 @@ class _Prune:
 
         # Compressed blobs belong to the state, which changes at a different rate than content does.
         plain, compressed = (PackBuffer(self._repository, compress=each) for each in (False, True))
+        failed: dict[bytes, PackBuffer] = {}
         for place, content in self._repository.reader.read_places(chosen()):
             if isinstance(content, bytes):
                 (compressed if place.encoding else plain).add(place.id, content)
             else:
                 raise_if_request_failed(content)
+                failed[place.id] = compressed if place.encoding else plain
+        for blob_id, content in self._repository.read_many(failed, lambda _, error: raise_if_request_failed(error)):
+            failed[blob_id].add(blob_id, content)
         for buffer in (plain, compressed):
             buffer.flush()
             self.report.written_bytes += buffer.written_bytes
@@ -310,15 +319,31 @@ class _Prune:
         self._repository.refresh()
         self._mark(new)
         self._seen.update(new)
+        self._read_other_copies(sizes)
         deletable = self._deletable(sizes)
         for name in sorted(sizes.keys() - deletable):
             if len(self.report.problems) < MAX_PROBLEMS:
                 self.report.problems.append(f"{packs.path_of(name)} was kept because it has data that is needed and "
                                             "was not copied; run raftmft backup verify")
         self._repository.delete(map(packs.path_of, deletable))
+        self._usage.rows("DELETE FROM listed WHERE number IN (SELECT value FROM json_each(?))",
+                         json.dumps([number_of(name) for name in deletable]))
         self.report.packs_deleted += len(deletable)
         self.report.freed_bytes += sum(sizes[name] for name in deletable)
         return len(deletable)
+
+    def _read_other_copies(self, names: Collection[str]) -> None:
+        """Reads the usable copies of the blobs in these retired packs, and retires the packs that fail."""
+        catalog = self._repository.catalog
+        places = (place for name in names for place in catalog.use(partial(_usable_copies, name)))
+        for _, content in self._repository.reader.read_places(places):
+            if not isinstance(content, bytes):
+                raise_if_request_failed(content)
+        self._retire_suspects()
+
+    def _retire_suspects(self) -> None:
+        for line in retire_suspects(self._repository)[:MAX_PROBLEMS]:
+            self.report.problems.append(f"{line}; run a backup, which sends again what the cluster still has")
 
     def _deletable(self, names: Collection[str]) -> list[str]:
         return [name for name in names if not self._usage.rows("SELECT 1 FROM packs WHERE number = ?", number_of(name))
@@ -373,10 +398,20 @@ class _IncrementalPrune(_Prune):
         return [name for name in names if not self._repository.catalog.use(partial(_has_only_copy, name))]
 
 
+def _ids_in(name: str, cache: Cache) -> bytes:
+    return b"".join(blob_id for blob_id, _, _ in packs.ENTRY.iter_unpack(cache.pack(number_of(name)).trailer))
+
+
+def _usable_copies(name: str, cache: Cache) -> list[packs.Place]:
+    """Returns the places that the blobs of a pack have in usable packs, in the order of reading."""
+    if not cache.db.execute("SELECT 1 FROM packs WHERE number = ?", (number_of(name),)).fetchone():
+        return []
+    return sorted(cache.places(split_ids(_ids_in(name, cache)), only_usable=True))
+
+
 def _has_only_copy(name: str, cache: Cache) -> bool:
     """Returns whether a retired pack contains a needed blob that is in no usable pack."""
-    ids = b"".join(blob_id for blob_id, _, _ in packs.ENTRY.iter_unpack(cache.pack(number_of(name)).trailer))
     return cache.db.execute(
         f"""{EACH_ID} SELECT 1 FROM wanted w CROSS JOIN needed USING (id) WHERE NOT EXISTS
             (SELECT 1 FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id AND u.number != ?2)""",
-        (ids, number_of(name))).fetchone() is not None
+        (_ids_in(name, cache), number_of(name))).fetchone() is not None

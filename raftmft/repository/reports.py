@@ -31,7 +31,7 @@ def listing(repository: Repository, newest: int, damaged: Collection[str] = (),
     snapshots, problems = list_snapshots(repository, newest=newest)
     history = history or _owners_history(repository, snapshots)
     return {"snapshots": [_described(snapshot, damaged, history) for snapshot in snapshots],
-            "total": len(snapshot_ids(repository)), "problems": _bounded(problems)}
+            "total": len(snapshot_ids(repository)), "problems": bounded(problems)}
 
 
 def of_prune(report: PruneReport) -> dict[str, Any]:
@@ -43,14 +43,14 @@ def of_prune(report: PruneReport) -> dict[str, Any]:
     return asdict(report) | {"kept": len(report.kept), "removed": len(report.removed),
                              "removed_snapshots": report.removed[-MAX_LISTED_IDS:],
                              "diverged": len(report.diverged), "diverged_snapshots": diverged,
-                             "problems": _bounded(report.problems)}
+                             "problems": bounded(report.problems)}
 
 
 def of_verification(report: VerifyReport) -> dict[str, Any]:
     """Describes a verification. `affected_snapshots` has the ids of the newest damaged snapshots."""
     return asdict(report) | {"affected": len(report.affected), "incomplete": len(report.incomplete),
                              "affected_snapshots": report.affected[-MAX_LISTED_IDS:],
-                             "problems": _bounded(report.problems)}
+                             "problems": bounded(report.problems)}
 
 
 def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> History | None:
@@ -71,6 +71,7 @@ def _described(snapshot: Snapshot, damaged: Collection[str], history: History | 
             "missing_chunks": snapshot.missing, "diverged": history.divergence(snapshot) if history else ""}
 
 
-def _bounded(problems: list[str]) -> list[str]:
+def bounded(problems: list[str]) -> list[str]:
+    """Limits the number and the length of lines."""
     more = [f"{len(problems) - MAX_PROBLEMS} more lines are omitted"] if len(problems) > MAX_PROBLEMS else []
     return [clipped(problem, MAX_PROBLEM_CHARS) for problem in problems[:MAX_PROBLEMS]] + more

@@ -7,11 +7,12 @@ docs/reference/backup-format.md describes the format.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from blake3 import blake3
 
 from raftmft.repository import packs
 from raftmft.repository.cache import Cache
@@ -84,9 +85,17 @@ class Repository:
     def claim(self, cluster: str, cluster_id: str) -> None:
         """Makes this cluster the owner. Raises NotOwner if a simultaneous claim by another cluster wins."""
         generation = int(max(self.records.names(OWNER), default="0")[:10]) + 1
-        self.records.write(OWNER, f"{generation:010d}-{os.urandom(8).hex()}",
+        self.records.write(OWNER, self._claim_name(generation, cluster_id),
                            {"cluster": cluster, "cluster_id": cluster_id})
         self.check_owner(cluster_id)
+
+    def has_claimed_last(self, cluster_id: str) -> bool:
+        """Returns whether the name of the last owner record shows that this cluster wrote it, even if it is damaged."""
+        name = max(self.records.names(OWNER), default="0")
+        return name == self._claim_name(int(name[:10]), cluster_id)
+
+    def _claim_name(self, generation: int, cluster_id: str) -> str:
+        return f"{generation:010d}-{blake3(f'{self.keys.id} {generation} {cluster_id}'.encode()).hexdigest(8)}"
 
     def refresh(self) -> None:
         """Lists the target to learn of new, retired, missing and truncated packs. The first query does so by itself."""

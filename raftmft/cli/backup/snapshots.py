@@ -56,7 +56,7 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
     TARGET is the name of a cluster's backup target, or a location with --passphrase-file, which needs no cluster.
 
     A snapshot is good, incomplete (the cluster could not supply all of its content), or damaged (according to the
-    latest 'raftmft backup verify' in this cluster).
+    latest verification in this cluster).
     """
     with progress("reading snapshots"):
         if not _is_name(target, passphrase_file):
@@ -88,7 +88,7 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
 @click.command(cls=OptionalNodeCommand, epilog="Example: raftmft backup verify offsite --read-data 10%")
 @click.argument("file", metavar="BACKUP", type=click.Path())
 @click.option("--read-data", type=Percent(), metavar="PERCENT",
-              help="Also read and check this share of the data, chosen at random, such as 10% or 100%.")
+              help="Also read and check this share of the content, chosen at random, such as 10% or 100%.")
 @no_wait
 @passphrase_option
 @location_options
@@ -99,9 +99,9 @@ def verify(client: Client | None, output: str, file: str, read_data: int | None,
     BACKUP is the name of a cluster's backup target, a location with --passphrase-file, or a file from 'raftmft backup
     create'.
 
-    For a target or a location, this checks that every snapshot can be read and that all of its data is in objects of
-    the right size. Only --read-data finds damage within objects. If a target is given by name, its next run sends
-    damaged data again.
+    For a target or a location, this reads the state and lists of every snapshot, and checks that its content is in
+    objects of the right size. Only --read-data finds damage within content. If a target is given by name, its next run
+    sends damaged data again.
 
     For a file, this checks every hash, the database, and the whole hash chain of the audit log, without contacting a
     node. The state is unpacked into the temporary directory (TMPDIR) for this.
@@ -119,7 +119,7 @@ def verify(client: Client | None, output: str, file: str, read_data: int | None,
         return verify_file(file, output)
     if report is not None:
         read = (f"{size_text(report['read_bytes'])} of it was read and is intact" if report["read_bytes"] else
-                "no data was read (see --read-data)")
+                "the state was read, but no content (see --read-data)")
         incomplete = f" Snapshots that were saved incomplete: {report['incomplete']}." if report["incomplete"] else ""
         click.echo(f"{file} has no damage: {counted(report['snapshots'], 'snapshot')} in "
                    f"{size_text(report['stored_bytes'])}; {read}.{incomplete}")

@@ -12,7 +12,7 @@ import click
 from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
 from raftmft.cli.backup.location import location_options
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.inputs import Size, combined, passphrase
+from raftmft.cli.common.inputs import Period, Size, combined, passphrase
 from raftmft.cli.common.output import exit_if_json, print_table, progress, say
 from raftmft.errors import NodeUnreachable, NoQuorum, OutcomeUnknown
 from raftmft.text.amounts import duration_text, size_text
@@ -35,6 +35,14 @@ class Bandwidth(Size):
         return 0 if text.strip().lower() in ("off", "none", "unlimited") else super().read(re.sub(r"/s\s*$", "", text))
 
 
+class VerificationPeriod(Period):
+    """A duration in seconds. "off" means never."""
+
+    def read(self, text: str) -> int:
+        """Returns the duration in seconds, or 0."""
+        return 0 if text.strip().lower() in ("off", "never") else super().read(text)
+
+
 _COUNT = click.IntRange(0)
 settings_options = combined(
     click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}, or 'none'."),
@@ -45,6 +53,8 @@ settings_options = combined(
     click.option("--append-only", is_flag=True, default=None,
                  help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned off."),
     click.option("--bandwidth", type=Bandwidth(), help="A limit for the whole cluster, such as 20MiB/s, or 'off'."),
+    click.option("--verify-every", "verify_every_s", type=VerificationPeriod(),
+                 help="Have runs read all stored content once in this period, or 'off'. New targets: 30d."),
     click.option("--take-over", is_flag=True, default=None,
                  help="Claim a repository that belongs to another cluster, whose backups then fail."),
 )
@@ -88,9 +98,11 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
         added = client.call("POST", TARGETS, body, timeout_s=TARGET_LIMIT_S)
     following = (f"The first backup runs at {added['next_run']}; to start one now, run:" if added["next_run"] else
                  "It has no schedule. To start a backup, run:")
+    reading = (f"Runs download and verify all content {_verified(added)}; if downloads cost money, see "
+               "--verify-every.\n" if added.get("verify_every_s") else "")
     say(output, added, f"Added the backup target {name}, with {'a new' if added['is_new'] else 'the existing'} "
                        f"repository at {added['location']}.\nKeep the passphrase outside the cluster: nothing can be "
-                       f"restored without it.\n{following} raftmft backup run {name}")
+                       f"restored without it.\n{reading}{following} raftmft backup run {name}")
 
 
 @target.command("set", epilog="Example: raftmft backup target set offsite --schedule '*/5 * * * *' --keep-last 12")
@@ -111,7 +123,7 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
     hint = (f"\nTo see which snapshots the next prune deletes, run: raftmft backup prune {name} --dry-run"
             if any(field.startswith("keep_") for field in body) else "")
     say(output, changed, f"Changed the backup target {name}: schedule {changed['schedule'] or 'none'}; keeps "
-                         f"{_kept(changed)}; bandwidth {_rate(changed)}.{hint}")
+                         f"{_kept(changed)}; bandwidth {_rate(changed)}; verifies content {_verified(changed)}.{hint}")
 
 
 @target.command("passphrase", epilog="Example: raftmft backup target passphrase nas --passphrase-file old.pass "
@@ -154,9 +166,9 @@ def list_(client: Client, output: str) -> None:
     exit_if_json(output, listed)
     if not listed["targets"]:
         return click.echo("There are no backup targets; add one with raftmft backup target add.")
-    print_table(["NAME", "LAST GOOD BACKUP", "SCHEDULE", "KEEPS", "BANDWIDTH", "LOCATION"],
-                [[one["name"], _age(one), one["schedule"] or "none", _kept(one), _rate(one), one["location"]]
-                 for one in listed["targets"]])
+    print_table(["NAME", "LAST GOOD BACKUP", "SCHEDULE", "KEEPS", "BANDWIDTH", "VERIFIES CONTENT", "LOCATION"],
+                [[one["name"], _age(one), one["schedule"] or "none", _kept(one), _rate(one), _verified(one),
+                  one["location"]] for one in listed["targets"]])
     for one in listed["targets"]:
         if one["job"]:
             click.echo(f"{one['name']}: {one['job']['kind']} in progress, {job_text(one['job'])}")
@@ -193,6 +205,10 @@ def _age(one: dict[str, Any]) -> str:
 def _kept(one: dict[str, Any]) -> str:
     counts = ", ".join(f"{count} {name}" for name, count in one["keep"].items() if count)
     return counts or ("all (append-only)" if one["append_only"] else "all")
+
+
+def _verified(one: dict[str, Any]) -> str:
+    return f"every {duration_text(period_s)}" if (period_s := one.get("verify_every_s")) else "never"
 
 
 def _rate(one: dict[str, Any]) -> str:

@@ -27,6 +27,8 @@ def _target_line(target: dict[str, Any]) -> str:
     parts = ["no good backup yet" if age_s is None else f"last good backup {age_text(age_s)} ago"]
     if not target["schedule"]:
         parts.append("no schedule")
+    if period_s := target.get("verify_every_s"):
+        parts.append(f"content is verified every {age_text(period_s)}")
     if job is not None:
         parts.append(f"{job['kind']} in progress" + (f" on {job['member']}" if job["member"] else ""))
     return f"backup target {target['name']}: {', '.join(parts)}"

@@ -109,3 +109,12 @@ class BackupPassphraseChange(Command):
     base: int
     sealed: bytes = b""
     actor: str = ""
+
+
+@command(219, CONFINED_LINKS, Frees.NEVER)
+class BackupVerified(Command):
+    """Records that a run has read the packs that were due before `until_ms`, unless `attempt` is over. Value: {}."""
+
+    job: int
+    attempt: int
+    until_ms: int

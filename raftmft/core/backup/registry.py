@@ -21,10 +21,11 @@ from raftmft.core.backup.commands import (
     BackupRewind,
     BackupTargetRemove,
     BackupTargetSet,
+    BackupVerified,
 )
 from raftmft.core.backup.jobs import CANCELLED, DONE, FAILED, KINDS, PRUNE, RUN, RUNNING, VERIFY, WAITING, Job
 from raftmft.core.backup.targets import NAME, NAME_RULE, Target, TargetSettings
-from raftmft.core.command import FULL_BACKUPS, Handlers
+from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Handlers
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
@@ -52,17 +53,16 @@ class Backups:
         self.handlers: Handlers = {
             BackupTargetSet: self._set, BackupTargetRemove: self._remove, BackupClaimed: self._claimed,
             BackupBegin: self._begin, BackupAssign: self._assign, BackupEnd: self._end, BackupCancel: self._cancel,
-            BackupPassphraseChange: self._change_passphrase, BackupRewind: self._rewind}
+            BackupPassphraseChange: self._change_passphrase, BackupRewind: self._rewind, BackupVerified: self._verified}
 
     # --- queries ---------------------------------------------------------------------------------
     def targets(self) -> list[Target]:
         """Returns all targets, by name."""
-        return [Target.of(row) for row in self._rows(f"SELECT {targets.COLUMNS} FROM backup_targets ORDER BY name")]
+        return self._targets("ORDER BY name")
 
     def target(self, name: str) -> Target | None:
         """Returns the target with this name, or None."""
-        rows = self._rows(f"SELECT {targets.COLUMNS} FROM backup_targets WHERE name = ?", name)
-        return Target.of(rows[0]) if rows else None
+        return next(iter(self._targets("WHERE name = ?", name)), None)
 
     def jobs(self, target: str) -> list[Job]:
         """Returns the target's unfinished and recent jobs, oldest first."""
@@ -81,6 +81,10 @@ class Backups:
         return bool(self._rows("SELECT 1 FROM backup_jobs WHERE id = ? AND attempt = ? AND state = ?",
                                job, attempt, RUNNING))
 
+    def _targets(self, clause: str, *values: str) -> list[Target]:
+        return [Target.of(row) for row in self._rows(
+            f"SELECT {targets.columns(self._settings.level)} FROM backup_targets {clause}", *values)]
+
     def _jobs(self, condition: str, value: str | int) -> list[Job]:
         return [Job.of(row) for row in self._rows(
             f"SELECT {jobs.COLUMNS} FROM backup_jobs WHERE {condition} ORDER BY id", value)]
@@ -93,10 +97,13 @@ class Backups:
         state, name = self._state, command.name
         try:
             settings = TargetSettings.decode(command.settings)
+            if settings.verify_every_s and self._settings.level < CONFINED_LINKS:
+                raise ValueError("earlier versions do not know this setting")
         except (ValueError, RecursionError):
             raise Refuse(Code.INVALID, "the settings of the backup target are malformed") from None
         if settings.append_only and settings.keep:
             raise Refuse(Code.INVALID, "an append-only target keeps every snapshot; omit the --keep options")
+        was_verified = (before := self.target(name)) is not None and before.settings.verify_every_s > 0
         if not command.base:
             self._check_new(name)
             self._rows("INSERT INTO backup_targets (name, version, settings, sealed, owner, added_ms, due_ms, "
@@ -105,6 +112,8 @@ class Backups:
             self._check_change(self._require(name), command.base, settings)
         self._rows("UPDATE backup_targets SET version = ?, settings = ?, sealed = ? WHERE name = ?",
                    state.index, settings.encode(), command.sealed, name)
+        if settings.verify_every_s and not was_verified:
+            self._rows("UPDATE backup_targets SET verified_ms = ? WHERE name = ?", self._settings.schedule_ms, name)
         if command.is_claimed:
             self._rows("UPDATE backup_targets SET owner = ? WHERE name = ?", self._settings.cluster_id, name)
         self._audit.admin(f"backup target {'set' if command.base else 'add'} {name}: "
@@ -222,6 +231,11 @@ class Backups:
                    command.member, self._members.epoch(command.member), job.id)
         return {}
 
+    def _verified(self, command: BackupVerified) -> dict[str, Any]:
+        self._rows("UPDATE backup_targets SET verified_ms = ? WHERE name = ?",
+                   command.until_ms, self._current(command.job, command.attempt).target)
+        return {}
+
     def _end(self, command: BackupEnd) -> dict[str, Any]:
         job, error = self._current(command.job, command.attempt), clipped(command.error, MAX_LINE_CHARS)
         _check_object(command.result)
@@ -235,6 +249,8 @@ class Backups:
 
     def _update_health(self, target: Target, job: Job, command: BackupEnd, error: str) -> None:
         errors = {kind: text for kind in KINDS if (text := error if kind == job.kind else target.errors.get(kind))}
+        if job.kind == RUN and not error and command.damaged is not None and self._settings.level >= CONFINED_LINKS:
+            errors.pop(VERIFY, None)  # The run has verified the target again.
         changes: dict[str, object] = {"errors": json.dumps(errors), "failures": target.failures + bool(error)}
         if job.kind == RUN:
             changes |= ({"failed_runs": target.failed_runs + 1, "failed_ms": self._settings.schedule_ms} if error else

@@ -47,6 +47,7 @@ def _stamp_triggers(table: str, position: str, columns: str) -> Iterator[str]:
 
 
 _LEVEL_13 = (
+    "ALTER TABLE backup_targets ADD COLUMN verified_ms INTEGER NOT NULL DEFAULT 0",
     "CREATE TABLE content_stamps (span INTEGER PRIMARY KEY, stamp INTEGER NOT NULL)",
     *(trigger for table, details in _POSITIONS.items() for trigger in _stamp_triggers(table, *details)),
 )

@@ -8,10 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any
 
+from raftmft.core.command import CONFINED_LINKS
+
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 """A name has no dot or slash, so that commands can tell it from a file or a location."""
 NAME_RULE = "a target's name must be a letter or digit, followed by up to 63 letters, digits, hyphens and underscores"
 GENERATIONS = ("last", "hourly", "daily", "weekly", "monthly")
+DEFAULT_VERIFY_EVERY_S, MAX_VERIFY_EVERY_S = 30 * 86_400, 3650 * 86_400
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +23,7 @@ class TargetSettings:
 
     `options` belong to the kind of location. `schedule` is in cron syntax, or "" for none. `keep` maps GENERATIONS to
     the number of snapshots to keep, and is empty if all are kept. `bandwidth` is in bytes per second for the whole
-    cluster, or 0 for no limit.
+    cluster, or 0 for no limit. Runs read all content once in `verify_every_s`, unless that is 0.
     """
 
     location: str
@@ -29,29 +32,35 @@ class TargetSettings:
     keep: Mapping[str, int] = field(default_factory=dict)
     append_only: bool = False
     bandwidth: int = 0
+    verify_every_s: int = 0
 
     def encode(self) -> str:
-        """Returns the canonical JSON form."""
-        return json.dumps(asdict(self), sort_keys=True, separators=(",", ":"))
+        """Returns the canonical JSON form. It has `verify_every_s`, which needs feature level 13, only if set."""
+        values = {name: value for name, value in asdict(self).items() if name in _TYPES or value}
+        return json.dumps(values, sort_keys=True, separators=(",", ":"))
 
     @classmethod
     def decode(cls, text: str) -> TargetSettings:
         """Parses the result of `encode`. Raises ValueError."""
         values = json.loads(text)
-        if type(values) is not dict or {name: type(value) for name, value in values.items()} != _TYPES:
+        types = {name: type(value) for name, value in values.items()} if type(values) is dict else None
+        if types not in (_TYPES, _TYPES | {"verify_every_s": int}):
             raise ValueError("the settings of a backup target are malformed")
         settings = cls(**values)
         if (any(type(value) is not str for value in settings.options.values()) or settings.bandwidth < 0 or any(
                 name not in GENERATIONS or type(count) is not int or count < 1
                 for name, count in settings.keep.items())):
             raise ValueError("the settings of a backup target are out of range")
+        if not 0 < values.get("verify_every_s", 1) <= MAX_VERIFY_EVERY_S:
+            raise ValueError("the period of verification is out of range")
         return settings
 
     def describe(self) -> str:
         """Returns one line for the audit log."""
         keep = ", ".join(f"{self.keep[name]} {name}" for name in GENERATIONS if name in self.keep) or "all"
         return (f"{self.location}; schedule {self.schedule or 'none'}; keep {keep}; "
-                f"bandwidth {self.bandwidth or 'unlimited'}" + "; append-only" * self.append_only)
+                f"bandwidth {self.bandwidth or 'unlimited'}" + "; append-only" * self.append_only
+                + f"; verify every {self.verify_every_s} s" * bool(self.verify_every_s))
 
 
 _TYPES = {"location": str, "options": dict, "schedule": str, "keep": dict, "append_only": bool, "bandwidth": int}
@@ -69,6 +78,7 @@ class Target:
       latest of them at `failed_ms`.
     - `errors` maps each kind of job whose latest one failed to its error.
     - `damaged` lists the snapshots that the latest verification found to be damaged.
+    - `verified_ms` is the time up to which runs have read the packs that were due (repository/rotation.py).
     """
 
     name: str
@@ -86,10 +96,11 @@ class Target:
     failed_ms: int
     errors: Mapping[str, str]
     damaged: Sequence[str]
+    verified_ms: int = 0
 
     @classmethod
     def of(cls, row: Sequence[Any]) -> Target:
-        """Builds a target from the values of COLUMNS."""
+        """Builds a target from the values of `columns`."""
         values = dict(zip(_NAMES, row, strict=True))
         decoded = {"settings": TargetSettings.decode(values["settings"]), "errors": json.loads(values["errors"]),
                    "damaged": json.loads(values["damaged"])}
@@ -102,4 +113,8 @@ class Target:
 
 
 _NAMES = [one.name for one in fields(Target)]
-COLUMNS = ", ".join(_NAMES)
+
+
+def columns(level: int) -> str:
+    """Returns the SQL that selects the fields of a Target at a feature level."""
+    return ", ".join("0" if name == "verified_ms" and level < CONFINED_LINKS else name for name in _NAMES)

@@ -28,7 +28,15 @@ from raftmft.core.backup.commands import (
 )
 from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, Job
 from raftmft.core.backup.registry import MAX_TARGETS
-from raftmft.core.backup.targets import GENERATIONS, NAME, NAME_RULE, Target, TargetSettings
+from raftmft.core.backup.targets import (
+    DEFAULT_VERIFY_EVERY_S,
+    GENERATIONS,
+    MAX_VERIFY_EVERY_S,
+    NAME,
+    NAME_RULE,
+    Target,
+    TargetSettings,
+)
 from raftmft.core.identity.credentials.saslprep import password_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -58,6 +66,7 @@ JOB = {"id": int, "target": str, "kind": str, "state": str, "actor": str, "membe
        "progress": ({"phase": str, "done": int, "total": int, "unit": str}, None)}
 TARGET = {"name": str, "location": str, "options": None, "schedule": str, "next_run": (str, None),
           "keep": {name: int for name in GENERATIONS}, "append_only": bool, "bandwidth": int, "added": str,
+          "verify_every_s": int,
           "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None)}
 SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": str, "index": int, "users": int,
             "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int,
@@ -75,6 +84,8 @@ _SETTINGS = (
       for name in GENERATIONS),
     Field("append_only", "flag", "never delete anything at the location; it cannot be turned off"),
     Field("bandwidth", "whole", "the limit for the whole cluster in bytes per second; 0 for none"),
+    Field("verify_every_s", "whole", "the period in which runs read all stored content once; 0 for never; default: 30 "
+                                     "days", high=MAX_VERIFY_EVERY_S),
     Field("take_over", "flag", "claim a repository that belongs to another cluster"))
 
 
@@ -116,7 +127,7 @@ class BackupTargetsApi:
                             Field("forget_diverged", "flag", "also delete the snapshots that are newer than a restored "
                                                              "state, or were made by another cluster"))),
             Operation("POST", f"{one}/verify", "Start verifying a backup target", partial(self._begin, VERIFY), JOB,
-                      OPERATOR, body=(Field("read_percent", "whole", "the share of the data to read; default: 0",
+                      OPERATOR, body=(Field("read_percent", "whole", "the share of content to read; default: 0",
                                             high=100),)),
             Operation("POST", f"{one}/cancel", "Cancel the unfinished jobs of a backup target", self._cancel,
                       {"jobs": [int]}),
@@ -135,7 +146,9 @@ class BackupTargetsApi:
     async def _add(self, call: Call) -> Any:
         body, name = call.body, call.body["name"]
         location = self._location(body)
-        settings = _changed(TargetSettings(location.url, location.options), body, self._machine.settings.level)
+        level = self._machine.settings.level
+        period_s = DEFAULT_VERIFY_EVERY_S if level >= levels.CONFINED_LINKS else 0
+        settings = _changed(TargetSettings(location.url, location.options, verify_every_s=period_s), body, level)
         if len(body["passphrase"]) < LEAST_PASSPHRASE_CHARS:
             raise BadRequest(f"the passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters")
         await self._epoch.barrier()
@@ -279,6 +292,7 @@ class BackupTargetsApi:
                 "schedule": settings.schedule, "next_run": iso_or_none(next_ms),
                 "keep": {name: settings.keep.get(name, 0) for name in GENERATIONS},
                 "append_only": settings.append_only, "bandwidth": settings.bandwidth, "added": iso(target.added_ms),
+                "verify_every_s": settings.verify_every_s,
                 "last_good": good, "error": target.error, "job": await self._shown_job(job) if job else None}
 
     # --- jobs ------------------------------------------------------------------------------------
@@ -343,7 +357,10 @@ def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> Targ
         schedules.check_level(schedule, level)
     settings = replace(settings, schedule=schedule, keep={name: count for name, count in counts.items() if count},
                        append_only=body.get("append_only", settings.append_only),
-                       bandwidth=body.get("bandwidth", settings.bandwidth))
+                       bandwidth=body.get("bandwidth", settings.bandwidth),
+                       verify_every_s=body.get("verify_every_s", settings.verify_every_s))
+    if settings.verify_every_s and level < levels.CONFINED_LINKS:
+        raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, level))
     if 0 < settings.bandwidth < MIN_BANDWIDTH:
         raise BadRequest(f"the bandwidth must be at least {MIN_BANDWIDTH >> 10} KiB per second, or 0 for no limit")
     if settings.append_only and settings.keep:

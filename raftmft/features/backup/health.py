@@ -21,15 +21,18 @@ from raftmft.node.runtime import schedules
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
-OVERDUE, DAMAGED = "overdue", "damaged"
-PROBLEMS = (RUN, OVERDUE, DAMAGED, VERIFY, PRUNE)
+OVERDUE, DAMAGED, UNVERIFIED = "overdue", "damaged", "unverified"
+PROBLEMS = (RUN, OVERDUE, DAMAGED, VERIFY, PRUNE, UNVERIFIED)
 """The kinds of problem, the most serious first. A kind of job stands for the failure of the latest such job."""
 MIN_GRACE_MS, MAX_GRACE_MS = 15 * 60_000, 12 * 3_600_000
 FIRST_BACKUP_MS = 24 * 3_600_000
 """A target without a schedule is overdue only if it has no good backup this long after it was added."""
+MIN_BACKLOG_S = 24 * 3600
+"""The verification of content is a problem once it is a whole period behind, and at least this much."""
 TARGET_HEALTH = {
     "name": str, "schedule": str, "last_good": (str, None), "last_good_snapshot": (str, None),
     "age_seconds": (int, None), "overdue": bool, "failures": int, "damaged_snapshots": int, "error": str,
+    "verify_every_s": int, "verification_backlog_s": int,
     "running": ({"id": int, "kind": str, "member": str, "since": str}, None), "warnings": [str]}
 _JOB_NAMES = {RUN: "backup", VERIFY: "verification", PRUNE: "prune"}
 
@@ -74,6 +77,11 @@ def health_of(machine: Machine, now_ms: int) -> list[TargetHealth]:
     return found
 
 
+def backlog_s(target: Target) -> int:
+    """Returns how far the verification of content was behind its schedule after the last good backup."""
+    return max(0, target.good_ms - target.verified_ms) // 1000 if target.settings.verify_every_s else 0
+
+
 def has_good_backup(machine: Machine) -> bool:
     """Returns whether any target has a good backup."""
     return any(target.good_ms for target in machine.backups.targets())
@@ -95,6 +103,7 @@ def _describe(health: TargetHealth, machine: Machine) -> dict[str, Any]:
         "last_good": iso_or_none(target.good_ms),
         "last_good_snapshot": target.good_snapshot or None, "age_seconds": health.age_s,
         "overdue": health.has(OVERDUE), "failures": target.failures, "damaged_snapshots": len(target.damaged),
+        "verify_every_s": target.settings.verify_every_s, "verification_backlog_s": backlog_s(target),
         "error": target.error, "running": running, "warnings": [problem.text for problem in health.problems]}
 
 
@@ -105,7 +114,12 @@ def _failures(target: Target) -> list[Problem]:
                 for kind, error in target.errors.items() if not (kind == VERIFY and target.damaged)]
     if target.damaged:
         problems.append(Problem(DAMAGED, f"target {name} has {counted(len(target.damaged), 'damaged snapshot')}",
-                                f"run raftmft backup run {name}, and then raftmft backup verify {name}"))
+                                f"run raftmft backup run {name}, which repairs what it can, and remove the rest with "
+                                f"raftmft backup prune {name} --forget"))
+    if backlog_s(target) >= max(target.settings.verify_every_s, MIN_BACKLOG_S):
+        problems.append(Problem(
+            UNVERIFIED, f"the verification of content on target {name} is {age_text(backlog_s(target))} behind",
+            f"see the warnings in raftmft backup jobs {name} -o json, or give it a longer --verify-every"))
     return problems
 
 

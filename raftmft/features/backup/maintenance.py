@@ -40,10 +40,13 @@ async def prune(machine: Machine, epoch: Epoch, job: Job, target: Target, agent:
     summary = (f"{'would remove' if report['dry_run'] else 'removed'} {counted(report['removed'], 'snapshot')} and "
                f"{size_text(max(0, report['freed_bytes']))}, keeping {counted(report['kept'], 'snapshot')} in "
                f"{size_text(report['stored_bytes'])}")
-    return JobResult(_first_of(report["problems"]), summary, report)
+    removed = () if report["dry_run"] else report["removed_snapshots"]
+    return JobResult(_first_of(report["problems"]), summary, report,
+                     damaged=tuple(name for name in target.damaged if name not in removed))
 
 
-async def verify(machine: Machine, job: Job, target: Target, agent: Agent, progress: Progress) -> JobResult:
+async def verify(machine: Machine, target: Target, agent: Agent, progress: Progress,
+                 read_percent: int = 0) -> JobResult:
     """Verifies the target, and determines its newest good snapshot again. Raises RaftmftError.
 
     If the verification fails after it has found damage, the result lists the snapshots that may be affected as damaged.
@@ -59,7 +62,7 @@ async def verify(machine: Machine, job: Job, target: Target, agent: Agent, progr
 
     try:
         report = await agent.call(f"{SNAPSHOTS}:verify_target", {
-            "read_percent": job.arguments.get("read_percent", 0), "good": target.good_snapshot,
+            "read_percent": read_percent, "good": target.good_snapshot,
             "writer": "" if machine.settings.is_paused else machine.settings.cluster_id},
             {"progress": progress.report, "damage": on_damage})
     except (RaftmftError, OSError) as error:
@@ -70,7 +73,7 @@ async def verify(machine: Machine, job: Job, target: Target, agent: Agent, progr
     if good_snapshot == target.good_snapshot:
         good_ms = target.good_ms  # which is corrected if the snapshot was made with a clock that was ahead
     summary = (f"{counted(report['snapshots'], 'snapshot')} in {size_text(report['stored_bytes'])}, of which "
-               f"{size_text(report['read_bytes'])} was read")
+               f"{size_text(report['read_bytes'] + report['state_bytes'])} was read")
     return JobResult(_first_of(report["problems"]), summary, report, good_snapshot, good_ms,
                      tuple(report.pop("damaged")))
 

@@ -25,6 +25,7 @@ from raftmft.features.backup.activity import ClientActivity
 from raftmft.features.backup.agent import Agent, first_error
 from raftmft.features.backup.batches import BatchQueue, divide
 from raftmft.features.backup.progress import JobResult, Progress
+from raftmft.features.backup.upkeep import Upkeep
 from raftmft.features.backup.uploader import Uploader
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.inuse import KEY_SIZE, InUse, key_of
@@ -77,9 +78,14 @@ class BackupRun:
         self._sent_chunks = 0
         self._sent_bytes: Counter[str] = Counter()
         self._dropped_out: dict[str, str] = {}
+        self._upkeep = Upkeep(services.machine, services.epoch, job, target, agent, progress)
 
     async def perform(self) -> JobResult:
-        """Runs rounds until a snapshot is saved. Raises RaftmftError."""
+        """Saves a snapshot, and looks for damage on the target. Raises RaftmftError."""
+        return await self._upkeep.perform(self._save)
+
+    async def _save(self) -> JobResult:
+        """Runs rounds until a snapshot is saved."""
         node = self._node
         if not node.machine.writers.has(node.me):  # Otherwise, the sweep would not ask this member.
             await node.epoch.value(MemberWrites(node.me))
@@ -92,7 +98,7 @@ class BackupRun:
     async def _round(self, *, is_last: bool) -> dict[str, Any] | None:
         node, agent = self._node, self._agent
         self._progress.begin("listing the target")
-        await agent.call(f"{PLANNING}:begin")
+        await agent.call(f"{PLANNING}:begin", {}, {"found": self._upkeep.found})
         self._planned, self._missing = trio.Event(), []
         # The protection begins before the barrier, so the state has nothing that an earlier sweep could still delete.
         with node.in_use.consulting(self._needed):
@@ -119,7 +125,8 @@ class BackupRun:
         self._progress.begin("saving the snapshot")
         saved: dict[str, Any] | None = await agent.call(f"{PLANNING}:commit", {
             "cluster_key": key, "missing": self._missing, "is_last_try": is_last, "clock_ms": clock_ms,
-            "bytes_per_s": self._target.settings.bandwidth, "host": node.settings.for_clients})
+            "bytes_per_s": self._target.settings.bandwidth, "host": node.settings.for_clients},
+            {"found": self._upkeep.found})
         return saved
 
     async def _needed(self, keys: set[int]) -> set[int]:

@@ -88,7 +88,8 @@ class _Attempt:
         target = self._access.require(job.target)
         async with self._access.open(target.name) as agent:
             if job.kind == VERIFY:
-                return await maintenance.verify(self._machine, job, target, agent, progress)
+                return await maintenance.verify(self._machine, target, agent, progress,
+                                                job.arguments.get("read_percent", 0))
             await self._claim(target, agent)
             if job.kind == PRUNE:
                 return await maintenance.prune(self._machine, self._node.epoch, job, target, agent, progress)

@@ -41,9 +41,8 @@ async def test_the_findings_survive_a_failure(
         if how:
             damage(storage.objects, pack_with(repository, 100), how)
         monkeypatch.setattr(f"raftmft.repository.verify._Verification.{failing_step}", fail)
-        job = SimpleNamespace(arguments={"read_percent": 100})
         target = SimpleNamespace(good_snapshot=ids[1], damaged=[])
-        verifying = maintenance.verify(MACHINE, job, target, SimpleNamespace(call=call), Progress())
+        verifying = maintenance.verify(MACHINE, target, SimpleNamespace(call=call), Progress(), 100)
         if not suspects:
             with pytest.raises(RaftmftError, match="has ended"):
                 await verifying

@@ -9,6 +9,7 @@ from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
 
+from raftmft.core.audit.log import AuditLog
 from raftmft.core.backup.stamps import Stamps
 from raftmft.core.backup.tables import STAMPED
 from raftmft.core.command import CONFINED_LINKS
@@ -47,6 +48,16 @@ class ContentList:
         for _, *content in ordered_contents(reader, _BEFORE_ALL, STAMPED, invert=True):
             self._add(*content)
         self._end_piece()
+        self._add_audit_packs(reader)
+
+    def _add_audit_packs(self, reader: sqlite3.Connection) -> None:
+        """Lists the packs of the audit log again in pieces of their own, so that they can be read without the state."""
+        packs = AuditLog(reader).packs()
+        self._piece_ids = []
+        for pack in packs:
+            self._add_chunk(pack.chunk_id, pack.size)
+        self._end_piece()
+        self._draft.mark_audit_packs(b"".join(self._piece_ids), b"".join(pack.chunk_id for pack in packs))
 
     def _add_section(self, reader: sqlite3.Connection, stamps: Stamps | None, key: bytes, after: int) -> int | None:
         """Adds the section that begins after a position. Returns its last position, or None for the final section."""

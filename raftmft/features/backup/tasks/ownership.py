@@ -54,7 +54,7 @@ def _claim(repository: Repository, cluster: str, cluster_id: str, predecessor: s
     try:
         owner = repository.owner()
     except ObjectDamaged:
-        if not take_over:
+        if not take_over and not repository.has_claimed_last(cluster_id):
             raise NotOwner(f"the record of who owns {repository} is damaged; if no other cluster uses it, {how}"
                            ) from None
         owner = None

@@ -23,10 +23,11 @@ from raftmft.core.machine import database
 from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.features.backup.tasks import upkeep
 from raftmft.features.backup.tasks.content_list import ContentList
 from raftmft.features.backup.tasks.task import Task
 from raftmft.repository.drafts import SnapshotDraft
-from raftmft.repository.errors import ContentLacking
+from raftmft.repository.errors import ContentLacking, DamageFound
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo
 
 PLAN = "plan"
@@ -94,8 +95,9 @@ class Plan:
 
 
 def begin(task: Task) -> None:
-    """Learns what the target contains, and begins a new plan."""
+    """Learns what the target contains, and begins a new plan. For the callback "found", see upkeep.py."""
     task.repository.refresh()
+    upkeep.survey(task)
     _new_plan(task)
 
 
@@ -185,7 +187,9 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     try:
         snapshot = made.draft.commit(info, cluster_key, missing=missing, clock_ms=clock_ms, ancestors=made.ancestors,
                                      host=host)
-    except ContentLacking:
+    except ContentLacking as error:
+        if isinstance(error, DamageFound):
+            upkeep.report(task, error.lines)
         if is_last_try:
             raise
         return None
