@@ -88,7 +88,8 @@ def test_an_unchanged_run_writes_only_its_snapshot(tmp_path: Path) -> None:
     back_up(repository_in(storage, tmp_path / "cache"), tmp_path, chunks)
     storage.calls.clear()
     back_up(repository_in(storage, tmp_path / "cache"), tmp_path, chunks, 1)
-    assert (storage.calls["put"], storage.calls["get packs"], storage.calls["get index"]) == (1, 0, 0)
+    assert (storage.calls["put"], storage.calls["get index"]) == (1, 0)
+    assert storage.calls["get packs"] == 1, "the state and the lists are read, and are next to each other"
 
 
 def test_a_snapshot_is_not_written_if_a_pack_has_gone(tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from raftmft.repository import drafts
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import ContentLacking, RepositoryError
 from raftmft.repository.generations import Keep
+from raftmft.repository.idlists import read_list
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, contents_of, load_state, select_snapshot, snapshot_ids
 from raftmft.repository.verify import verify
@@ -89,7 +90,8 @@ class Site:
             for _, content in page:
                 expected.update(content.id_list(), *(split_ids(self.chunks[each]) for each in content.index_ids()))
         listed = [each for piece in contents_of(self.repository, snapshot) for each in piece]
-        assert set(listed) == expected, "the list differs from the state"
+        audit_packs = [each for piece in read_list(self.repository, snapshot.audit_list) for each in piece]
+        assert set(listed[:len(listed) - len(audit_packs)]) == expected, "the list differs from the state"
         assert (snapshot.chunks, snapshot.missing, self.repository.lacking(listed)) == (len(listed), 0, [])
         return snapshot
 
