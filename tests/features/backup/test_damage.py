@@ -12,7 +12,7 @@ import trio
 from trio.testing import MockClock
 
 from raftmft.core.manifest import split_ids
-from raftmft.repository import rotation
+from raftmft.repository import reading, rotation
 from raftmft.repository.idlists import read_list
 from raftmft.repository.packs import Place, path_of
 from raftmft.repository.records import SUCCESSION
@@ -112,7 +112,8 @@ async def test_good_snapshots_restore_after_any_one_object_is_damaged(member: Me
     chance, before = random.Random(seed), snapshots(member)
     kind, fault = KINDS[seed % len(KINDS)], FAULTS[seed % len(FAULTS)]
     append_only, reads_content = chance.random() < 0.3, chance.random() < 0.7
-    member.configure(keep={} if append_only else {"last": 2}, append_only=append_only, verify_every_s=int(reads_content))
+    member.configure(keep={} if append_only else {"last": 2}, append_only=append_only,
+                     verify_every_s=int(reads_content))
     name = spoil(member, kind, fault, chance)
     print(f"seed {seed}: {fault} {name} ({kind}); to repeat it: RAFTMFT_SOAK=1 pytest {__file__} -k 'damaged[{seed}]'")
 
@@ -159,7 +160,7 @@ async def test_a_large_state_is_read_in_turns(member: Member, monkeypatch: pytes
 
     everything, read, read_essential = set(), [], rotation.read_essential
     monkeypatch.setattr("raftmft.repository.drafts.read_essential", note)
-    monkeypatch.setattr("raftmft.repository.reading.open_blob", lambda _, place, *__, **___: read.append(place.id) or b"")
+    monkeypatch.setattr(reading, "open_blob", lambda _, place, *__, **___: read.append(place.id) or b"")
     monkeypatch.setattr(rotation, "BUDGET_BLOBS", 6)
     while len(read) < len(everything) or not read:
         count = len(read)

@@ -84,7 +84,7 @@ def test_damage_is_reported_once_and_outlasts_a_good_run(cluster: Cluster) -> No
     job(cluster, "verify", error="a pack is missing", damaged=("s0",))
     succeed(cluster)
     (warning,) = lines(cluster)[1:]
-    assert "target far has 1 damaged snapshot" in warning and "raftmft backup verify far" in warning
+    assert "target far has 1 damaged snapshot" in warning and "raftmft backup run far" in warning
 
 
 @pytest.mark.parametrize(("schedule", "overdue_after_ms"), [
