@@ -29,6 +29,7 @@ from raftmft.files.write.running_digest import RunningDigest
 from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
 from raftmft.wire.worker.failures import UPLOAD
 from raftmft.wire.worker.resumable import (
+    CheckPut,
     CreateResumable,
     DeleteResumable,
     OpenResumable,
@@ -75,6 +76,10 @@ class Resumables:
     def may_put(self, size: int) -> bool:
         """Returns whether a file of this size is worth trying with `put`."""
         return self._parts.inline.is_on and size <= MAX_INLINE_BYTES
+
+    async def would_put(self, spec: ResumableSpec) -> bool:
+        """Returns whether `put` would accept a file now. It is for content that the sender cannot repeat."""
+        return self.may_put(spec.length or 0) and await self._parts.lookup.ask(CheckPut(self._session, spec))
 
     async def put(self, spec: ResumableSpec, data: bytearray, began_s: float) -> Progress | None:
         """Creates and publishes a small upload in one step. Returns None if it needs `create` instead."""
@@ -234,6 +239,11 @@ class Writer:
         await self._delete()
         self._parts.traffic.ended(True, INTERRUPTED if error is None else FAILED, self._handle.began_s)
         await self._parts.failures.send(report)
+
+    async def withdraw(self) -> None:
+        """Like `discard`, for an upload that has turned out to be unnecessary, and is no failure."""
+        await self.end()
+        await self._delete()
 
     async def _publish(self) -> None:
         upload = self._upload

@@ -6,8 +6,11 @@ DATA and otherwise msgpack. One file passes to the worker as follows:
     process to worker    OFFER                        an Offer
     worker to process    READY                        the offset from which it needs the content
     process to worker    DATA, ...
-    process to worker    PUBLISH, SUSPEND or DISCARD  the content is complete and unchanged, is cut off, or is wrong
+    process to worker    PUBLISH, SUSPEND, DISCARD    the content is complete and unchanged, is cut off, is wrong,
+                         or WITHDRAW                  or was stored earlier
     worker to process    RESULT                       a Result
+
+READY says that the user's rights and limits allow the file. The process opens the remote file only then.
 
 The worker sends exactly one RESULT for each offer. If it fails, it sends that early, in place of READY or while content
 still arrives. In the second case, it ignores the content up to the frame that ends it.
@@ -36,6 +39,7 @@ class Kind(IntEnum):
     SUSPEND = 5
     DISCARD = 6
     RESULT = 7
+    WITHDRAW = 8
 
 
 class Offer(NamedTuple):

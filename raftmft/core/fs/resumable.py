@@ -118,6 +118,12 @@ class ResumableUploads:
             self._namespace.gate.check(resolved.inode, finisher=principal.uid if is_own else 0, discards=True)
         return principal, resolved
 
+    def check_put(self, session: int, spec: ResumableSpec) -> tuple[Principal, Resolved]:
+        """Like `check_new`, and also checks the size."""
+        principal, resolved = self.check_new(session, spec)
+        self._check_size(principal, self._row_for(principal, self._owner(principal), resolved, spec), spec.length or 0)
+        return principal, resolved
+
     # --- apply -----------------------------------------------------------------------------------------------------
     def _create(self, command: ResumableCreate) -> Value:
         principal = writer(self._state, command.session, self._check_visitor)
@@ -237,6 +243,9 @@ class ResumableUploads:
     def _new_row(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
         if principal.is_visitor:
             self._namespace.sent_names.put(resolved.parent, resolved.name, spec.path[-1:])
+        return self._row_for(principal, owner, resolved, spec)
+
+    def _row_for(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
         return Resumable(
             self._state.index, *owner, spec.key, resolved.tree, resolved.parent, resolved.name, spec.length,
             int(spec.overwrite and not principal.is_visitor), spec.mtime, spec.metadata, is_complete=0, size=0, depth=0,

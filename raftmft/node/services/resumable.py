@@ -62,6 +62,15 @@ class ResumableUploads:
             return None
 
     @handles
+    async def _check_put(self, worker: Worker, request: resumable.CheckPut) -> bool:
+        session, machine = own_session(worker, request.session), self._machine
+        try:
+            self._inline.check_content(is_encrypted=True)
+            return not machine.inspection.scope.may_apply(*machine.resumable.check_put(session, request.spec))
+        except (Refuse, Rejected):
+            return False
+
+    @handles
     async def _open(self, worker: Worker, request: resumable.OpenResumable) -> resumable.Resumed:
         row = await self._find(worker, request.session, request.key)
         if row.is_complete and request.offset == row.offset and request.length in (None, row.length):

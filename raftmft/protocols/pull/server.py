@@ -88,7 +88,7 @@ class PullConnection:
             spec = ResumableSpec(offer.key, parse_path(offer.path).names, offer.size, offer.overwrite, None,
                                  offer.metadata)
             await self._make_directory(spec.path[:-1])
-            await (self._store_small if self._resumables.may_put(offer.size) else self._store_large)(spec, began_s)
+            await (self._put if await self._resumables.would_put(spec) else self._upload)(spec, began_s)
         except FILE_ERRORS as error:
             return Result(reason_of(error), message_of(error))
         return Result()
@@ -110,7 +110,7 @@ class PullConnection:
             return reason_of(error) == "not found"  # the upload reports any other error
         return False
 
-    async def _store_small(self, spec: ResumableSpec, began_s: float) -> None:
+    async def _put(self, spec: ResumableSpec, began_s: float) -> None:
         """Publishes a file in one entry, if nothing prevents that."""
         self._ready(0)
         content = bytearray()
@@ -118,7 +118,7 @@ class PullConnection:
             content += frame[1]
             if not self._resumables.may_put(len(content)):
                 break
-        if frame[0] in (Kind.SUSPEND, Kind.DISCARD):
+        if frame[0] in (Kind.SUSPEND, Kind.DISCARD, Kind.WITHDRAW):
             return
         spec = replace(spec, length=len(content))
         if frame[0] == Kind.PUBLISH and await self._resumables.put(spec, content, began_s) is not None:
@@ -130,7 +130,8 @@ class PullConnection:
         await self._write(writer, memoryview(content))
         await (self._publish if frame[0] == Kind.PUBLISH else self._store_rest)(writer, spec)
 
-    async def _store_large(self, spec: ResumableSpec, began_s: float) -> None:
+    async def _upload(self, spec: ResumableSpec, began_s: float) -> None:
+        """Commits the upload first, so that a refusal comes before the content."""
         writer = await self._create(spec, began_s)
         self._ready(writer.offset)
         await writer.expect((spec.length or 0) - writer.offset)
@@ -147,6 +148,8 @@ class PullConnection:
             await self._publish(writer, spec)
         elif frame[0] == Kind.SUSPEND:
             await self._suspend(writer)
+        elif frame[0] == Kind.WITHDRAW:
+            await writer.withdraw()
         else:
             await writer.discard(RaftmftError("the remote file was changed, or cannot be read or resumed"))
 

@@ -57,6 +57,14 @@ class PutResumable(Request[Progress | None]):
     digest: str
 
 
+@message("resumable.check_put")
+class CheckPut(Request[bool]):
+    """Asks whether PutResumable would succeed now, without a commit. If not, CreateResumable gives the reason."""
+
+    session: int
+    spec: ResumableSpec
+
+
 @message("resumable.open")
 class OpenResumable(Request[Resumed]):
     """Begins a writer at `offset`, and revokes the previous one. A complete upload gets no writer."""
