@@ -82,7 +82,8 @@ class PullCancel(Command):
 class PullForget(Command):
     """Deletes the job's records of a remote path, so that the file is fetched again.
 
-    `path` is as in the records. A record whose file awaits inspection is kept. Value: {"files": their number}.
+    `path` is as in the records. A record whose file is lost or awaits inspection is kept.
+    Value: {"files": their number}.
     """
 
     job: str
@@ -136,3 +137,62 @@ class PullRewind(Command):
 
     job: str
     due_ms: int
+
+
+@command(371, CONFINED_LINKS, Frees.RARELY)
+class PullObserve(Command):
+    """Records that the job wants these files, with the `state` WAITING or READY, so that none can vanish unnoticed.
+
+    `files` are in the JSON form of RemoteFile. Each replaces a waiting version at its path. Value: {}.
+    """
+
+    run: int
+    attempt: int
+    state: str
+    files: tuple[str, ...]
+
+
+@command(372, CONFINED_LINKS, Frees.RARELY)
+class PullLose(Command):
+    """Records that the files with these keys have left the server without having been stored. Value: {}."""
+
+    run: int
+    attempt: int
+    keys: tuple[bytes, ...]
+    detail: str
+
+
+@command(373, CONFINED_LINKS, Frees.RARELY)
+class PullRecognize(Command):
+    """Moves each record in `keys` to the corresponding one of `files`, which is the same file. Value: {}."""
+
+    run: int
+    attempt: int
+    keys: tuple[bytes, ...]
+    files: tuple[str, ...]
+
+
+@command(374, CONFINED_LINKS)
+class PullAcknowledge(Command):
+    """Acknowledges lost files whose records have a number up to `through`: those at `path`, or with b"" any.
+
+    Value: {"files": their number, "more": whether the command must be repeated for the rest}.
+    """
+
+    job: str
+    path: bytes
+    through: int
+    actor: str = ""
+
+
+@command(376, CONFINED_LINKS)
+class PullSkip(Command):
+    """Records that the job is not to take these files, which were listed with the settings of `version`.
+
+    Files that it has stored or refused keep their records. Value: {"files": the number of the others}.
+    """
+
+    job: str
+    version: int
+    files: tuple[str, ...]
+    actor: str = ""

@@ -1,7 +1,7 @@
 """Remote files, and the records that a job keeps of them.
 
-A remote file is identified by its connection, path, size, mtime and etag, so a changed file is a new file. Its *key* is
-a hash of those. It is the same in all jobs, and is also the key of the file's resumable upload.
+A remote file's *key* is a hash of its connection, path, size, mtime and etag. It is the same in all jobs, and is also
+the key of the file's resumable upload. A file with an unknown key is new, unless its content shows otherwise.
 """
 
 from __future__ import annotations
@@ -15,19 +15,31 @@ from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_NAME_BYTES
 
-TAKEN, HELD, REMOVED, REFUSED, SKIPPED, FAILED = STATES = ("taken", "held", "removed", "refused", "skipped", "failed")
+TAKEN, HELD, REMOVED, REFUSED, SKIPPED, FAILED, WAITING, READY, EXISTING, LOST, ACKNOWLEDGED = STATES = (
+    "taken", "held", "removed", "refused", "skipped", "failed", "waiting", "ready", "existing", "lost", "acknowledged")
 """The states of a record:
 
-| State   | The file                                                              | It is fetched again         |
-|---------|-----------------------------------------------------------------------|-----------------------------|
-| taken   | was published                                                         | never                       |
-| held    | awaits inspection, and then becomes taken or refused                  | never                       |
-| removed | was published, and the job has deleted or moved it on the server      | if it appears there again   |
-| refused | did not pass inspection                                               | never                       |
-| skipped | has the name of an existing file, and the job skips those             | if that setting is changed  |
-| failed  | could not be read or stored                                           | from `retry_ms` on          |
+| State        | The file                                                         | It is fetched (again)       |
+|--------------|------------------------------------------------------------------|-----------------------------|
+| taken        | was published                                                    | never                       |
+| held         | awaits inspection, and then becomes taken or refused             | never                       |
+| removed      | was published, and the job or the download has removed it there  | if it appears there again   |
+| refused      | did not pass inspection                                          | never                       |
+| skipped      | has the name of an existing file, and the job skips those        | if that setting is changed  |
+| failed       | could not be read or stored                                      | from `retry_ms` on          |
+| waiting      | was listed, and has not been opened                              | when it is complete         |
+| ready        | is complete, and may have been opened                            | at once                     |
+| existing     | was on the server when an administrator skipped all files        | never                       |
+| lost         | has left the server without having been stored                   | if it appears there again   |
+| acknowledged | was lost, and an administrator has taken note                    | if it appears there again   |
+
+The last five require feature level 13.
 """
 STORED = (TAKEN, HELD)
+READ = (TAKEN, HELD, REFUSED)
+"""The states of a file that is known by its digest, and is not fetched again."""
+OUTSTANDING = (WAITING, READY, FAILED)
+"""The states of a file that the job still has to store."""
 MAX_MTIME = 1 << 62
 
 
@@ -48,6 +60,8 @@ class Mark(StrEnum):
     """These files have been missing for so long that their records are deleted."""
     ABANDONED = "abandoned"
     """The partial uploads of these files will not be continued."""
+    DROPPED = "dropped"
+    """The job no longer wants these outstanding files, or has them under other keys. Requires feature level 13."""
 
 
 class RemoteFile(NamedTuple):
@@ -92,6 +106,9 @@ class FileRecord(NamedTuple):
     and `digest` is its BLAKE3. `detail` says why it was not taken, or why a taken file is still on the server; the next
     try is at `retry_ms`. `missing_ms` is the time since which listings have not shown it, or 0. `size` is the length
     of the content if that was read to its end, and otherwise the listed size.
+
+    The `time_ms` of a waiting or ready file is when the job began to wait for its path. One entry can write up to
+    MAX_FILES records (records.py), which then have the same `number`.
     """
 
     job: int

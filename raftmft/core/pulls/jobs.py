@@ -21,11 +21,16 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 NAME_RULE = "a job's name must have 1 to 64 letters, digits, '.', '_' or '-', and begin with a letter or digit"
 KEEP, DELETE, MOVE = AFTER = ("keep", "delete", "move")
 RENAME, REPLACE, SKIP = IF_EXISTS = ("rename", "replace", "skip")
+TAKE = "take"
+IF_UNCHANGED = (SKIP, TAKE)
 NAME_PLACEHOLDER, STEM_PLACEHOLDER = "{{name}}", "{{stem}}"
 SOURCE_KIND = "pull"
 """The kind of a session's source, and of the owner of a resumable upload, that belongs to a job."""
 DEFAULT_STABLE_FOR_S, MAX_STABLE_FOR_S = 30, 3600
+DEFAULT_MAX_WAIT_S, MAX_MAX_WAIT_S = 6 * 3600, 366 * 86_400
 MAX_TEXT_CHARS = 2048
+LEVEL_13_DEFAULTS = {"max_wait_s": DEFAULT_MAX_WAIT_S, "if_unchanged": SKIP}
+"""The settings that require feature level 13. Their defaults are not stored, so that older members read the rest."""
 
 
 class InvalidSetting(ValueError):
@@ -42,7 +47,9 @@ class JobSettings:
 
     `source` and `move_to` are remote directories, and `target` is a directory in the view of `user`. `patterns` is a
     list like "*.csv,!test*" for the names of files. A job without a `schedule` runs only on request. If there is a
-    `marker`, `stable_for_s` applies only where the marker may be left over from an earlier file.
+    `marker`, `stable_for_s` applies only where the marker may be left over from an earlier file. A file that has
+    waited for `max_wait_s` is a problem, unless that is 0. `if_unchanged` applies to a file that is listed with another
+    time or path than a taken one, and has its content.
     """
 
     connection: str
@@ -58,16 +65,18 @@ class JobSettings:
     move_to: str = ""
     if_exists: str = RENAME
     enabled: bool = True
+    max_wait_s: int = DEFAULT_MAX_WAIT_S
+    if_unchanged: str = SKIP
 
     def encode(self) -> str:
         """Returns the JSON form."""
-        return json.dumps(asdict(self), sort_keys=True)
+        return json.dumps(self._stored(), sort_keys=True)
 
     @classmethod
     def decode(cls, text: str) -> JobSettings:
         """Reverses `encode`. Raises ValueError."""
         values, example = json.loads(text), asdict(cls(connection="", user=""))
-        if type(values) is not dict or _types(values) != _types(example):
+        if type(values) is not dict or _types(LEVEL_13_DEFAULTS | values) != _types(example):
             raise ValueError("the settings of the job are malformed")
         return cls(**values)
 
@@ -88,18 +97,28 @@ class JobSettings:
 
     def describe(self) -> str:
         """Returns the settings as one line for the audit log."""
-        return ", ".join(f"{name}={value}" for name, value in asdict(self).items() if value != "")
+        return ", ".join(f"{name}={value}" for name, value in self._stored().items() if value != "")
+
+    def _stored(self) -> dict[str, Any]:
+        return {name: value for name, value in asdict(self).items() if value != LEVEL_13_DEFAULTS.get(name)}
+
+    @property
+    def needs_level_13(self) -> bool:
+        """Whether one of LEVEL_13_DEFAULTS has another value."""
+        return any(getattr(self, name) != value for name, value in LEVEL_13_DEFAULTS.items())
 
     def check(self) -> None:
         """Raises InvalidSetting. It does not check the schedule, or that the connection and the user exist."""
         for name, value in asdict(self).items():
             if isinstance(value, str) and (len(value) > MAX_TEXT_CHARS or not _is_unicode(value)):
                 raise InvalidSetting(name, f"a setting of a job is valid text of at most {MAX_TEXT_CHARS} characters")
-        for name, choices in (("after", AFTER), ("if_exists", IF_EXISTS)):
+        for name, choices in (("after", AFTER), ("if_exists", IF_EXISTS), ("if_unchanged", IF_UNCHANGED)):
             if getattr(self, name) not in choices:
                 raise InvalidSetting(name, f"'{clipped(getattr(self, name), 64)}' is not one of {', '.join(choices)}")
         if not 0 <= self.stable_for_s <= MAX_STABLE_FOR_S:
             raise InvalidSetting("stable_for_s", "a job waits at most one hour for a file to stop changing")
+        if not 0 <= self.max_wait_s <= MAX_MAX_WAIT_S:
+            raise InvalidSetting("max_wait_s", "the limit is at most one year; give 0 for no limit")
         if not all(pattern.removeprefix("!") for pattern in self.patterns.split(",")) or "/" in self.patterns:
             raise InvalidSetting("patterns", "patterns apply to the names of files, like *.csv,!test*")
         for name in ("source", "target", "move_to"):

@@ -8,12 +8,25 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import CONFINED_LINKS, Handlers
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.resumable_store import Owner
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullMark, PullNote
-from raftmft.core.pulls.files import FAILED, HELD, REMOVED, SKIPPED, STORED, TAKEN, FileRecord, Mark, RemoteFile
+from raftmft.core.pulls.files import (
+    FAILED,
+    HELD,
+    LOST,
+    OUTSTANDING,
+    READY,
+    REMOVED,
+    SKIPPED,
+    STORED,
+    TAKEN,
+    FileRecord,
+    Mark,
+    RemoteFile,
+)
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
 from raftmft.core.pulls.store import PullStore
@@ -28,6 +41,8 @@ MAX_REMOVED_RECORDS = 10_000
 FORGET_AFTER_MS = 90 * 86_400_000
 """How long complete listings must have lacked a file before its record is deleted."""
 MAX_KEYS = 1000
+MAX_FILES = 100
+"""Limits the records that one command creates."""
 MAX_PAUSE_MS = 86_400_000
 DELETE_AT_ONCE = 2000
 
@@ -45,8 +60,8 @@ class FileRecords:
         size = file.size if size is None else size
         key = file.key(job.settings.connection)
         self._store.rows("DELETE FROM pull_files WHERE job = ? AND key = ?", job.id, key)  # REPLACE fires no trigger
-        # A failure's time determines its pauses, whereas other times are compared with that of a restore.
-        time_ms = self._settings.schedule_ms if state == FAILED else self._state.now_ms
+        # The time of an outstanding file determines pauses and limits. Others are compared with that of a restore.
+        time_ms = self._settings.schedule_ms if state in OUTSTANDING else self._state.now_ms
         record = FileRecord(job.id, key, self._state.index, file.path, size, file.mtime, file.marker, state,
                             clipped(detail, MAX_LINE_CHARS), target, digest, time_ms, 0, 0)
         self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(record))})", *record)
@@ -119,6 +134,10 @@ class FileRecords:
             case Mark.MARKER_REMOVED:
                 self._each("UPDATE pull_files INDEXED BY pull_files_by_marker SET marker = x'' "
                            "WHERE job = ? AND marker = ? AND marker != x''", job, keys)
+            case Mark.DIFFERENT if self._settings.level >= CONFINED_LINKS:  # comparing it may have used it up
+                self._each(f"UPDATE pull_files SET state = '{READY}', number = {self._state.index}, marker = x'', "
+                           f"detail = '', target = '', digest = '', time_ms = {self._settings.schedule_ms}, "
+                           f"retry_ms = 0 WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
             case Mark.DIFFERENT:
                 self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
             case Mark.MISSING:
@@ -128,10 +147,12 @@ class FileRecords:
             case Mark.SEEN:
                 self._each("UPDATE pull_files SET missing_ms = 0 WHERE job = ? AND key = ?", job, keys)
             case Mark.EXPIRED:
-                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state != '{HELD}' AND "
+                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state NOT IN {(HELD, LOST)} AND "
                            f"missing_ms BETWEEN 1 AND {now_ms - FORGET_AFTER_MS}", job, keys)
             case Mark.ABANDONED:
                 self.abandon(job, list(keys), "the remote file was changed or removed")
+            case Mark.DROPPED if self._settings.level >= CONFINED_LINKS:
+                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state IN {OUTSTANDING}", job, keys)
             case _:
                 raise Refuse(Code.INVALID, "the mark is unknown")
         return {}

@@ -26,7 +26,7 @@ from raftmft.core.pulls.commands import (
     PullLogin,
     PullRewind,
 )
-from raftmft.core.pulls.files import HELD
+from raftmft.core.pulls.files import HELD, LOST
 from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, location_of, location_problem
 from raftmft.core.pulls.records import FileRecords
@@ -102,6 +102,8 @@ class PullJobs:
         try:
             settings = JobSettings.decode(text)
             settings.check()
+            if settings.needs_level_13 and self._settings.level < CONFINED_LINKS:
+                raise ValueError
         except InvalidSetting as error:
             raise Refuse(Code.INVALID, str(error)) from None
         except (ValueError, RecursionError):
@@ -135,11 +137,13 @@ class PullJobs:
         location = command.location or job.location
         if not command.location and has_other_target(old, settings):
             location = self._location_of(settings)
+        is_relocated = (uid, location, _placement(settings)) != (job.uid, job.location, _placement(old))
         if old.enabled and not settings.enabled:
             self._cancel_run(job, "the job was disabled", command.actor)
-        else:
+        elif is_relocated or self._settings.level < CONFINED_LINKS:
+            # Otherwise, the attempt first finishes its current file, which the server may not send twice.
             self._restart(job, "the job was changed")
-        if (uid, location, _placement(settings)) != (job.uid, job.location, _placement(old)):
+        if is_relocated:
             self._records.abandon(job, self._store.partials(job), "the job was changed")
         if (settings.schedule, settings.enabled) != (old.schedule, old.enabled):
             self._update(job, due_ms=self._settings.schedule_ms, retry_ms=0, retries=0)
@@ -159,8 +163,12 @@ class PullJobs:
 
     def _forget(self, command: PullForget) -> Value:
         job, path = self._store.require(command.job), clipped(text_of(command.path), MAX_LINE_CHARS)
-        count = self._state.db.execute(f"DELETE FROM {AT_PATH} AND state != '{HELD}'", (job.id, command.path)).rowcount
-        if not count and self._store.files_at(job.id, command.path):
+        count = self._state.db.execute(f"DELETE FROM {AT_PATH} AND state NOT IN {(HELD, LOST)}",
+                                       (job.id, command.path)).rowcount
+        if not count and (kept := self._store.files_at(job.id, command.path)):
+            if kept[0].state == LOST:
+                raise Refuse(Code.CONFLICT, f"{path} is lost, and is taken if the partner provides it again; see "
+                                            f"raftmft job acknowledge {job.name}")
             raise Refuse(Code.CONFLICT, f"{path} awaits its inspection; see raftmft inspection list")
         if not count:
             raise Refuse(Code.NOT_FOUND, f"the job {job.name} has no record of {path}; see raftmft job files "

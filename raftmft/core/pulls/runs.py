@@ -12,6 +12,8 @@ from raftmft.text.display import clipped
 RUNNING, DONE, FAILED, CANCELLED = STATES = ("running", "done", "failed", "cancelled")
 MAX_PROBLEMS = 20
 MAX_LINE_CHARS = 400
+LEVEL_13_COUNTS = ("ignored", "unchanged", "lost")
+"""These are 0 below feature level 13, and are then not stored, so that older members read the report."""
 
 
 @dataclass(slots=True)
@@ -21,6 +23,9 @@ class Report:
     `listed` counts the files that match the job. `waiting` are still changing, lack their marker, or await inspection.
     `skipped` exist in the target directory. `failed` were not taken, or could not be deleted or moved, in this run or
     an earlier one. `problems` has the remote path and the reason for the first MAX_PROBLEMS of the failed files.
+
+    `ignored` are the entries that do not match the job. `unchanged` had a new time or path, but known content. `lost`
+    are those whose loss the run has found.
     """
 
     listed: int = 0
@@ -28,6 +33,9 @@ class Report:
     skipped: int = 0
     failed: int = 0
     problems: list[tuple[str, str]] = field(default_factory=list)
+    ignored: int = 0
+    unchanged: int = 0
+    lost: int = 0
 
     def add_problem(self, path: str, reason: str) -> None:
         """Counts a failed file."""
@@ -37,13 +45,14 @@ class Report:
 
     def encode(self) -> str:
         """Returns the JSON form."""
-        return json.dumps(asdict(self), sort_keys=True)
+        return json.dumps({name: value for name, value in asdict(self).items() if value or name not in LEVEL_13_COUNTS},
+                          sort_keys=True)
 
     @classmethod
     def decode(cls, text: str) -> Report:
         """Reverses `encode`. Raises ValueError or TypeError."""
         report = cls(**json.loads(text))
-        if any(type(count) is not int for count in (report.listed, report.waiting, report.skipped, report.failed)):
+        if any(type(count) is not int for name, count in asdict(report).items() if name != "problems"):
             raise ValueError("a count is not an integer")
         report.problems = [(clipped(str(path), MAX_LINE_CHARS), clipped(str(reason), MAX_LINE_CHARS))
                            for path, reason in report.problems[:MAX_PROBLEMS]]

@@ -6,13 +6,13 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from raftmft.core.command import PULL_JOBS
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
 from raftmft.core.pulls import jobs, runs
-from raftmft.core.pulls.files import HELD, REMOVED, TAKEN, FileRecord
+from raftmft.core.pulls.files import ACKNOWLEDGED, EXISTING, HELD, LOST, READ, REMOVED, TAKEN, FileRecord
 from raftmft.core.pulls.jobs import Job, no_job
 from raftmft.core.pulls.runs import Assignment, Run
 from raftmft.core.settings import Settings
@@ -20,6 +20,7 @@ from raftmft.core.state import Refuse, State
 
 AT_PATH = "pull_files INDEXED BY pull_files_by_path WHERE job = ? AND path = ?"
 """SQLite would otherwise prefer the primary key, and read all records of the job."""
+LOST_FILES = f"pull_files INDEXED BY pull_files_lost WHERE job = ? AND state = '{LOST}'"
 REMOVED_JOB = key_of("removed")
 """The key (core/lookups.py) of a job that no longer exists, and whose records have not all been deleted yet."""
 _LAST = 1 << 62
@@ -165,6 +166,27 @@ class PullStore:
         """Returns the job's records, newest first, optionally those in one state and with a number below `before`."""
         return self._files("job = ? AND number < ? AND state = coalesce(?, state) ORDER BY number DESC LIMIT ?",
                            job, before or _LAST, state, limit)
+
+    def files_numbered(self, job: int, number: int) -> list[FileRecord]:
+        """Returns the job's records that one entry has written."""
+        return self._files("job = ? AND number = ?", job, number)
+
+    def lost_files(self, job: int) -> int:
+        """Returns the number of the job's lost files that nobody has acknowledged."""
+        if self._settings.level < CONFINED_LINKS:
+            return 0
+        return int(self.rows(f"SELECT count(*) FROM {LOST_FILES}", job)[0][0])
+
+    def has_live_version(self, job: int, path: bytes) -> bool:
+        """Returns whether the job has the record of a file at this path that may still be on the server."""
+        return bool(self.rows(f"SELECT 1 FROM {AT_PATH} AND state NOT IN {(REMOVED, LOST, ACKNOWLEDGED)} LIMIT 1",
+                              job, path))
+
+    def last_version(self, job: int, path: bytes) -> FileRecord | None:
+        """Returns the record of the latest version of a remote path that the job has read or was told to skip."""
+        rows = self.rows(f"SELECT * FROM {AT_PATH} AND state IN {(*READ, REMOVED, EXISTING)} ORDER BY number DESC "
+                         "LIMIT 1", job, path)
+        return FileRecord._make(rows[0]) if rows else None
 
     def files_at(self, job: int, path: bytes) -> list[FileRecord]:
         """Returns the job's records of all versions of a remote path, newest first."""

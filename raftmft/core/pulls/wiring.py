@@ -9,6 +9,7 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.members.registry import Members
+from raftmft.core.pulls.accounting import FileAccounting
 from raftmft.core.pulls.records import FileRecords
 from raftmft.core.pulls.registry import PullJobs
 from raftmft.core.pulls.store import PullStore
@@ -26,4 +27,5 @@ class PullsDomain:
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
         inspection.on_release = records.released
         inspection.on_refusal = records.refused
-        self.handlers = combine(self.jobs, records, PullUploads(context, fs, inspection.pending, store, records, inner))
+        self.handlers = combine(self.jobs, records, FileAccounting(context, store, records),
+                                PullUploads(context, fs, inspection.pending, store, records, inner))
