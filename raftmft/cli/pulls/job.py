@@ -9,14 +9,15 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Period, combined
-from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, say, second, size_text
+from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, progress, say, second, size_text
 from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.cli.pulls import job_runs
-from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of
+from raftmft.cli.pulls.job_runs import DRY_RUN_LIMIT_S, JOBS, print_failures, route_of
 from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted
 from raftmft.text.schedules import FORMS
 
+SKIP_LIMIT_S = DRY_RUN_LIMIT_S + 300
 _options = combined(
     click.option("--connection", metavar="NAME", help="The partner's server; see 'raftmft connection list'."),
     click.option("--from", "from", metavar="DIRECTORY",
@@ -39,12 +40,17 @@ _options = combined(
     click.option("--marker", metavar="NAME",
                  help="Take a file only once this file exists beside it, such as '{{name}}.done' or '{{stem}}.ok'; "
                       "'none' for no marker."),
+    click.option("--max-wait", "max_wait_s", type=Period(), metavar="DURATION",
+                 help="Report a file that is still not ready after this time; 'none' for no limit.  [default: 6h]"),
     click.option("--after", type=click.Choice(["keep", "delete", "move"], case_sensitive=False),
                  help="What to do with the remote file once it is stored here.  [default: keep]"),
     click.option("--move-to", metavar="DIRECTORY", help="With --after move: the directory on the partner's server."),
     click.option("--if-exists", type=click.Choice(["rename", "replace", "skip"], case_sensitive=False),
                  help="What to do if the target directory has a file of that name. rename keeps both.  "
                       "[default: rename]"),
+    click.option("--if-unchanged", type=click.Choice(["skip", "take"], case_sensitive=False),
+                 help="What to do if a taken file gets a new time or path on the server, but keeps its content.  "
+                      "[default: skip]"),
     click.option("--enabled/--disabled", default=None, help="Whether the job runs on its schedule."),
 )
 
@@ -62,13 +68,32 @@ def job() -> None:
                     "--to /statements --every 5m --after delete")
 @click.argument("name")
 @_options
-def add(client: Client, output: str, name: str, **fields: Any) -> None:
+@click.option("--skip-existing", is_flag=True, help="Never take the files that are on the server now.")
+def add(client: Client, output: str, name: str, skip_existing: bool, **fields: Any) -> None:
     """Add a pull job.
 
     NAME is the name of the new job. It needs --connection and --user. Without --every or --schedule, it runs only with
     'raftmft job run'. To check it before it takes anything, add it with --disabled and use 'raftmft job run --dry-run'.
     """
-    _report(output, client.call("POST", JOBS, {"name": name, **_body(fields)}), name, "added")
+    body = {"name": name, **_body(fields)}
+    if not skip_existing:
+        return _report(output, client.call("POST", JOBS, body), name, "added")
+    with progress(f"job {name}: listing the remote files"):
+        value = client.call("POST", JOBS, body | {"skip_existing": True}, timeout_s=SKIP_LIMIT_S)
+    return _report(output, value, name, "added", f", and skips {counted(value['skipped'], 'existing file')}")
+
+
+@job.command("skip-existing", epilog="Example: raftmft job skip-existing statements")
+@click.argument("name")
+def skip_existing_files(client: Client, output: str, name: str) -> None:
+    """Make a pull job skip the files that are on the server now.
+
+    NAME is the job, which must not be running. Use this for files that another system has already fetched. The job
+    neither takes nor removes them until they change. To take one after all, use 'raftmft job forget'.
+    """
+    with progress(f"job {name}: listing the remote files"):
+        value = client.call("POST", f"{route_of(name)}/skip-existing", timeout_s=SKIP_LIMIT_S)
+    say(output, value, f"job {name} skips {counted(value['files'], 'existing file')}")
 
 
 @job.command("set", epilog="Example: raftmft job set statements --after move --move-to done")
@@ -128,13 +153,16 @@ def show(client: Client, output: str, name: str) -> None:
         "user": one["user"], "to": one["to"] + (one["location"] and f" ({one['location']})"),
         "schedule": one["schedule"] or "none", "takes_a_file": _readiness(one),
         "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
-        "if_exists": one["if_exists"],
+        "if_exists": one["if_exists"], "if_unchanged": one["if_unchanged"],
+        "max_wait": duration_text(one["max_wait_s"]) if one["max_wait_s"] else "none",
         "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
         "last_run": last and f"{second(last['began'])}, {last['state']}: {last['text']}",
         "last_success": second(one["last_success"]), "next_run": second(one["next_run"]),
         "taken_in_total": f"{counted(one['files'], 'file')}, {size_text(one['bytes'])}"})
     if last:
         print_failures(last)
+    if one["lost_files"]:
+        click.echo(f"lost: {job_runs.loss_text(name, one['lost_files'])}")
     print_problems("job", "cannot run", one)
 
 
@@ -166,7 +194,7 @@ def _body(fields: dict[str, Any], *, needed: bool = False) -> dict[str, Any]:
     return given(fields, needed=needed)
 
 
-def _report(output: str, value: dict[str, Any], name: str, deed: str) -> None:
+def _report(output: str, value: dict[str, Any], name: str, deed: str, addition: str = "") -> None:
     if value["next_run"]:
         outlook = f"; its {'first' if deed == 'added' else 'next'} run is at {second(value['next_run'])}"
     elif not value["enabled"]:
@@ -175,7 +203,7 @@ def _report(output: str, value: dict[str, Any], name: str, deed: str) -> None:
         outlook = "; it does not run while the cluster is paused (see raftmft status)"
     else:
         outlook = f"; it has no schedule, so start it with: raftmft job run {name}"
-    say(output, value, f"job {name} {deed}{outlook}")
+    say(output, value, f"job {name} {deed}{addition}{outlook}")
     print_warnings(value["warnings"])
 
 

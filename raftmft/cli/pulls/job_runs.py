@@ -1,4 +1,4 @@
-"""raftmft job run, cancel, runs, files and forget."""
+"""raftmft job run, cancel, runs, files, forget and acknowledge."""
 
 from __future__ import annotations
 
@@ -43,6 +43,12 @@ def print_failures(run: Run) -> None:
         click.echo(f"failed: {counted(unnamed, 'other file')}")
 
 
+def loss_text(name: str, count: int) -> str:
+    """Returns a line about a job's lost files."""
+    return (f"{counted(count, 'file')} left the server without being stored; see raftmft job files {name} --state "
+            f"lost, contact the partner, and run raftmft job acknowledge {name}")
+
+
 @click.command("run", cls=NodeCommand, epilog="Example: raftmft job run statements --dry-run")
 @click.argument("name")
 @click.option("--dry-run", is_flag=True,
@@ -54,7 +60,8 @@ def run_job(client: Client, output: str, name: str, dry_run: bool, limit: int | 
     """Run the pull job NAME now, and wait for the result.
 
     The run also retries the files that have failed before. It continues on another member if its node fails, and also
-    if this command is interrupted. The exit code is 1 if the run or any of its files has failed.
+    if this command is interrupted. The exit code is 1 if the run or any of its files has failed, or a file
+    is found to be lost.
     """
     if dry_run and no_wait:
         raise click.UsageError("give --dry-run or --no-wait, not both.")
@@ -115,6 +122,8 @@ def _report(output: str, name: str, run: Run) -> None:
     if run["error"]:
         verb = "was cancelled" if run["state"] == "cancelled" else "failed"
         raise RaftmftError(one_line(f"run {run['id']} {verb}: {run['text']}"))
+    if run["lost"]:
+        raise RaftmftError(loss_text(name, run["lost"]))
     if run["failed"]:
         raise RaftmftError(f"{counted(run['failed'], 'file')} failed; fix the cause, and run the job again")
 
@@ -201,4 +210,19 @@ def forget(client: Client, output: str, name: str, path: str) -> None:
     say(output, value, one_line(f"job {name} has forgotten {path}, and takes it again if it is still on the server"))
 
 
-COMMANDS = (run_job, cancel, runs, files, forget)
+@click.command(cls=NodeCommand, epilog="Example: raftmft job acknowledge statements")
+@click.argument("name")
+@click.argument("path", required=False)
+def acknowledge(client: Client, output: str, name: str, path: str | None) -> None:
+    """Acknowledge the lost files of a pull job.
+
+    NAME is the job. A file is lost if it has left the partner's server before it was stored, and 'raftmft status'
+    reports it until it is acknowledged. With PATH, only that remote file is acknowledged. List them first with
+    'raftmft job files NAME --state lost'.
+    """
+    value = client.call("POST", f"{route_of(name)}/acknowledge", {} if path is None else {"path": path})
+    say(output, value, f"{counted(value['files'], 'lost file')} of job {name} acknowledged" if value["files"] else
+        f"job {name} has no lost files")
+
+
+COMMANDS = (run_job, cancel, runs, files, forget, acknowledge)

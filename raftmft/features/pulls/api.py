@@ -5,21 +5,24 @@ A job uses a connection's login and can delete a partner's files, so only an adm
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from raftmft.core.connections.store import missing as no_connection
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
-from raftmft.core.levels import PULL_JOBS, not_yet
+from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import Job, JobSettings, no_job
+from raftmft.errors import RaftmftError
 from raftmft.features.pulls import impact
 from raftmft.features.pulls.descriptions import STATUS, Document, progress_of, shown_status
 from raftmft.features.pulls.health import JobHealth
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.service import PullService
+from raftmft.features.pulls.skipping import skip_listed
 from raftmft.features.pulls.targets import current_target, is_retargeted
 from raftmft.features.pulls.warnings import warnings_of
 from raftmft.node.api.fields import Field, fields_of, validating
@@ -42,8 +45,14 @@ async def known_job(machine: Machine, epoch: Epoch, name: str) -> Job:
     return job
 
 
+def require_level_13(machine: Machine) -> None:
+    """Raises Rejected(CONFLICT) below feature level 13."""
+    if machine.settings.level < CONFINED_LINKS:
+        raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, machine.settings.level))
+
+
 class PullJobsApi:
-    """The operations behind `raftmft job add`, `set`, `list`, `show` and `remove`."""
+    """The operations behind `raftmft job add`, `set`, `list`, `show`, `skip-existing` and `remove`."""
 
     def __init__(self, machine: Machine, epoch: Epoch, service: PullService) -> None:
         self._machine, self._epoch, self._service = machine, epoch, service
@@ -53,8 +62,11 @@ class PullJobsApi:
         every, one, saved = f"{V1}/jobs", f"{V1}/jobs/{{name}}", JOB | {"warnings": [str]}
         return [
             Operation("GET", every, "List the pull jobs with their last and next runs", self._list, {"jobs": [JOB]}),
-            Operation("POST", every, "Add a pull job", self._set, saved,
-                      body=(Field("name", "text", "the new job's name", required=True), *_BODY)),
+            Operation("POST", every, "Add a pull job", self._set, saved | {"skipped": int},
+                      body=(Field("name", "text", "the new job's name", required=True), *_BODY,
+                            Field("skip_existing", "flag", "never take the files that are on the server now"))),
+            Operation("POST", f"{one}/skip-existing", "Make a pull job skip the files that are on the server now",
+                      self._skip_existing, {"files": int}),
             Operation("GET", one, "Show a pull job", self._show, JOB),
             Operation("PATCH", one, "Change the given fields of a pull job", self._set, saved, body=_BODY),
             Operation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
@@ -83,6 +95,8 @@ class PullJobsApi:
             raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, machine.settings.level))
         before = await known_job(machine, self._epoch, call.path["name"]) if call.path else None
         name = before.name if before else call.body.pop("name")
+        if skips := call.body.pop("skip_existing", False):
+            require_level_13(machine)
         with validating():
             settings = changed(before.settings if before else None, call.body, machine.settings.level)
         self._check(settings, before, names_user="user" in call.body)
@@ -92,12 +106,33 @@ class PullJobsApi:
         target = current_target(machine, settings)
         location = target.location if target and "to" in call.body else ""  # naming the target confirms it
         if before is None or settings != before.settings or binds_user or location not in ("", before.location):
-            await self._epoch.value(PullJobSet(name, before.version if before else 0, settings.encode(), binds_user,
+            first = replace(settings, enabled=False) if skips else settings
+            await self._epoch.value(PullJobSet(name, before.version if before else 0, first.encode(), binds_user,
                                                call.actor, location))
+        skipped = await self._skip_and_enable(name, settings, call.actor) if skips else 0
         job = await known_job(machine, self._epoch, name)
         shown = self._shown(job, {})
         doubts = await warnings_of(machine, name, job.settings, current_target(machine, job.settings))
-        return shown | {"warnings": [*shown["problems"], *impact.of_change(before, settings), *doubts]}
+        shown["warnings"] = [*shown["problems"], *impact.of_change(before, settings, machine.settings.level), *doubts]
+        return shown if before else shown | {"skipped": skipped}
+
+    async def _skip_and_enable(self, name: str, settings: JobSettings, actor: str) -> int:
+        """Completes a new job, which is disabled until it has its records."""
+        job = await known_job(self._machine, self._epoch, name)
+        try:
+            count = await skip_listed(self._machine, self._epoch, job, await self._service.listing(job), actor)
+        except RaftmftError as error:
+            raise Rejected(Code.CONFLICT, f"the job {name} was added, but is disabled until you run raftmft job "
+                                          f"skip-existing {name} and raftmft job enable {name}: {error}") from None
+        if settings.enabled:
+            await self._epoch.value(PullJobSet(name, job.version, settings.encode(), actor=actor))
+        return count
+
+    async def _skip_existing(self, call: Call) -> Any:
+        job = await known_job(self._machine, self._epoch, call.path["name"])
+        require_level_13(self._machine)
+        listed = await self._service.listing(job)
+        return {"files": await skip_listed(self._machine, self._epoch, job, listed, call.actor)}
 
     def _check(self, settings: JobSettings, before: Job | None, *, names_user: bool) -> None:
         """Refuses only problems that the request introduces, so that a broken job can still be disabled."""

@@ -7,6 +7,7 @@ by listing the server again.
 from __future__ import annotations
 
 import logging
+import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -16,27 +17,40 @@ import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
-from raftmft.core.pulls.files import FAILED, HELD, REFUSED, SKIPPED, STORED, TAKEN, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, Job
+from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, TAKEN, WAITING, RemoteFile
+from raftmft.core.pulls.jobs import KEEP, Job
 from raftmft.core.pulls.locations import location_problem
+from raftmft.core.pulls.records import MAX_FILES
 from raftmft.core.pulls.runs import Report, Run
-from raftmft.errors import NotApplied, RaftmftError
+from raftmft.errors import RaftmftError
+from raftmft.features.pulls.calls import Times
 from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
-from raftmft.features.pulls.listing import Listing, list_source, sliced
-from raftmft.features.pulls.planning import AWAITS_INSPECTION, EXISTS, Action, Decision, Planner, oldest_first
-from raftmft.features.pulls.recorder import LONG_PAUSE_MS, SHORT_PAUSE_MS, Recorder
+from raftmft.features.pulls.listing import Listing, sliced
+from raftmft.features.pulls.moving_times import list_job
+from raftmft.features.pulls.planning import (
+    AWAITS_INSPECTION,
+    KEEPS_CHANGING,
+    Action,
+    Decision,
+    Planner,
+    oldest_first,
+)
+from raftmft.features.pulls.recorder import JobEdited, Recorder
 from raftmft.features.pulls.removal import Removal
+from raftmft.features.pulls.taking import Taker
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.outbound.remote.base import Changed, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import RemoteError, Step
 from raftmft.text.display import clipped
-from raftmft.wire.pull import Offer
 
 log = logging.getLogger(__name__)
 
-MAX_LISTINGS = 3
-"""Files that have not stopped changing after this many listings are left to the next run."""
+MAX_WAITS = 2
+"""Files that have not stopped changing after this many waits without progress are left to the next run."""
+MAX_EXTRA_LISTINGS = 2
+"""Limits the listings that only check whether files have left the server."""
+MAX_LISTINGS = 20
 RECONNECT_PAUSES_S = (0.5, 2.0, 10.0)
 """The pauses before an interrupted step is repeated. A transfer that has advanced begins with the first one again."""
 MIN_ADVANCE_BYTES = 8 << 20
@@ -46,8 +60,9 @@ MAX_IDLE_CONNECTION_S = 10.0
 """For a longer wait, the run gives up its connection and its slot."""
 MAX_INSPECTION_WAIT_S, INSPECTION_POLL_S = 60.0, 0.1
 """How long a run waits for the verdicts on its files, so that it can remove them from the server."""
-_PASSING = frozenset({"quota", "no space", "limit", "conflict", "scan result", "not found", "exists", "error"})
-"""The reasons for a failed upload that can pass without a change of the configuration."""
+EDIT_POLL_S = 1.0
+MAX_RECHECKED_FILES, MAX_RECHECKED_BYTES = 20, 64 << 20
+"""Limits the kept files without a time that a run reads again, because nothing else would show a rewrite."""
 _T = TypeVar("_T")
 
 
@@ -61,50 +76,59 @@ class Attempt:
     def __init__(self, machine: Machine, epoch: Epoch, job: Job, run: Run, fetcher: Fetcher, open_session: OpenSession,
                  progress: Progress) -> None:
         self._store, self._job, self._settings, self._run = machine.pulls, job, job.settings, run
-        self._fetcher, self._open_session, self._progress = fetcher, open_session, progress
-        self._profiles = machine.profiles
+        self._fetcher, self._progress, self._profiles = fetcher, progress, machine.profiles
         self._planner = Planner(machine, job, retries_at_once=bool(run.is_manual))
         self._recorder = Recorder(epoch, machine.pulls, job, run)
         self._removal = Removal(machine.pulls, job, run, self._planner, fetcher, self._recorder, progress)
+        self._taker = Taker(job, self._planner, fetcher, self._recorder, self._removal, open_session, progress,
+                            self._check_user)
         self._first_seen_s: dict[bytes, float] = {}
         self._held: list[RemoteFile] = []
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
-        self._elusive: set[bytes] = set()
-        """The keys of the listed files that were gone or different when this attempt tried to read them."""
-        self._has_worked = False
+        self._has_worked = self._has_moving_times = False
         self._broken_files = 0
         self.report, self.has_unsettled = Report(), False
 
     async def perform(self) -> None:
-        """Does the work of the run. Raises RaftmftError."""
+        """Does the work of the run. Raises RaftmftError or JobEdited."""
         self._check_user()
+        waits = extra_listings = 0
         for number in range(1, MAX_LISTINGS + 1):
-            listing = await self._list()
-            if number == 1:
-                await self._recorder.reconcile(listing)
+            listing, removed = await self._list(), self._removal.count
             try:
-                await self._work_through(listing)
-            except RaftmftError:
+                await self._work_through(listing, rechecks=number == 1)
+            except (RaftmftError, JobEdited):
                 with suppress(RaftmftError):
                     await self._removal.record()
                 raise
             await self._removal.record()
-            if number == MAX_LISTINGS or not (self.has_unsettled or self._held):
+            if (listing.unlisted or listing.is_cut) and self._removal.count > removed:
+                waits = extra_listings = 0  # the next listing shows further files
+            elif extra_listings < MAX_EXTRA_LISTINGS and (self._taker.may_have_lost or self._removal.vanished):
+                extra_listings += 1
+            elif waits < MAX_WAITS and (self.has_unsettled or self._held):
+                waits += 1
+                await self._wait(listing)
+            else:
                 break
-            await self._wait(listing)
         if self._settings.after != KEEP and listing.markers:
             if self._has_worked:  # a marker may have got another file meanwhile
                 listing = await self._list()
             await self._removal.remove_markers(listing, self.report)
+        self._recorder.check_settings()
 
     def _check_user(self) -> None:
         if problem := self._store.user_problem(self._job, now_ms()) or location_problem(self._job, self._profiles):
             raise UserProblem(problem)
 
     async def _list(self) -> Listing:
+        self._recorder.check_settings()
         self._progress.begin("listing")
-        self._has_worked = False
-        return await self._persistently(partial(list_source, self._fetcher, self._settings, self._planner.selection))
+        self._has_worked = self._taker.may_have_lost = False
+        listing = await self._persistently(partial(list_job, self._fetcher, self._store, self._job,
+                                                   self._planner.selection, is_suspected=self._has_moving_times))
+        self._has_moving_times |= bool(listing.moving)
+        return listing
 
     async def _wait(self, listing: Listing) -> None:
         """Waits until the files of a listing can have settled, or until those that await inspection are decided."""
@@ -112,38 +136,84 @@ class Attempt:
         until_s = listing.ended_s + self._settings.stable_for_s if self.has_unsettled else 0.0
         if until_s - trio.current_time() > MAX_IDLE_CONNECTION_S:
             await self._fetcher.log_out()
-        await trio.sleep_until(until_s)
+        with trio.move_on_at(until_s):
+            while True:
+                await trio.sleep(EDIT_POLL_S)
+                self._recorder.check_settings()
         with trio.move_on_after(MAX_INSPECTION_WAIT_S):
             for file in self._held:
                 while (record := self._recorder.record_of(file)) is not None and record.state == HELD:
                     await trio.sleep(INSPECTION_POLL_S)
         self._held = []
 
-    async def _work_through(self, listing: Listing) -> None:
-        self.report, self.has_unsettled = Report(), False
+    async def _work_through(self, listing: Listing, *, rechecks: bool) -> None:
+        self.report = Report(unchanged=self.report.unchanged, lost=self.report.lost)
+        self.has_unsettled = False
         for path, reason in listing.problems:
             self.report.add_problem(path, reason)
+        await self._removal.record_vanished(listing)
+        survey = await self._planner.survey(listing)
         decisions = [decision async for key in sliced(listing.files)
                      if (decision := self._planner.decide(listing, key)).action != Action.IGNORE]
         self.report.listed = len(decisions)
+        if self._planner.is_accounting:
+            self.report.ignored = len(listing.files) - len(decisions) + len(listing.ignored)
+        done = [one.file for one in decisions if one.action == Action.DONE]
         decisions = sorted((one for one in decisions if one.action != Action.DONE), key=oldest_first)
-        self._progress.files_left = sum(one.action in (Action.TAKE, Action.REMOVE) for one in decisions)
+        ready: list[Decision] = []
+        others: list[Decision] = []
         async for decision in sliced(decisions):
-            if decision.action not in (Action.TAKE, Action.REMOVE):
-                self._count(decision)
-            elif decision.must_settle and not self._has_settled(decision.file, listing):
-                self._leave_unsettled()
+            is_unsettled = decision.must_settle and not self._has_settled(decision.file, listing)
+            is_ready = decision.action in (Action.TAKE, Action.REMOVE) and not is_unsettled
+            (ready if is_ready else others).append(decision)
+
+        # Observing comes first, so that a new version of a waiting file takes over its time.
+        await self._record_ready(ready[:MAX_FILES])
+        await self._record_waiting([*others, *ready[MAX_FILES:]])
+        await self._recorder.recognize([(one.renews, one.file) for one in others if one.renews is not None])
+        await self._recorder.reconcile(listing, survey)
+        self.report.lost += sum(map(len, survey.lost.values()))
+
+        async for decision in sliced(others):
+            if decision.must_settle:
+                self._leave_unsettled(decision.file)
             else:
-                await self._handle(decision.file)
-                self._progress.files_left -= 1
+                self._count(decision)
+        for position, decision in enumerate(ready):
+            self._progress.files_left = len(ready) - position
+            if position and not position % MAX_FILES:
+                await self._record_ready(ready[position : position + MAX_FILES])
+            await self._handle(decision, listing)
+        self._progress.files_left = 0
+        if rechecks and self._planner.is_accounting:
+            await self._recheck([file for file in done if file.mtime is None and not file.etag])
+
+    async def _record_ready(self, decisions: list[Decision]) -> None:
+        """Records the next files before any of them is opened."""
+        if self._planner.is_accounting:
+            files = [one.file for one in decisions if self._state_of(one.file) not in (*READ, READY, FAILED)]
+            await self._recorder.observe(READY, files)
+            self._taker.unopened.update(file.key(self._settings.connection) for file in files)
+
+    async def _record_waiting(self, decisions: list[Decision]) -> None:
+        if self._planner.is_accounting:
+            await self._recorder.observe(WAITING, [
+                one.file async for one in sliced(decisions)
+                if one.action != Action.SKIP and self._state_of(one.file) not in (*READ, *OUTSTANDING)])
+
+    def _state_of(self, file: RemoteFile) -> str:
+        return "" if (record := self._recorder.record_of(file)) is None else record.state
 
     def _has_settled(self, file: RemoteFile, listing: Listing) -> bool:
-        first_seen_s = self._first_seen_s.setdefault(file.key(self._settings.connection), listing.ended_s)
+        """The file's time may have been dropped since the first listing."""
+        connection = self._settings.connection
+        self._first_seen_s.setdefault(file._replace(mtime=None).key(connection), listing.ended_s)
+        first_seen_s = self._first_seen_s.setdefault(file.key(connection), listing.ended_s)
         return listing.began_s >= first_seen_s + self._settings.stable_for_s
 
-    def _leave_unsettled(self) -> None:
+    def _leave_unsettled(self, file: RemoteFile) -> None:
         self.has_unsettled = True
-        self.report.waiting += 1
+        self._count(self._planner.unless_overdue(Decision(file, Action.WAIT, KEEPS_CHANGING)))
 
     def _count(self, decision: Decision) -> None:
         if decision.action == Action.PROBLEM:
@@ -151,22 +221,39 @@ class Attempt:
         self.report.waiting += decision.action == Action.WAIT
         self.report.skipped += decision.action == Action.SKIP
 
+    async def _recheck(self, files: list[RemoteFile]) -> None:
+        """Compares some kept files with their digests: those that were taken last, and others at random."""
+        found = [(record, file) async for file in sliced(files) if (record := self._recorder.record_of(file))]
+        found.sort(key=lambda pair: pair[0].number, reverse=True)
+        latest, older = found[: MAX_RECHECKED_FILES // 2], found[MAX_RECHECKED_FILES // 2 :]
+        budget_bytes = MAX_RECHECKED_BYTES
+        for record, file in latest + random.sample(older, min(len(older), MAX_RECHECKED_FILES // 2)):
+            if record.size <= budget_bytes:
+                budget_bytes -= record.size
+                self.has_unsettled |= await self._persistently(partial(self._taker.is_rewritten, file, record))
+
     # --- one file --------------------------------------------------------------------------------
-    async def _handle(self, file: RemoteFile) -> None:
+    async def _handle(self, planned: Decision, listing: Listing) -> None:
         """Takes and removes a file as far as that remains to be done, and counts the result."""
+        self._recorder.check_settings()
         self._check_user()
         self._has_worked = True
+        file, times = planned.file, Times.REAL
+        if file.key(self._settings.connection) in listing.moving:
+            times = Times.UNPROVEN if planned.must_settle else Times.MEANINGLESS
         try:
-            await self._persistently(partial(self._take_and_remove, file))
+            if not await self._persistently(partial(self._taker.take_and_remove, file, times)):
+                self._leave_unsettled(file)
             self._broken_files = 0
         except RemoteError as error:
             self._broken_files += 1
             if error.step != Step.TRANSFER or self._broken_files >= MAX_BROKEN_FILES:
                 raise
-            if (record := self._recorder.record_of(file)) is not None and record.state == TAKEN:
+            if self._state_of(file) == TAKEN:
                 await self._removal.give_up(file, f"it has been taken, but was not {self._planner.removal}: {error}")
             else:
-                await self._fail(file, str(error), SHORT_PAUSE_MS)
+                await self._taker.fail(file, str(error))
+        self.report.unchanged = self._taker.unchanged
         if (record := self._recorder.record_of(file)) is not None and (
                 decision := self._planner.by_record(file, record)) is not None:
             self._count(decision)
@@ -175,51 +262,6 @@ class Attempt:
             if decision.action == Action.PROBLEM:
                 log.warning("job %s: %s: %s", self._job.name, clipped(text_of(file.path)), decision.reason,
                             extra=fields(index=self._run.id))
-
-    async def _take_and_remove(self, file: RemoteFile) -> None:
-        if (record := self._recorder.record_of(file)) is None or record.state not in STORED:
-            await self._take(file)
-            record = self._recorder.record_of(file)
-        decision = None if record is None else self._planner.by_record(file, record)
-        if record is not None and decision is not None and decision.action == Action.REMOVE and (
-                not await self._removal.remove(file, record)):
-            self._leave_unsettled()
-
-    async def _take(self, file: RemoteFile) -> None:
-        """Stores a file, or records why that has failed. Raises RaftmftError, but no FileError."""
-        if self._planner.is_skipped(file):
-            return await self._recorder.note(file, SKIPPED, EXISTS)
-        key, path = file.key(self._settings.connection), self._planner.selection.local_path(file.path)
-        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode())
-        self._progress.begin("fetching", text_of(file.path), file.size)
-        try:
-            result, offset = await self._fetcher.fetch(file, offer, self._open_session)
-        except (NotFound, Changed) as error:
-            if key in self._elusive:  # a later listing has shown it unchanged, so waiting would hide it forever
-                return await self._fail(file, f"the server keeps listing the file, but {error}", SHORT_PAUSE_MS)
-            self._elusive.add(key)
-            return self._leave_unsettled()
-        except FileError as error:
-            return await self._fail(file, str(error), SHORT_PAUSE_MS)
-        if not result.reason:
-            if not offset and self._settings.after != KEEP:
-                self._removal.was_read(key)
-            return None
-        self._check_user()
-        if result.reason == "unavailable":
-            raise NotApplied(result.text)
-        if result.reason == "connection lost":
-            await self._fetcher.close()
-            raise RemoteError(Step.TRANSFER, result.text)
-        if result.reason == "exists" and self._settings.if_exists == SKIP:
-            await self._recorder.note(file, SKIPPED, EXISTS)
-        elif (record := self._recorder.record_of(file)) is None or record.state not in (*STORED, REFUSED):
-            await self._fail(file, result.text, SHORT_PAUSE_MS if result.reason in _PASSING else LONG_PAUSE_MS)
-        return None
-
-    async def _fail(self, file: RemoteFile, reason: str, max_pause_ms: int) -> None:
-        await self._recorder.note(file, FAILED, reason, max_pause_ms)
-        self._planner.failed.add(file.key(self._settings.connection))
 
     async def _persistently(self, step: Callable[[], Awaitable[_T]]) -> _T:
         """Repeats a step that has lost its connection. A server that was never reached is left to the next run."""

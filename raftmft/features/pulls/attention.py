@@ -13,7 +13,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
-_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel)
+_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel, c.PullLose)
 """These are never overdue, because a site with many jobs always has runs that are newer than the last walk."""
 
 
@@ -21,7 +21,7 @@ def job_checks(state: ReplicatedState, clock: Callable[[], int] = now_ms) -> Ite
     """Returns the checks that summarize the health of all jobs. `clock` returns Unix milliseconds."""
     machine = state.machine
     checks = ItemChecks[JobSummary](
-        "pull jobs", "job", state, (c.PullJobSet, c.PullJobRemove), machine.pulls.names,
+        "pull jobs", "job", state, (c.PullJobSet, c.PullJobRemove, c.PullAcknowledge), machine.pulls.names,
         lambda: partial(summary_of, machine, now_ms=clock()), lambda summary: summary.needs_attention)
     state.subscribe(checks.request_walk, _RUNS)
     return checks
@@ -29,6 +29,11 @@ def job_checks(state: ReplicatedState, clock: Callable[[], int] = now_ms) -> Ite
 
 def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
     """Yields at most one entry of each kind."""
+    if counts := {name: one.lost_files for name, one in jobs.items() if one.lost_files}:
+        count = sum(counts.values())
+        yield Entry("lost-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} left the "
+                    "partner's server without being stored. Contact the partner, and then run raftmft job acknowledge.",
+                    command_for("job files", next(iter(counts))) + " --state lost", only(counts), FILES_MISSING)
     if errors := {name: one.problem for name, one in jobs.items() if one.problem}:
         yield _about_jobs("broken-jobs", errors, "cannot run as configured", "cannot run as configured")
     if errors := {name: one.error for name, one in jobs.items() if one.error}:

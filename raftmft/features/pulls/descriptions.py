@@ -27,9 +27,10 @@ _PROGRESS = {"phase": str, "file": str, "done": int, "total": int, "files_left":
 RUN = {"id": int, "state": str, "text": str, "actor": str, "member": str, "attempt": int, "began": str,
        "ended": (str, None), "error": str, "files": int, "bytes": int, "removed": int, "listed": int, "waiting": int,
        "skipped": int, "failed": int, "failures": [{"path": str, "reason": str}], "repeats": int,
-       "progress": (_PROGRESS, None)}
+       "ignored": int, "unchanged": int, "lost": int, "progress": (_PROGRESS, None)}
 STATUS = {"state": str, "problems": [str], "running": (RUN, None), "last_run": (RUN, None), "next_run": (str, None),
-          "last_success": (str, None), "failed_runs": int, "files": int, "bytes": int, "records": int}
+          "last_success": (str, None), "failed_runs": int, "files": int, "bytes": int, "records": int,
+          "lost_files": int}
 FILE = {"id": int, "path": str, "size": int, "modified": (str, None), "state": str, "detail": str, "target": str,
         "digest": str, "time": str, "retry": (str, None)}
 Document = dict[str, Any]
@@ -49,7 +50,7 @@ def shown_status(machine: Machine, health: JobHealth, progress: Document | None 
         "last_run": health.last and shown_run(machine, health.last),
         "next_run": None if machine.settings.is_paused else iso_or_none(next_run(job, now_ms())),
         "last_success": iso_or_none(job.succeeded_ms), "failed_runs": job.failed_runs, "files": job.taken_files,
-        "bytes": job.taken_bytes, "records": job.records}
+        "bytes": job.taken_bytes, "records": job.records, "lost_files": health.lost_files}
 
 
 def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> Document:
@@ -57,12 +58,13 @@ def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> D
     member, report = machine.members.get(run.member), run.report
     progress = progress and {key: progress.get(key) or kind() for key, kind in _PROGRESS.items()}
     return {
-        "id": run.id, "state": INCOMPLETE if run.state == DONE and report.failed else run.state,
+        "id": run.id, "state": INCOMPLETE if run.state == DONE and (report.failed or report.lost) else run.state,
         "text": _result_text(run) if run.is_over else _progress_text(run, progress), "actor": run.actor,
         "member": member.name if member else run.member, "attempt": run.attempt, "began": iso(run.began_ms),
         "ended": iso_or_none(run.ended_ms), "error": run.error, "files": run.taken, "bytes": run.taken_bytes,
         "removed": run.removed, "listed": report.listed, "waiting": report.waiting, "skipped": report.skipped,
         "failed": report.failed, "failures": [{"path": path, "reason": reason} for path, reason in report.problems],
+        "ignored": report.ignored, "unchanged": report.unchanged, "lost": report.lost,
         "repeats": run.repeats, "progress": progress or None}
 
 
@@ -111,7 +113,7 @@ def _result_text(run: Run) -> str:
     if run.error:
         return run.error + (f"; before that, it took {_taken_text(run)}" if run.taken else "")
     counts = {"removed from the server": run.removed, "not ready yet": report.waiting, "skipped": report.skipped,
-              "failed": report.failed}
+              "unchanged": report.unchanged, "ignored": report.ignored, "failed": report.failed, "lost": report.lost}
     first = f"took {_taken_text(run)}" if run.taken else "took no files" if report.listed else "found no files"
     return ", ".join([first, *(f"{count} {what}" for what, count in counts.items() if count)])
 

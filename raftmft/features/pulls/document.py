@@ -88,7 +88,7 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
         plan.add(Phase.DEPENDENTS, PullJobSet(name, present.version if present else 0, settings.encode(), binds_user,
                                         plan.actor, location))
         plan.describe("change" if present else "add", KIND, name, words)
-        for line in impact.of_change(present, settings):
+        for line in impact.of_change(present, settings, plan.stored.level):
             plan.warn(f"{KIND} {name}: {line}")
     return bool(words)
 

@@ -1,15 +1,18 @@
-"""Says what a run of a job would do. It only lists the server, and proposes no command."""
+"""Says what a run of a job would do. It proposes no command."""
 
 from __future__ import annotations
 
 from collections import Counter
 from typing import NamedTuple
 
+from raftmft.core.identity.access import rights
+from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
-from raftmft.core.pulls.jobs import Job
-from raftmft.features.pulls.fetcher import Fetcher
-from raftmft.features.pulls.listing import list_source, sliced
+from raftmft.core.pulls.files import RemoteFile
+from raftmft.core.pulls.jobs import REPLACE, Job
+from raftmft.core.state import Refuse
+from raftmft.features.pulls.listing import Listing, sliced
 from raftmft.features.pulls.planning import BEFORE_RESTORE, EXISTS, Action, Decision, Planner, oldest_first
 
 _RANKS = {action: rank for rank, action in enumerate(Action)}
@@ -33,25 +36,48 @@ class DryRun(NamedTuple):
     counts: dict[str, int]
 
 
-async def dry_run(machine: Machine, job: Job, fetcher: Fetcher, limit: int) -> DryRun:
-    """Returns the plan of a run on request. Raises RemoteError."""
+async def dry_run(machine: Machine, job: Job, listing: Listing, limit: int) -> DryRun:
+    """Returns the plan of a run on request. It has every listed entry, and the files that the run finds lost."""
     planner = Planner(machine, job, retries_at_once=True)
-    listing = await list_source(fetcher, job.settings, planner.selection)
-    decisions = [_foreseen(planner, planner.decide(listing, key)) async for key in sliced(listing.files)]
+    survey = await planner.survey(listing)
+    decisions = [_foreseen(machine, job, planner, planner.decide(listing, key)) async for key in sliced(listing.files)]
     decisions.sort(key=lambda decision: (_RANKS[decision.action], oldest_first(decision)))
+    problems = [*((text_of(record.path), f"it is lost: {reason}") for reason, records in survey.lost.items()
+                  for record in records), *listing.problems]
     files = [_planned(planner, decision) for decision in decisions[:limit]]
-    files += [PlannedFile(path, None, None, Action.PROBLEM.value, reason) for path, reason in listing.problems[:limit]]
+    files += [PlannedFile(path, None, None, Action.PROBLEM.value, reason) for path, reason in problems[:limit]]
+    files += [PlannedFile(text_of(path), None, None, Action.IGNORE.value, reason)
+              for path, reason in listing.ignored[:limit]]
     files.sort(key=lambda file: _RANKS[Action(file.action)])
     counts = Counter(decision.action for decision in decisions)
-    counts[Action.PROBLEM] += len(listing.problems)
+    counts.update({Action.PROBLEM: len(problems), Action.IGNORE: len(listing.ignored)})
     return DryRun(files[:limit], {action.value: counts[action] for action in Action})
 
 
-def _foreseen(planner: Planner, decision: Decision) -> Decision:
+def _foreseen(machine: Machine, job: Job, planner: Planner, decision: Decision) -> Decision:
     """Adds what a run finds out only when it acts on a decision."""
-    if decision.action == Action.TAKE and planner.is_skipped(decision.file):
-        return Decision(decision.file, Action.SKIP, EXISTS)
+    file = decision.file
+    if decision.action == Action.TAKE:
+        if planner.is_skipped(file):
+            return Decision(file, Action.SKIP, EXISTS)
+        if not planner.comparable(file.key(job.settings.connection)):
+            try:
+                _check_limits(machine, job, planner, file)
+            except Refuse as refusal:
+                return Decision(file, Action.PROBLEM, refusal.rejection.text)
     return decision._replace(action=Action.PROBLEM) if decision.reason == BEFORE_RESTORE else decision
+
+
+def _check_limits(machine: Machine, job: Job, planner: Planner, file: RemoteFile) -> None:
+    """Raises Refuse if the user's rights or limits would refuse this file, even if it were the only one."""
+    user, namespace = job.settings.user, machine.namespace
+    profile = machine.profiles.of(user)
+    rule = profile.view.rule(planner.selection.local_path(file.path))
+    rights.need(rule.rights, rights.WRITE)
+    profile.check_name(file.name)
+    profile.check_size(file.size)
+    if job.settings.if_exists != REPLACE and file.key(job.settings.connection) not in machine.pulls.partials(job):
+        namespace.quota(Principal(0, "", "", job.uid, user, 0, 1), rule.mount.tree).check(file.size, 1)
 
 
 def _planned(planner: Planner, decision: Decision) -> PlannedFile:

@@ -7,7 +7,7 @@ starts another one. A lost connection, a hung server, a crashed worker and an en
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -15,13 +15,14 @@ from typing import Any
 import trio
 
 from raftmft.core.pulls.files import RemoteFile
+from raftmft.features.pulls.calls import ERRORS, Fetched, Times
 from raftmft.features.pulls.idle import MAX_ENTRIES, FetchProcess, IdleProcesses
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
-from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import Entry, FileError, RemoteError, Step, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.addresses import address_text
-from raftmft.wire.pull import Offer, Result
+from raftmft.wire.pull import Offer
 
 MODULE = "raftmft.features.pulls.process"
 MAX_STALL_S, MIN_PROGRESS_BYTES = 600.0, 64 << 10
@@ -29,7 +30,7 @@ MAX_STALL_S, MIN_PROGRESS_BYTES = 600.0, 64 << 10
 MAX_STORING_S = 3600.0
 """The limit for publishing a file, which includes its inspection."""
 MAX_RESOLVE_S, MAX_LOGOUT_S = 60.0, 2.0
-_FILE_ERRORS = {kind.__name__: kind for kind in (NotFound, Changed, FileError)}
+_FILE_ERRORS = {kind.__name__: kind for kind in ERRORS}
 OpenSession = Callable[[socket.socket, str], Awaitable[None]]
 """Passes a socket to a worker, with a new session for the server at an address. It does not close the socket."""
 
@@ -61,29 +62,35 @@ class Fetcher:
         self._process: FetchProcess | None = None
         self._address = ""
 
-    async def entries(self, directory: bytes, limit: int) -> list[Entry]:
-        """Returns the entries of a directory. If there are more than `limit`, some may be missing."""
+    async def entries(self, directory: bytes, limit: int,
+                      on_truncated: Callable[[str], None] = lambda reason: None) -> list[Entry]:
+        """Returns the entries of a directory. Some may be missing if there are more than `limit`, or if the server has
+        truncated the listing, which `on_truncated` then learns.
+        """
         entries: list[Entry] = []
 
         def add(batch: list[list[Any]]) -> bool:
             entries.extend(map(Entry._make, batch))
             return len(entries) <= limit
 
-        await self._call("entries", directory, on_entries=add)
+        try:
+            await self._call("entries", directory, on_entries=add)
+        except Truncated as error:
+            on_truncated(str(error))
         if len(entries) > MAX_ENTRIES and self._process is not None:
             self._process.is_reusable = False
         return entries
 
-    async def fetch(self, file: RemoteFile, offer: Offer, open_session: OpenSession) -> tuple[Result, int]:
-        """Stores a file. Returns the worker's result and the offset at which the file was resumed."""
+    async def fetch(self, file: RemoteFile, offer: Offer, open_session: OpenSession, known: Sequence[str] = (),
+                    times: Times = Times.REAL) -> Fetched:
+        """Stores a file, unless it has one of the `known` digests."""
         process = await self._connected()
         if process.for_worker is not None:
             process.is_reusable = False
             await open_session(process.for_worker, self._address)
             process.for_worker.close()
             process.for_worker = None
-        result, offset = await self._call("fetch", file, offer)
-        return Result(*result), offset
+        return Fetched(*await self._call("fetch", file, offer, list(known), times.value))
 
     async def digest(self, file: RemoteFile) -> str:
         """Reads a file, and returns its BLAKE3."""

@@ -71,6 +71,11 @@ class JobHealth:
                                 "ORDER BY id DESC LIMIT 1", self.job.id, DONE)
         return (rows[0][0] or 0) if rows else 0
 
+    @cached_property
+    def lost_files(self) -> int:
+        """The number of lost files that nobody has acknowledged."""
+        return self._pulls.lost_files(self.job.id)
+
     @property
     def state(self) -> str:
         """DISABLED, BROKEN, FAILED, INCOMPLETE, OK or NEW, whichever applies first."""
@@ -81,7 +86,7 @@ class JobHealth:
             return BROKEN
         if job.error:
             return FAILED
-        if self.failed_files:
+        if self.failed_files or self.lost_files:
             return INCOMPLETE
         return OK if job.succeeded_ms else NEW
 
@@ -100,7 +105,7 @@ class JobHealth:
 
 class JobSummary(NamedTuple):
     """What the status and the metrics report about a job. `problem` says why it is broken, and `error` why it keeps
-    failing otherwise. Both are empty, and `failed_files` is 0, if it is disabled.
+    failing otherwise. Both are empty, and `failed_files` is 0, if it is disabled. Lost files count in any case.
     """
 
     problem: str
@@ -113,11 +118,12 @@ class JobSummary(NamedTuple):
     failures: int
     taken_files: int
     taken_bytes: int
+    lost_files: int
 
     @property
     def needs_attention(self) -> bool:
         """Whether the status reports the job."""
-        return bool(self.problem or self.error or self.failed_files)
+        return bool(self.problem or self.error or self.failed_files or self.lost_files)
 
 
 def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
@@ -129,4 +135,4 @@ def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
     return JobSummary(problem, job.error if not problem and health.keeps_failing else "",
                       health.failed_files if job.settings.enabled else 0, job.settings.enabled,
                       health.running is not None, job.succeeded_ms, job.taken_ms, job.failures, job.taken_files,
-                      job.taken_bytes)
+                      job.taken_bytes, health.lost_files)

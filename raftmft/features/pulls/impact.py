@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from raftmft.core.pulls.jobs import KEEP, Job, JobSettings
+from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.pulls.jobs import KEEP, SKIP, Job, JobSettings
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.targets import Lookup, target_of
 from raftmft.node.config.impact import Amount, Impact, some_of
@@ -19,6 +20,9 @@ def job_removal(pulls: PullStore, job: Job) -> Impact:
         impact.count("runs", Amount(1))
         impact.lines.append(f"Cancels run {run.id}, which is in progress.")
     impact.lose("partials", Amount(len(pulls.partials(job))))
+    if lost := pulls.lost_files(job.id):
+        impact.warnings.append(f"The job has {counted(lost, 'lost file')} that nobody has acknowledged; see raftmft "
+                               f"job files {job.name} --state lost.")
     if job.records:
         impact.count("file_records", Amount(job.records))
         impact.lines.append(f"Forgets its records of {counted(job.records, 'remote file')}. The files that it has "
@@ -28,12 +32,15 @@ def job_removal(pulls: PullStore, job: Job) -> Impact:
     return impact
 
 
-def of_change(before: Job | None, settings: JobSettings) -> list[str]:
+def of_change(before: Job | None, settings: JobSettings, level: int) -> list[str]:
     """Returns what new settings do to the files that a job has already taken."""
     if before is None or not before.records:
         return []
     old = before.settings
     if (old.connection, old.source_path) != (settings.connection, settings.source_path):
+        if level >= CONFINED_LINKS and settings.if_unchanged == SKIP:
+            return ["the next run reads the files that it has taken under another connection or path, and does not "
+                    "store those whose name and content are unchanged; check with raftmft job run --dry-run"]
         return ["files are recognized by their connection and remote path, so any that the job now finds under another "
                 "one are taken again; check with raftmft job run --dry-run"]
     if old.after == KEEP != settings.after:

@@ -9,7 +9,6 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.core.pulls.files import MAX_MTIME, RemoteFile, name_problem
@@ -32,7 +31,9 @@ class Listing:
     """What the server has shown between `began_s` and `ended_s`, on trio's clock.
 
     `files` are by their keys, and `markers` by their paths in lower case. `problems` has the path and the reason for
-    everything that cannot be used. `unlisted` are the directories whose content is not completely known.
+    everything that the job should use but cannot, and `ignored` for the other entries that are not in `files`.
+    `unlisted` are the directories whose content is not completely known. `moving` are the keys of the files whose times
+    were dropped (moving_times.py).
     """
 
     began_s: float
@@ -40,15 +41,26 @@ class Listing:
     files: dict[bytes, RemoteFile] = field(default_factory=dict)
     markers: dict[bytes, RemoteFile] = field(default_factory=dict)
     problems: list[tuple[str, str]] = field(default_factory=list)
+    ignored: list[tuple[bytes, str]] = field(default_factory=list)
+    moving: set[bytes] = field(default_factory=set)
     unlisted: set[bytes] = field(default_factory=set)
     is_cut: bool = False
 
     def covers(self, path: bytes) -> bool:
         """Returns whether the listing would have shown a file at this path."""
         while self.unlisted and path:
-            if (path := path.rpartition(b"/")[0]) in self.unlisted:
+            parent, slash, _ = path.rpartition(b"/")
+            if (parent or slash) in self.unlisted:
                 return False
+            path = parent
         return not self.is_cut
+
+    def add(self, file: RemoteFile, settings: JobSettings, selection: Selection) -> bytes:
+        """Adds a file, and returns its key."""
+        self.files[key := file.key(settings.connection)] = file
+        if selection.is_marker(file.name):
+            self.markers[file.path.lower()] = file
+        return key
 
 
 async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Selection) -> Listing:
@@ -61,18 +73,17 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
         count += len(entries)
         async for entry in sliced(entries):
             path = joined(directory, entry.name)
-            if entry.is_directory and (not settings.recursive or selection.is_archive(path)):
-                continue
-            if problem := _problem(entry, path, depth):
-                if entry.is_directory or name_fits(settings.patterns, entry.name):
+            if entry.is_directory and (reason := selection.reason_not_to_enter(path)):
+                listing.ignored.append((path, reason))
+            elif problem := _problem(entry, path, depth):
+                if selection.wants(entry.name, is_directory=entry.is_directory):
                     listing.problems.append((text_of(path), problem))
+                else:
+                    listing.ignored.append((path, problem))
             elif entry.is_directory:
                 directories.append((path, depth + 1))
             else:
-                file = RemoteFile(path, entry.size, entry.mtime, entry.etag)
-                listing.files[file.key(settings.connection)] = file
-                if selection.is_marker(entry.name):
-                    listing.markers[path.lower()] = file
+                listing.add(RemoteFile(path, entry.size, entry.mtime, entry.etag), settings, selection)
         if count > MAX_ENTRIES or (directories and trio.current_time() - listing.began_s > MAX_LISTING_S):
             listing.is_cut = True
             listing.problems.append((text_of(directory) or ".", (
@@ -92,8 +103,12 @@ async def sliced(items: Iterable[_T]) -> AsyncIterator[_T]:
 
 
 async def _entries(fetcher: Fetcher, listing: Listing, directory: bytes, limit: int, *, is_top: bool) -> list[Entry]:
+    def on_truncated(reason: str) -> None:
+        listing.unlisted.add(directory)
+        listing.problems.append((text_of(directory) or ".", reason))
+
     try:
-        return await fetcher.entries(directory, limit)
+        return await fetcher.entries(directory, limit, on_truncated)
     except FileError as error:
         if is_top:
             raise RemoteError(Step.DIRECTORY, str(error)) from None
@@ -104,6 +119,8 @@ async def _entries(fetcher: Fetcher, listing: Listing, directory: bytes, limit: 
 
 
 def _problem(entry: Entry, path: bytes, depth: int) -> str:
+    if entry.left_out:
+        return entry.left_out
     if len(path) > MAX_PATH_BYTES or (entry.is_directory and depth >= MAX_DEPTH):
         return f"the path has more than {MAX_PATH_BYTES} bytes or {MAX_DEPTH} directories; shorten it on the server"
     is_plausible = (0 <= entry.size <= MAX_FILE_SIZE and abs(entry.mtime or 0) <= MAX_MTIME

@@ -13,6 +13,7 @@ JOB_GAUGES = {
     "pull_job_running": "1 while a run of the job is in progress, otherwise 0",
     "pull_job_failing": "1 if the job is enabled and keeps failing or is broken; see raftmft job list",
     "pull_job_failed_files": "Remote files that the enabled job could not take, delete or move in its last full run",
+    "pull_job_lost_files": "Remote files that left the server without being stored, and are not acknowledged",
 }
 JOB_COUNTERS = {
     "pull_job_failures": "Runs that have failed since the job was added",
@@ -29,4 +30,5 @@ def measure_jobs(jobs: dict[str, JobSummary]) -> Iterator[tuple[str, dict[str, f
             "pull_job_last_file_timestamp_seconds": job.taken_ms / 1000,
             "pull_job_enabled": job.is_enabled, "pull_job_running": job.is_running,
             "pull_job_failing": bool(job.problem or job.error), "pull_job_failed_files": job.failed_files,
+            "pull_job_lost_files": job.lost_files,
             "pull_job_failures": job.failures, "pull_job_files": job.taken_files, "pull_job_bytes": job.taken_bytes}

@@ -9,8 +9,9 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import PULL_JOBS
+from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS, not_yet
 from raftmft.core.pulls.jobs import (
+    DEFAULT_MAX_WAIT_S,
     DEFAULT_STABLE_FOR_S,
     MAX_TEXT_CHARS,
     MOVE,
@@ -105,9 +106,16 @@ class PullJob(Resource):
                                           f"{DEFAULT_STABLE_FOR_S}")
     marker: Annotated[_Text, _text(_marker), Form(emptied="none"), ADVANCED] = Field(
         "", description="take a file once this file exists beside it, like {{name}}.done or {{stem}}.ok")
+    max_wait_s: Annotated[int, Field(ge=0), values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
+                          Form("duration", option="--max-wait {}"), ADVANCED] = Field(
+        DEFAULT_MAX_WAIT_S, description="seconds after which a file that is still not ready needs attention, or 0 for "
+                                        f"no limit; default: {DEFAULT_MAX_WAIT_S}")
     if_exists: Annotated[Literal["rename", "replace", "skip"], _text(str.lower), ADVANCED] = Field(
         "rename", description="what happens if the target directory has a file of that name; default: rename, which "
                               "keeps both")
+    if_unchanged: Annotated[Literal["skip", "take"], _text(str.lower), ADVANCED] = Field(
+        "skip", description="what happens if a taken file gets a new time or path on the server, but keeps its "
+                            "content; default: skip")
     enabled: Annotated[Flag, Form(otherwise="--disabled")] = Field(
         True, description="whether the job runs on its schedule; default: true")
 
@@ -136,4 +144,6 @@ def changed(before: JobSettings | None, given: Fields, level: int) -> JobSetting
         settings.check()
     except InvalidSetting as error:
         raise ValueError(f"{_FIELD_OF.get(error.field, error.field)}: {error}") from None
+    if settings.needs_level_13 and level < CONFINED_LINKS:
+        raise ValueError(not_yet(CONFINED_LINKS, level))
     return settings

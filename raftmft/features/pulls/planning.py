@@ -5,18 +5,33 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import NamedTuple
 
+from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pulls.files import FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
+from raftmft.core.names import text_of
+from raftmft.core.pulls.files import (
+    EXISTING,
+    FAILED,
+    HELD,
+    READY,
+    REFUSED,
+    SKIPPED,
+    TAKEN,
+    WAITING,
+    FileRecord,
+    RemoteFile,
+)
 from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
 from raftmft.core.pulls.records import MAX_PAUSE_MS
 from raftmft.core.state import Refuse
 from raftmft.features.pulls.listing import Listing
 from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.survey import Survey, Surveyor, has_same_metadata
 from raftmft.node.host.clock import now_ms
 from raftmft.text.amounts import duration_text
 
 EXISTS = "a file with its name exists in the target directory"
 AWAITS_INSPECTION = "it awaits its inspection"
+KEEPS_CHANGING = "it keeps changing"
 BEFORE_RESTORE = ("it was taken before the cluster was restored, so it is left on the server; check the stored copy "
                   "and remove it there, or fetch it again with raftmft job forget")
 MAX_OLD_MARKER_S = 86_400
@@ -38,12 +53,16 @@ class Action(StrEnum):
 
 
 class Decision(NamedTuple):
-    """With `must_settle`, a file is taken only if a later listing shows it unchanged. `file` has its marker's key."""
+    """With `must_settle`, a file is taken only if a later listing shows it unchanged. `file` has its marker's key.
+
+    A skipped file that `renews` a record is the file of that record, with a new key.
+    """
 
     file: RemoteFile
     action: Action
     reason: str
     must_settle: bool = False
+    renews: FileRecord | None = None
 
 
 class Planner:
@@ -57,6 +76,16 @@ class Planner:
         self._sharing_as_of = -1
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
+        self.is_accounting = machine.settings.level >= CONFINED_LINKS
+        """Whether files are recorded before they are stored (core/pulls/accounting.py)."""
+        self._predecessors: dict[bytes, list[FileRecord]] = {}
+
+    async def survey(self, listing: Listing) -> Survey:
+        """Compares a new listing with the records. Call it before `decide`."""
+        survey = await Surveyor(self._store, self._job, self.selection, listing,
+                                is_accounting=self.is_accounting).survey()
+        self._predecessors = survey.predecessors
+        return survey
 
     def decide(self, listing: Listing, key: bytes) -> Decision:
         """Returns the decision for a listed file."""
@@ -65,8 +94,32 @@ class Planner:
             return Decision(file, Action.IGNORE, reason)
         record = self._store.file(self._job.id, key)
         if record is not None and (decision := self.by_record(file, record)) is not None:
+            return self.unless_overdue(decision)
+        for earlier in self._predecessors.get(key, ()):
+            if earlier.state == EXISTING and has_same_metadata(earlier, file):
+                return Decision(file, Action.SKIP, earlier.detail, renews=earlier)
+        decision = self._by_marker(listing, file) if self._settings.marker else self._when_stable(file)
+        if decision.action == Action.TAKE and (comparable := self.comparable(key)):
+            return decision._replace(reason=f"it is taken unless it has the content that the job has already read from "
+                                            f"{text_of(comparable[0].path)}")
+        return self.unless_overdue(decision)
+
+    def comparable(self, key: bytes) -> list[FileRecord]:
+        """Returns the records whose content makes it unnecessary to store the listed file with this key."""
+        if self._settings.if_unchanged != SKIP:
+            return []
+        return [record for record in self._predecessors.get(key, ())
+                if record.digest and self._store.file(self._job.id, record.key) is not None]
+
+    def unless_overdue(self, decision: Decision) -> Decision:
+        """Turns the decision to wait into a problem if the file has waited for too long."""
+        if decision.action != Action.WAIT or not (limit_s := self._settings.max_wait_s):
             return decision
-        return self._by_marker(listing, file) if self._settings.marker else self._when_stable(file)
+        record = self._store.file(self._job.id, decision.file.key(self._settings.connection))
+        if record is None or record.state not in (WAITING, READY, HELD) or now_ms() - record.time_ms < 1000 * limit_s:
+            return decision
+        return Decision(decision.file, Action.PROBLEM, f"it has waited for more than {duration_text(limit_s)}, because "
+                        f"{decision.reason}; fix that, exclude it with --names, or raise --max-wait")
 
     def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
         """Returns the decision that follows from a file's record, or None if the file is to be taken."""
@@ -74,7 +127,7 @@ class Planner:
             return Decision(file, Action.WAIT, AWAITS_INSPECTION)
         if record.state == REFUSED:
             return Decision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")
-        if record.state == SKIPPED and self._settings.if_exists == SKIP:
+        if record.state == EXISTING or (record.state == SKIPPED and self._settings.if_exists == SKIP):
             return Decision(file, Action.SKIP, record.detail)
         if record.state == TAKEN and self._settings.after == KEEP:
             return Decision(file, Action.DONE, "it has been taken")
@@ -115,8 +168,9 @@ class Planner:
 
     def records_of_others(self, file: RemoteFile, key: bytes) -> list[tuple[Job, FileRecord | None]]:
         """Returns the other jobs that want a file, each with its record of it."""
-        return [(job, self._store.file(job.id, key)) for job, selection in self.sharing()
-                if job.id != self._job.id and selection.selects(file.path)]
+        others = [(job, self._store.file(job.id, key)) for job, selection in self.sharing()
+                  if job.id != self._job.id and selection.selects(file.path)]
+        return [(job, record) for job, record in others if record is None or record.state != EXISTING]
 
     def _is_pausing(self, record: FileRecord) -> bool:
         is_early = 0 < record.retry_ms - now_ms() <= 2 * MAX_PAUSE_MS  # a later time comes from a wrong clock
@@ -145,7 +199,7 @@ class Planner:
                 return Decision(file, Action.PROBLEM, OLD_MARKER)
             return Decision(file, Action.WAIT, "its marker is older than the file")
         file = file._replace(marker=marker.key(self._settings.connection))
-        if marker.mtime is None or self._store.is_marker_used(self._job.id, file.marker, file.path):
+        if None in (marker.mtime, file.mtime) or self._store.is_marker_used(self._job.id, file.marker, file.path):
             return self._when_stable(file)  # the marker may belong to an earlier file with this name
         return Decision(file, Action.TAKE, "it is new, and its marker exists")
 

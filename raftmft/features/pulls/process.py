@@ -1,7 +1,7 @@
 """The fetch process, which does all the talking to a partner's server for one run.
 
-It performs one call of its node at a time (fetcher.py) and decides nothing. A call is [function, arguments...], and the
-process answers with any number of the first three messages, and then one of the last two:
+It performs one call of its node at a time (fetcher.py) and keeps no records. A call is [function, arguments...], and
+the process answers with any number of the first three messages, and then one of the last two:
 
     ["progress", offset]    ["storing", None]    ["entries", batch]
     ["return", value]       ["error", [class, step, text]]
@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import closing, suppress
-from itertools import islice
+from dataclasses import dataclass, field
 from typing import Any
 
 from blake3 import blake3
@@ -23,9 +23,22 @@ from blake3 import blake3
 from raftmft.child.link import Link
 from raftmft.core.names import numbered, text_of
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.outbound.remote import whole_files
-from raftmft.outbound.remote.base import CannotResume, Changed, Entry, FileError, NotFound, Remote, RemoteError, Step
+from raftmft.features.pulls.calls import ERRORS, TICK_S, Fetched, Times
+from raftmft.outbound.remote import checks, whole_files
+from raftmft.outbound.remote.base import (
+    CannotResume,
+    Changed,
+    ChangedDuringRead,
+    Entry,
+    FileError,
+    NotFound,
+    Remote,
+    RemoteError,
+    Step,
+    Touched,
+)
 from raftmft.outbound.remote.clients import connect
+from raftmft.outbound.remote.comparer import listed_entry
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.wire import pull
 from raftmft.wire.pull import Kind, Offer, Result
@@ -81,6 +94,20 @@ class Stream:
         return data
 
 
+@dataclass(slots=True)
+class Reading:
+    """One pass over a file. `length` is where it has got to, and `is_touched` says that the file's time has changed."""
+
+    length: int = 0
+    hash: blake3 = field(default_factory=blake3)
+    is_touched: bool = False
+
+    @property
+    def digest(self) -> str:
+        """The BLAKE3 of what was read."""
+        return self.hash.hexdigest()
+
+
 class Calls:
     """The functions that the node calls. Files and offers arrive as lists. All raise RemoteError."""
 
@@ -103,80 +130,145 @@ class Calls:
         """Shows that an idle process still answers."""
 
     def entries(self, directory: bytes) -> None:
-        """Sends the entries of a directory in batches."""
-        entries = iter(self._remote.entries(directory))
-        while batch := list(islice(entries, ENTRIES_AT_ONCE)):
-            self._node.send("entries", batch)
-
-    def fetch(self, file: list[Any], offer: list[Any]) -> tuple[Result, int]:
-        """Passes a file to the worker. Returns the worker's result, and the offset at which the file was resumed."""
+        """Sends the entries of a directory in batches, also those before an error."""
+        batch: list[Entry] = []
         try:
-            return self._fetch(RemoteFile(*file), Offer(*offer))
-        except CannotResume:  # the partial upload has been discarded
-            return self._fetch(RemoteFile(*file), Offer(*offer))
+            for entry in self._remote.entries(directory):
+                batch.append(entry)
+                if len(batch) == ENTRIES_AT_ONCE:
+                    self._node.send("entries", batch)
+                    batch = []
+        finally:
+            if batch:
+                self._node.send("entries", batch)
 
-    def digest(self, file: list[Any]) -> str:
+    def fetch(self, file: list[Any], offer: list[Any], known: list[str], times: str) -> Fetched:
+        """Passes a file to the worker, and has it published unless its digest is `known`."""
+        try:
+            return self._fetch(RemoteFile(*file), Offer(*offer), known, Times(times))
+        except CannotResume:  # the partial upload has been discarded
+            return self._fetch(RemoteFile(*file), Offer(*offer), known, Times(times))
+
+    def digest(self, fields: list[Any]) -> str:
         """Returns the BLAKE3 of a file."""
-        digest = blake3()
-        for piece in self._read(RemoteFile(*file), 0):
-            digest.update(piece)
-        return digest.hexdigest()
+        first = self._hashed(file := RemoteFile(*fields), Reading())
+        if first.is_touched and self._hashed(file, Reading()).digest != first.digest:
+            raise checks.changed(file.path)
+        return first.digest
 
     def remove(self, fields: list[Any], target: bytes | None, number: int) -> None:
         """Deletes a file, or moves it to `target`. If another file is there, the name gets the `number`."""
         file = RemoteFile(*fields)
-        expected = _entry_of(file)
         if target is None:
-            self._remote.delete(file.path, expected)
+            self._remote.delete(file.path, _entry_of(file))
         else:
             self._move(file, target, number)
         # A server that only pretends would otherwise have the file taken again in every run.
-        if (left := self._remote.stat(file.path)) is not None and left[1:] == expected[1:]:
+        if self._is_still_there(file):
             raise FileError(f"the server has confirmed the removal of {text_of(file.path)}, but still has the file")
+
+    def _is_still_there(self, file: RemoteFile) -> bool:
+        with suppress(FileError):
+            if self._remote.stat(file.path) is None:
+                return False
+        left = listed_entry(self._remote, file.path)
+        return left is not None and (left.size, left.etag) == (file.size, file.etag) and (
+            file.mtime in (None, left.mtime))
 
     def _move(self, file: RemoteFile, target: bytes, number: int) -> None:
         if self._remote.stat(target) is not None:
             target = target.removesuffix(file.name) + numbered(file.name, number)
         self._remote.move(file.path, target, _entry_of(file))
 
-    def _fetch(self, file: RemoteFile, offer: Offer) -> tuple[Result, int]:
+    def _fetch(self, file: RemoteFile, offer: Offer, known: Sequence[str], times: Times) -> Fetched:
         self._worker.send(Kind.OFFER, offer)
         kind, value = self._worker.receive()
         if kind == Kind.RESULT:
-            return Result(*value), 0
-        offset, ending = value, Kind.PUBLISH
-        length = offset
+            return Fetched(*value)
+        offset, first = value, Reading(value)
         try:
-            with closing(self._read(file, offset)) as pieces:
-                for piece in pieces:
-                    if self._worker.has_input():  # it has refused the file
-                        ending = Kind.SUSPEND
-                        break
-                    self._worker.send_data(piece)
-                    length += len(piece)
-            if ending == Kind.PUBLISH and length < file.size:
-                whole_files.confirm_length(file.path, length, lambda: sum(map(len, self._read(file, 0))))
+            if not self._send_content(file, first, is_hashed=not offset):
+                return Fetched(*self._end(Kind.SUSPEND), was_opened=True)
+            has_vanished = self._remote.has_vanished
+            if offset:
+                if first.is_touched:
+                    raise CannotResume(f"the time of {checks.shown(file.path)} has changed")
+                digest, is_verified = self._hashed(file, Reading()).digest if known and not has_vanished else "", False
+            else:
+                digest, is_verified = first.digest, not has_vanished and self._confirm(file, first, times)
         except RemoteError as error:
             is_wrong = isinstance(error, Changed | NotFound | CannotResume | whole_files.WrongLength)
             self._end(Kind.DISCARD if is_wrong else Kind.SUSPEND)
             raise
-        return self._end(ending), offset
+        same_as = digest if digest in known else ""
+        result = self._end(Kind.WITHDRAW if same_as else Kind.PUBLISH)
+        return Fetched(*result, True, is_verified, has_vanished, same_as)
+
+    def _send_content(self, file: RemoteFile, reading: Reading, *, is_hashed: bool) -> bool:
+        """Returns False if the worker has refused the file before its end."""
+        with closing(self._read(file, reading)) as pieces:
+            for piece in pieces:
+                if self._worker.has_input():
+                    return False
+                self._worker.send_data(piece)
+                if is_hashed:
+                    reading.hash.update(piece)
+        return True
+
+    def _confirm(self, file: RemoteFile, first: Reading, times: Times) -> bool:
+        """Reads a file again if its size or time casts doubt on the first reading, and raises FileError if they differ.
+
+        Returns False if the server does not send the file twice. The first reading is then all there is.
+        """
+        is_in_doubt = times == Times.UNPROVEN or (first.is_touched and times == Times.REAL)
+        if not is_in_doubt and first.length >= file.size:
+            return True
+        has_moved, second = times != Times.UNPROVEN or self._has_moving_time(file), Reading()
+        try:
+            self._hashed(file, second)
+        except FileError as error:
+            if second.length or isinstance(error, Changed):
+                raise
+            return False
+        if times == Times.UNPROVEN and (not has_moved or second.digest != first.digest):
+            raise checks.changed(file.path)  # the time is real, and the file is still being written
+        if is_in_doubt and second.digest != first.digest:
+            raise ChangedDuringRead(str(checks.changed(file.path)))
+        if second.length != first.length:
+            raise whole_files.WrongLength(f"the server sent {first.length} bytes of {checks.shown(file.path)}, and "
+                                          f"then {second.length}; check the network and the server's log")
+        return True
+
+    def _has_moving_time(self, file: RemoteFile) -> bool:
+        with suppress(FileError):
+            if (before := listed_entry(self._remote, file.path)) is not None:
+                time.sleep(TICK_S)
+                return listed_entry(self._remote, file.path) != before
+        return False
+
+    def _hashed(self, file: RemoteFile, reading: Reading) -> Reading:
+        for piece in self._read(file, reading):
+            reading.hash.update(piece)
+        return reading
 
     def _end(self, ending: Kind) -> Result:
         self._node.send("storing", None)
         self._worker.send(ending)
         return Result(*self._worker.receive()[1])
 
-    def _read(self, file: RemoteFile, offset: int) -> Generator[memoryview, None, None]:
-        """Yields the content from an offset in pieces that fit into a frame, and reports the progress."""
-        with closing(whole_files.read(self._remote, file.path, _entry_of(file), offset)) as pieces:
-            for piece in pieces:
-                for start in range(0, len(piece), pull.MAX_DATA_BYTES):
-                    yield (part := memoryview(piece)[start : start + pull.MAX_DATA_BYTES])
-                    offset += len(part)
-                    if time.monotonic() - self._reported_s >= PROGRESS_EVERY_S:
-                        self._reported_s = time.monotonic()
-                        self._node.send("progress", offset)
+    def _read(self, file: RemoteFile, reading: Reading) -> Generator[memoryview, None, None]:
+        """Yields the content from `reading.length` on, in pieces that fit into a frame, and reports the progress."""
+        try:
+            with closing(whole_files.read(self._remote, file.path, _entry_of(file), reading.length)) as pieces:
+                for piece in pieces:
+                    for start in range(0, len(piece), pull.MAX_DATA_BYTES):
+                        yield (part := memoryview(piece)[start : start + pull.MAX_DATA_BYTES])
+                        reading.length += len(part)
+                        if time.monotonic() - self._reported_s >= PROGRESS_EVERY_S:
+                            self._reported_s = time.monotonic()
+                            self._node.send("progress", reading.length)
+        except Touched:
+            reading.is_touched = True
 
 
 def _entry_of(file: RemoteFile) -> Entry:
@@ -191,7 +283,7 @@ def main(node: Link) -> None:
         try:
             node.send("return", getattr(functions, name)(*arguments))
         except RemoteError as error:
-            kind = next((one for one in (NotFound, Changed, FileError) if isinstance(error, one)), RemoteError)
+            kind = next((one for one in ERRORS if isinstance(error, one)), RemoteError)
             node.send("error", [kind.__name__, error.step, str(error).encode(errors="replace").decode()])
         except StreamClosed:
             node.send("error", [RemoteError.__name__, Step.TRANSFER, "the session of the job was ended"])

@@ -2,23 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Iterator, Sequence
+from typing import TypeVar
 
 import trio
 
-from raftmft.core.pulls.commands import PullMark, PullNote
-from raftmft.core.pulls.files import FAILED, HELD, FileRecord, Mark, RemoteFile
+from raftmft.core.names import text_of
+from raftmft.core.pulls.commands import PullLose, PullMark, PullNote, PullObserve, PullRecognize
+from raftmft.core.pulls.files import FileRecord, Mark, RemoteFile
 from raftmft.core.pulls.jobs import Job
-from raftmft.core.pulls.records import FORGET_AFTER_MS, MAX_KEYS
+from raftmft.core.pulls.records import MAX_FILES, MAX_KEYS
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
 from raftmft.core.pulls.store import PullStore
-from raftmft.features.pulls.listing import SLICE, Listing
-from raftmft.node.host.clock import now_ms
+from raftmft.features.pulls.listing import Listing, sliced
+from raftmft.features.pulls.survey import Survey
+from raftmft.logs.lines import fields
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.text.display import clipped
+from raftmft.text.display import clipped, counted
+
+log = logging.getLogger(__name__)
 
 SHORT_PAUSE_MS, LONG_PAUSE_MS = 3_600_000, 86_400_000
 """The longest pause before a failed file is tried again: if the cause may pass by itself, and otherwise."""
+_T = TypeVar("_T")
+
+
+class JobEdited(Exception):
+    """The job has new settings, with which the run is to begin again."""
 
 
 class Recorder:
@@ -36,6 +47,12 @@ class Recorder:
         await self._epoch.barrier()
         if not self._store.is_current(self._run.id, self._run.attempt):
             await trio.sleep_forever()
+        self.check_settings()
+
+    def check_settings(self) -> None:
+        """Raises JobEdited if the local state has newer settings than the attempt."""
+        if self._store.rows("SELECT 1 FROM pull_jobs WHERE id = ? AND version != ?", self._job.id, self._job.version):
+            raise JobEdited
 
     async def note(self, file: RemoteFile, state: str, detail: str, max_pause_ms: int = 0) -> None:
         """Records why a file was not taken, or is still on the server."""
@@ -48,31 +65,32 @@ class Recorder:
             await self._epoch.value(PullMark(self._run.id, self._run.attempt, mark.value,
                                              tuple(keys[start : start + MAX_KEYS])))
 
-    async def reconcile(self, listing: Listing) -> None:
-        """Ages the records of the files that a listing lacks, and deletes their partial uploads.
+    async def observe(self, state: str, files: Sequence[RemoteFile]) -> None:
+        """Records files as WAITING or READY."""
+        for batch in _batches(files):
+            await self._epoch.value(PullObserve(self._run.id, self._run.attempt, state,
+                                                tuple(file.encode() for file in batch)))
 
-        An empty directory may be a volume that is not mounted, so it ages no record.
-        """
+    async def recognize(self, pairs: Sequence[tuple[FileRecord, RemoteFile]]) -> None:
+        """Moves records to the files that they describe."""
+        for batch in _batches(pairs):
+            await self._epoch.value(PullRecognize(self._run.id, self._run.attempt, tuple(old.key for old, _ in batch),
+                                                  tuple(file.encode() for _, file in batch)))
+
+    async def reconcile(self, listing: Listing, survey: Survey) -> None:
+        """Commits a survey, and deletes the partial uploads of the files that the listing lacks."""
+        for reason, records in survey.lost.items():
+            for batch in _batches(records):
+                await self._epoch.value(PullLose(self._run.id, self._run.attempt, tuple(one.key for one in batch),
+                                                 reason))
+                log.error("job %s has lost %s, such as %s: %s", self._job.name, counted(len(batch), "file"),
+                          clipped(text_of(batch[0].path)), reason, extra=fields(index=self._run.id))
         if not listing.is_cut and not listing.unlisted:
             partials = self._store.partials(self._job)
             await self.mark(Mark.ABANDONED, [key for key in partials if key not in listing.files])
-        marked: dict[Mark, list[bytes]] = {Mark.SEEN: [], Mark.MISSING: [], Mark.EXPIRED: []}
-        after = b""
-        while records := self._store.unremoved(self._job.id, after, SLICE):
-            for record in records:
-                if (mark := _mark_for(record, listing)) is not None:
-                    marked[mark].append(record.key)
-            after = records[-1].key
-            await trio.lowlevel.checkpoint()
-        for mark, keys in marked.items():
-            await self.mark(mark, keys)
+        for mark, keys in survey.marks.items():
+            await self.mark(mark, [key async for key in sliced(keys) if self._store.file(self._job.id, key)])
 
 
-def _mark_for(record: FileRecord, listing: Listing) -> Mark | None:
-    if record.key in listing.files:
-        return Mark.SEEN if record.missing_ms else None
-    if not listing.covers(record.path) or record.state == HELD or (not listing.files and record.state != FAILED):
-        return None
-    if not record.missing_ms:
-        return Mark.MISSING
-    return Mark.EXPIRED if now_ms() - record.missing_ms >= FORGET_AFTER_MS else None
+def _batches(items: Sequence[_T]) -> Iterator[Sequence[_T]]:
+    return (items[start : start + MAX_FILES] for start in range(0, len(items), MAX_FILES))

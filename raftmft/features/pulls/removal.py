@@ -39,6 +39,10 @@ class Removal:
         self._read_s: dict[bytes, float] = {}
         self._unrecorded: list[bytes] = []
         self._recorded_s = trio.current_time()
+        self.count = 0
+        """The number of files that the attempt has removed."""
+        self.vanished: set[bytes] = set()
+        """The keys of taken files that seem to have been removed by their download. A listing must confirm that."""
 
     def was_read(self, key: bytes) -> None:
         """Notes that the stored content of a file has just been read from the server in one piece."""
@@ -56,9 +60,11 @@ class Removal:
             if reason := self._reason_to_keep(file, record):
                 await self.give_up(file, reason)
                 return True
+            self._recorder.check_settings()
             self._progress.begin("removing", text_of(file.path))
             await self._fetcher.remove(file, self._planner.selection.moved_path(file.path), self._run.id)
         except NotFound:
+            self.vanished.add(record.key)
             return True
         except Changed:
             return False
@@ -66,6 +72,7 @@ class Removal:
             await self.give_up(file, f"it has been taken, but cannot be {self._planner.removal}: {error}")
             return True
         self._unrecorded.append(record.key)
+        self.count += 1
         if trio.current_time() - self._recorded_s >= RECORD_EVERY_S:
             await self.record()
         return True
@@ -80,6 +87,16 @@ class Removal:
         await self._recorder.mark(Mark.REMOVED, self._unrecorded)
         self._unrecorded, self._recorded_s = [], trio.current_time()
 
+    async def record_vanished(self, listing: Listing) -> None:
+        """Records the vanished files that a new listing lacks as removed, so that their successors count as new."""
+        listed = {file.path async for file in sliced(listing.files.values())} if self.vanished else set()
+        records = [self._store.file(self._job.id, key) for key in sorted(self.vanished)]
+        self._unrecorded += [record.key for record in records
+                             if record and record.path not in listed and listing.covers(record.path)]
+        self.count += len(self._unrecorded)
+        self.vanished = set()
+        await self.record()
+
     async def remove_markers(self, listing: Listing, report: Report) -> None:
         """Removes the markers that the job has used and that no listed file of any job needs."""
         with_markers = [selection for job, selection in self._planner.sharing() if job.settings.marker]
@@ -90,6 +107,7 @@ class Removal:
             key = marker.key(self._job.settings.connection)
             if path in needed or not listing.covers(marker.path) or not self._store.is_marker_used(self._job.id, key):
                 continue
+            self._recorder.check_settings()
             self._progress.begin("removing", text_of(marker.path))
             try:
                 await self._fetcher.remove(marker, self._planner.selection.moved_path(marker.path), self._run.id)

@@ -10,11 +10,12 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import files
-from raftmft.core.pulls.commands import PullCancel, PullForget
+from raftmft.core.pulls.commands import PullAcknowledge, PullCancel, PullForget
 from raftmft.core.pulls.jobs import Job, joined
 from raftmft.core.pulls.runs import Run
 from raftmft.features.pulls.api import known_job
 from raftmft.features.pulls.descriptions import FILE, RUN, Document, mtime_text, progress_of, shown_file, shown_run
+from raftmft.features.pulls.dry_run import dry_run
 from raftmft.features.pulls.planning import Action
 from raftmft.features.pulls.service import PullService
 from raftmft.node.api.fields import Field, limit_field
@@ -31,7 +32,7 @@ _PLAN = {"files": [{"path": str, "size": (int, None), "modified": (str, None), "
 
 
 class PullRunsApi:
-    """The operations behind `raftmft job run`, `cancel`, `runs`, `files` and `forget`."""
+    """The operations behind `raftmft job run`, `cancel`, `runs`, `files`, `forget` and `acknowledge`."""
 
     def __init__(self, machine: Machine, epoch: Epoch, service: PullService) -> None:
         self._machine, self._epoch, self._service = machine, epoch, service
@@ -60,6 +61,9 @@ class PullRunsApi:
                           limit_field("files", DEFAULT_FILES))),
             Operation("POST", f"{job}/forget", "Delete the records of a remote file, so that the job takes it again",
                       self._forget, {"files": int}, body=(Field("path", "text", "the remote path", required=True),)),
+            Operation("POST", f"{job}/acknowledge", "Acknowledge lost files, so that the status no longer reports them",
+                      self._acknowledge, {"files": int}, OPERATOR,
+                      body=(Field("path", "text", "only the lost versions of this remote file; default: all"),)),
         ]
 
     async def _job(self, call: Call) -> Job:
@@ -73,7 +77,9 @@ class PullRunsApi:
         return shown_run(self._machine, self._require_run(job, number))
 
     async def _dry_run(self, call: Call) -> Any:
-        plan = await self._service.dry_run(await self._job(call), call.query.get("limit", DEFAULT_PLANNED_FILES))
+        job = await self._job(call)
+        plan = await dry_run(self._machine, job, await self._service.listing(job),
+                             call.query.get("limit", DEFAULT_PLANNED_FILES))
         return {"files": [{"path": file.path, "size": file.size, "modified": mtime_text(file.mtime),
                            "action": file.action, "reason": file.reason, "target": file.target} for file in plan.files],
                 "counts": plan.counts}
@@ -100,7 +106,25 @@ class PullRunsApi:
                        if state in (None, record.state) and (before is None or record.number < before)]
         else:
             records = self._pulls.files(job.id, state=state, before=before, limit=limit + 1)
-        return {"files": [shown_file(record) for record in records[:limit]], "more": len(records) > limit}
+        page, more = records[:limit], len(records) > limit
+        if more and (last := page[-1].number) == records[limit].number:  # `before` cannot continue within one id
+            page = [record for record in page if record.number != last] or [
+                record for record in self._pulls.files_numbered(job.id, last) if state in (None, record.state)]
+        return {"files": list(map(shown_file, page)), "more": more}
+
+    async def _acknowledge(self, call: Call) -> Any:
+        job, through = await self._job(call), self._machine.applied
+        if call.body.get("path") == "":
+            raise BadRequest("the path is empty; give one, or omit it to acknowledge all lost files")
+        path = self._recorded_path(job, call.body["path"]) if "path" in call.body else b""
+        count, more = 0, bool(self._pulls.lost_files(job.id))
+        while more:
+            value = await self._epoch.value(PullAcknowledge(job.name, path, through, call.actor))
+            count, more = count + value["files"], value["more"]
+        if path and not count:
+            raise Rejected(Code.NOT_FOUND, f"the job {job.name} has no such lost file; see raftmft job files "
+                                           f"{job.name} --state lost")
+        return {"files": count}
 
     async def _forget(self, call: Call) -> Any:
         job = await self._job(call)

@@ -31,6 +31,19 @@ class Selection:
             return "its name is temporary (option upload.temporary_names)"
         return ""
 
+    def reason_not_to_enter(self, directory: bytes) -> str:
+        """Returns why the job does not list a subdirectory, or "" if it does."""
+        if self.is_archive(directory):
+            return "it is the directory that files are moved to"
+        return "" if self._settings.recursive else "it is a directory, and the job is not recursive"
+
+    def wants(self, name: bytes, *, is_directory: bool) -> bool:
+        """Returns whether an entry that cannot be used is a problem. Only an exclusion applies to a directory."""
+        patterns = self._settings.patterns
+        if is_directory:
+            patterns = ",".join(["*", *(one for one in patterns.split(",") if one.startswith("!"))])
+        return name_fits(patterns, name)
+
     def selects(self, path: bytes) -> bool:
         """Returns whether the job would take the file at any remote path, once it is ready."""
         names = below(self._settings.source_path, path)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -22,10 +23,13 @@ from raftmft.errors import NotApplied, RaftmftError
 from raftmft.features.base import Node
 from raftmft.features.connections.endpoints import endpoint_of, refusal
 from raftmft.features.pulls.attempt import Attempt, UserProblem
-from raftmft.features.pulls.dry_run import DryRun, dry_run
 from raftmft.features.pulls.fetcher import Fetcher, Progress
 from raftmft.features.pulls.idle import IdleProcesses
+from raftmft.features.pulls.listing import Listing
+from raftmft.features.pulls.moving_times import list_job
+from raftmft.features.pulls.recorder import JobEdited
 from raftmft.features.pulls.scheduler import PullScheduler
+from raftmft.features.pulls.selection import Selection
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.revocations import revoked_among
 from raftmft.node.host.clock import now_ms
@@ -78,17 +82,18 @@ class PullService:
         """Returns the fields of an unfinished run's Progress, or None if its member does not report any."""
         return await self._runs.progress_of(run.member, run.id, run.attempt)
 
-    async def dry_run(self, job: Job, limit: int = 1000) -> DryRun:
-        """Lists the job's remote files from this member, with what a run would do. Raises RaftmftError."""
+    async def listing(self, job: Job) -> Listing:
+        """Lists the job's remote files from this member, outside any run. Raises RaftmftError."""
         if problem := (refusal(self._machine, self._node.settings) or self._machine.pulls.user_problem(job, now_ms())
                        or location_problem(job, self._machine.profiles)):
             raise RaftmftError(problem)
         fetcher = self._fetcher(job, self._dry_run_slots, Progress())
+        selection = Selection(job.settings, self._machine.namespace.fresh.names)
         try:
             with trio.move_on_after(MAX_DRY_RUN_S):
-                planned = await dry_run(self._machine, job, fetcher, limit)
+                listing = await list_job(fetcher, self._machine.pulls, job, selection)
                 await fetcher.log_out()
-                return planned
+                return listing
         finally:
             await fetcher.close()
         raise RaftmftError(f"the server was not listed within {MAX_DRY_RUN_S:g} s; check it with raftmft connection "
@@ -107,7 +112,7 @@ class PullService:
 
 
 class _AssignedRun:
-    """A run on this member, with its session. It begins a new Attempt after each outage of the cluster."""
+    """A run on this member, with its session. It begins a new Attempt after each outage or edit."""
 
     def __init__(self, node: Node, job: Job, run: Run, progress: Progress, new_fetcher: Callable[[], Fetcher]) -> None:
         self._node, self._machine, self._job, self._run = node, node.state.machine, job, run
@@ -115,17 +120,28 @@ class _AssignedRun:
         self._session = 0
 
     async def perform(self) -> None:
-        fetcher = self._new_fetcher()
+        with trio.move_on_after(MAX_ATTEMPT_S):
+            while not await self._attempt_once():
+                await trio.lowlevel.checkpoint()  # the edit may have ended this attempt
+                self._job = self._machine.pulls.job_by_id(self._job.id) or self._job
+            return
+        raise RaftmftError(f"the run was stopped after {MAX_ATTEMPT_S / 3600:g} hours; the next one continues it")
+
+    async def _attempt_once(self) -> bool:
+        """Returns False if the job was edited."""
+        fetcher, is_done = self._new_fetcher(), False
         self._attempt = Attempt(self._machine, self._node.epoch, self._job, self._run, fetcher, self._open_session,
                                 self._progress)
         try:
-            with trio.move_on_after(MAX_ATTEMPT_S):
+            with suppress(JobEdited):
                 await self._attempt.perform()
-                await fetcher.log_out()
-                return
+                is_done = True
+            await fetcher.log_out()
         finally:
             await fetcher.close()
-        raise RaftmftError(f"the run was stopped after {MAX_ATTEMPT_S / 3600:g} hours; the next one continues it")
+        if not is_done:
+            await self._await_logout()
+        return is_done
 
     async def conclude(self, error: Exception | None) -> PullEnd:
         await self._await_logout()

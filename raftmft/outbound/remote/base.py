@@ -56,6 +56,14 @@ class Changed(FileError):
     """The file is not the one that the listing showed."""
 
 
+class ChangedDuringRead(Changed):
+    """The file was the listed one when it was opened, but not when it had been read."""
+
+
+class Touched(ChangedDuringRead):
+    """Only the time has changed. That may be a rewrite, or a server that sets the time when a file is read."""
+
+
 class Exists(FileError):
     """Another file has the name that a file was to be moved to."""
 
@@ -71,8 +79,8 @@ class Truncated(FileError):
 class Entry(NamedTuple):
     """An entry of a directory. `name` is as the server sent it, and must be checked before it is used.
 
-    `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in S3. An unchanged
-    file has the same size, mtime and etag in every listing and in `stat`, also months later. `size` is what the
+    `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in S3. On a
+    sound server, an unchanged file has the same size, mtime and etag in every listing and in `stat`. `size` is what the
     server reports, or 0 if it reports none, and need not be the length of the content.
 
     `left_out` is "" for a regular file or a directory. Otherwise it says why the entry cannot be fetched or entered, as
@@ -91,6 +99,10 @@ class Entry(NamedTuple):
 class Remote(Protocol):
     """A connection that has logged in. Methods raise RemoteError. Unless that is a FileError, close the connection."""
 
+    @property
+    def has_vanished(self) -> bool:
+        """Whether the file that was last read to its end was gone afterwards."""
+
     def check_directory(self) -> str:
         """Checks that the endpoint's directory exists, and returns its name for a message."""
 
@@ -108,8 +120,8 @@ class Remote(Protocol):
         """Yields the content from `offset`.
 
         It ends without an error only if the server has reported the end of the file, before or after `expected.size`,
-        and the file still matches `expected` afterwards, or has disappeared: mailbox servers remove a file once it has
-        been read. The caller must limit the length (see whole_files.py). Closing the generator early leaves the
+        and nothing shows that the file has changed meanwhile (comparer.py). An `expected.mtime` of None matches any
+        time. The caller must limit the length (see whole_files.py). Closing the generator early leaves the
         connection usable. After CannotResume, discard what it has yielded.
         """
 

@@ -66,17 +66,13 @@ def joined(directory: bytes, path: bytes) -> bytes:
 
 
 def require(path: bytes, found: Entry | None, expected: Entry) -> None:
-    """Raises NotFound or Changed unless the file is the expected one. The name is not compared."""
+    """Raises NotFound or Changed unless the file is the expected one. The name is not compared, nor a time
+    that `expected` lacks.
+    """
     if found is None:
         raise not_found(path)
-    if found._replace(name=expected.name) != expected:
+    if found._replace(name=expected.name, mtime=None if expected.mtime is None else found.mtime) != expected:
         raise changed(path)
-
-
-def require_unless_gone(path: bytes, found: Entry | None, expected: Entry) -> None:
-    """Checks a file after all of it was read. Mailbox servers remove it at that moment, and it must not be lost."""
-    if found is not None:
-        require(path, found, expected)
 
 
 def not_found(path: bytes) -> NotFound:

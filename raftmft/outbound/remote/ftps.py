@@ -22,6 +22,7 @@ from raftmft.outbound.ftps.data import DataConnection
 from raftmft.outbound.ftps.parsing import Kind, Listed
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.comparer import Comparer
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, Dialect, Refused, Reply, can_send
 from raftmft.outbound.remote.ftps_listing import Lister, Listing
@@ -50,8 +51,14 @@ class FtpsRemote:
         """Relative to the login directory, or None if it is not known in that form."""
         self._visible_directories: set[bytes] = set()
         """Those whose listing has shown entries. A drop box lists none, whatever it contains."""
+        self._comparer = Comparer(self)
         home = self._control.home
         self._directory = checks.joined(home if home.startswith(b"/") else b"", checks.directory_of(endpoint))
+
+    @property
+    def has_vanished(self) -> bool:
+        """See Remote."""
+        return self._comparer.has_vanished
 
     def check_directory(self) -> str:
         """See Remote."""
@@ -79,14 +86,14 @@ class FtpsRemote:
 
     def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
+        before = self._comparer.require(path, expected)
         whole = self._begin(Step.TRANSFER, path)
-        checks.require(whole, self._look_up(whole), expected)
         position = offset
         is_too_long = False
         try:
             data = self._open_data("RETR", whole, offset)
         except Refused as refused:
-            checks.require(whole, self._look_up(whole), expected)
+            self._comparer.require(path, expected)
             error = self._refusal("read", whole, refused.reply)
             raise (CannotResume(str(error)) if offset and refused.reply.code != _BUSY else error) from None
         if data:
@@ -102,7 +109,6 @@ class FtpsRemote:
             data.finish(is_upload=False)
             with suppress(RemoteError):  # the size and the second look at the file show whether it is complete
                 reply = self._control.final_reply()
-        found = self.stat(path)
         if data is None:
             is_complete = position == expected.size
         elif reply is None:
@@ -111,8 +117,8 @@ class FtpsRemote:
             is_complete = reply.is_ok and (position == expected.size or data.has_close_notify
                                            or self._dialect.omits_close_notify)
         if is_complete:
-            return checks.require_unless_gone(whole, found, expected)
-        checks.require(whole, found, expected)
+            return self._comparer.require_after_read(path, expected, before, position)
+        self._comparer.require(path, expected)
         if is_too_long:
             raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset")
         answer = f" ({self._control.shown(reply)})" if reply else ""
@@ -122,14 +128,14 @@ class FtpsRemote:
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""
-        checks.require(self.path_of(path), self.stat(path), expected)
+        self._comparer.require(path, expected)
         self.remove(path)
 
     def move(self, path: bytes, target: bytes, expected: Entry) -> None:
         """See Remote. FTP's rename usually replaces a file, so one that appears just after the check is not safe."""
         self.make_directories(posixpath.dirname(target))
         is_taken = self.stat(target) is not None
-        checks.require(self.path_of(path), self.stat(path), expected)
+        self._comparer.require(path, expected)
         if is_taken:
             raise checks.exists(self.path_of(target))
         self.rename(path, target)

@@ -33,6 +33,8 @@ _COPIED_HEADERS = ("content-type", "content-encoding", "content-disposition", "x
 class S3Remote:
     """A Remote (base.py)."""
 
+    has_vanished = False
+
     def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
         self._bucket = endpoint.bucket
         self._objects = Objects(endpoint, on_passed)
@@ -85,7 +87,10 @@ class S3Remote:
         self._objects.step = Step.TRANSFER
         key = self._objects.key_of(path)
         yield from self._objects.content(key, expected.etag, expected.size, offset)
-        checks.require_unless_gone(_bytes_of(key), self.stat(path), expected)
+        found = self.stat(path)
+        self.has_vanished = found is None
+        if found is not None:
+            checks.require(_bytes_of(key), found, expected)
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""

@@ -7,7 +7,7 @@ import posixpath
 import re
 import socket
 from collections.abc import AsyncIterator, Generator, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 
 import asyncssh
@@ -17,6 +17,7 @@ from raftmft.outbound.network import PermanentError, TransientError
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import CannotResume, Entry, FileError, OnPassed, RemoteError, Step, Truncated
+from raftmft.outbound.remote.comparer import Comparer
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.sftp import reading, session
 from raftmft.outbound.sftp.link import Login
@@ -43,6 +44,7 @@ class SftpRemote:
         self._on_passed = on_passed
         self._step = Step.CONNECT
         self._has_stat = False
+        self._comparer = Comparer(self)
         try:
             self._session = session.Session(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
@@ -52,6 +54,11 @@ class SftpRemote:
             raise RemoteError(self._step, str(error)) from None
         self._sftp = self._session.sftp
         on_passed(Step.LOGIN, f"logged in as {endpoint.user}")
+
+    @property
+    def has_vanished(self) -> bool:
+        """See Remote."""
+        return self._comparer.has_vanished
 
     def check_directory(self) -> str:
         """See Remote."""
@@ -96,21 +103,24 @@ class SftpRemote:
     def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
         whole = self._path(path)
-        checks.require(whole, self.stat(path), expected)
+        before, position = self._comparer.require(path, expected), offset
         with self._errors("read", whole):
             file = self._session.call(lambda: self._sftp.open(whole, "rb"))
             try:
-                yield from reading.read_to_end(self._session, file, offset, expected.size)
+                with closing(reading.read_to_end(self._session, file, offset, expected.size)) as pieces:
+                    for piece in pieces:
+                        position += len(piece)
+                        yield piece
             except asyncssh.SFTPOpUnsupported:
                 if offset:
                     raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset") from None
                 raise
-        checks.require_unless_gone(whole, self.stat(path), expected)
+        self._comparer.require_after_read(path, expected, before, position)
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""
         whole = self._path(path)
-        checks.require(whole, self.stat(path), expected)
+        self._comparer.require(path, expected)
         with self._errors("delete", whole):
             self._session.call(lambda: self._sftp.remove(whole))
 
@@ -118,17 +128,17 @@ class SftpRemote:
         """See Remote."""
         old, new = self._path(path), self._path(target)
         if self.stat(target):  # some servers ignore the rule that RENAME never replaces a file
-            checks.require(old, self.stat(path), expected)
+            self._comparer.require(path, expected)
             raise checks.exists(new)
         with self._errors("move", old):
             if parent := posixpath.dirname(new):
                 with suppress(asyncssh.SFTPError):  # the rename reports it
                     self._session.call(partial(self._make_directories, parent))
-            checks.require(old, self.stat(path), expected)
+            self._comparer.require(path, expected)
             try:
                 self._session.call(lambda: self._sftp.rename(old, new))
             except _NOT_FOUND:
-                checks.require(old, self.stat(path), expected)
+                self._comparer.require(path, expected)
                 raise FileError(f"the directory {checks.shown(parent)} cannot be created; check the user's rights on "
                                 "the server") from None
 

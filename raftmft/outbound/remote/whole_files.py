@@ -6,10 +6,10 @@ cut off, an ignored offset and an endless file look the same at first.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
-from contextlib import closing, suppress
+from collections.abc import Generator
+from contextlib import closing
 
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, Remote
+from raftmft.outbound.remote.base import CannotResume, Entry, FileError, Remote, Touched
 from raftmft.outbound.remote.checks import shown
 
 MAX_UNLISTED_BYTES = 16 << 30
@@ -25,25 +25,24 @@ def read(remote: Remote, path: bytes, listed: Entry, offset: int = 0) -> Generat
     server may produce other bytes for each download.
     """
     length = offset
-    with closing(remote.read(path, listed, offset)) as pieces:
-        for piece in pieces:
-            length += len(piece)
-            if offset and length > listed.size:
-                break
-            if length > listed.size + MAX_UNLISTED_BYTES:
-                raise WrongLength(f"{shown(path)} has not ended {MAX_UNLISTED_BYTES >> 30} GiB after its listed size; "
-                                  "ask the server's operator, or exclude it from the job's patterns")
-            yield piece
+    try:
+        with closing(remote.read(path, listed, offset)) as pieces:
+            for piece in pieces:
+                length += len(piece)
+                if offset and length > listed.size:
+                    break
+                if length > listed.size + MAX_UNLISTED_BYTES:
+                    raise WrongLength(f"{shown(path)} has not ended {MAX_UNLISTED_BYTES >> 30} GiB after its listed "
+                                      "size; ask the server's operator, or exclude it from the job's patterns")
+                yield piece
+    except Touched:
+        _check_length(path, listed, offset, length)
+        raise
+    _check_length(path, listed, offset, length)
+
+
+def _check_length(path: bytes, listed: Entry, offset: int, length: int) -> None:
     if offset and length != listed.size:
         raise CannotResume(f"{shown(path)} does not have its listed size, so it must be read from its start")
     if listed.size and not length:
         raise WrongLength(f"the server sent none of the {listed.size} bytes of {shown(path)}; check the server's log")
-
-
-def confirm_length(path: bytes, length: int, second_length: Callable[[], int]) -> None:
-    """Raises WrongLength unless a second read also has `length` bytes. If the file is gone, the first is all there is.
-    """
-    with suppress(NotFound):
-        if (second := second_length()) != length:
-            raise WrongLength(f"the server sent {length} bytes of {shown(path)}, and then {second}; check the network "
-                              "and the server's log")

@@ -74,8 +74,10 @@ async def _read_block(file: asyncssh.SFTPClientFile, offset: int, size: int) -> 
 
 
 async def _read_after_reported_size(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
-    """Some servers answer FAILURE instead of EOF. That counts as the end only here, and only if it is repeated."""
+    """Some servers answer FAILURE instead of EOF, and a mailbox has withdrawn the file after its last byte. That
+    counts as the end only here, and only if it is repeated.
+    """
     for _ in range(2):
-        with suppress(asyncssh.SFTPFailure):
+        with suppress(asyncssh.SFTPFailure, asyncssh.SFTPNoSuchFile, asyncssh.SFTPPermissionDenied):
             return await read_range(file, offset, size)
     return b""

@@ -10,8 +10,9 @@ const RENAMED = {
 };
 const settings = fieldsOf("job", { without: ["enabled"] })
   .map((one) => (RENAMED[one.name] ? { ...one, name: RENAMED[one.name], sentAs: one.name } : one));
-/** An empty field would be sent as 0, which takes files at once. */
-const editable = settings.map((one) => (one.name === "stable_for_s" ? { ...one, required: true } : one));
+/** An empty duration would be sent as 0, which takes files at once, or lets them wait forever. */
+const editable = settings.map((one) => (one.name.endsWith("_s") ? { ...one, required: true } : one));
+const skipExisting = { name: "skip_existing", option: "--skip-existing", type: "checkbox" };
 const disabled = {
   name: "unchecked", sentAs: "enabled", option: "--disabled", type: "checkbox", read: (isOff) => !isOff };
 
@@ -19,13 +20,15 @@ const disabled = {
 export const subjectOf = (job) => ({
   ...Object.fromEntries(Object.entries(job).map(([key, value]) => [RENAMED[key] ?? key, value])),
   stable_for_s: `${job.stable_for_s}s`,
+  max_wait_s: `${job.max_wait_s}s`,
 });
 
 const saved = { reword: (job) => T.pullJobs.saved(job), result: ["outcome"] };
 const switched = (verb, enabled) => admin("PATCH /jobs/{name}", `job ${verb} {name}`, { body: { enabled } });
 
 export const ACTIONS = {
-  jobAdd: admin("POST /jobs", "job add {name}", { fields: [needed("name"), ...settings, disabled], ...saved }),
+  jobAdd: admin("POST /jobs", "job add {name}", {
+    fields: [needed("name"), ...settings, skipExisting, disabled], ...saved }),
   jobSet: admin("PATCH /jobs/{name}", "job set {name}", { fields: editable, edits: true, ...saved }),
   jobEnable: switched("enable", true),
   jobDisable: switched("disable", false),
@@ -35,6 +38,7 @@ export const ACTIONS = {
   jobDryRun: operator("POST /jobs/{name}/dry-run", "job run {name} --dry-run", {
     reword: (plan) => T.pullJobs.plan(plan), result: ["outcome", "remote_files"] }),
   jobCancel: operator("POST /jobs/{name}/cancel", "job cancel {name}"),
+  jobAcknowledge: operator("POST /jobs/{name}/acknowledge", "job acknowledge {name}"),
   jobForget: admin("POST /jobs/{name}/forget", "job forget {name}", {
     fields: [needed("remote_file", "-- {}", { sentAs: "path" })] }),
 };

@@ -14,14 +14,17 @@ import {
 } from "../../widgets.js";
 
 const WORDS = T.pullJobs;
-const FILE_STATES = ["taken", "held", "removed", "refused", "skipped", "failed"];
-const TONES = { broken: "bad", failed: "bad", refused: "bad", incomplete: "warn" };
+const FILE_STATES = [
+  "taken", "held", "removed", "refused", "skipped", "failed", "waiting", "ready", "existing", "lost", "acknowledged"];
+const NOT_FORGETTABLE = ["held", "waiting", "ready", "lost"];
+const TONES = { broken: "bad", failed: "bad", refused: "bad", lost: "bad", incomplete: "warn" };
 const MAX_PROBLEMS = 5;
 
 const toneOf = ({ state }) => TONES[state];
 const pathOf = (name) => `/jobs/${encodeURIComponent(name)}`;
 const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.broken(name, line)));
-const fileBadge = (state) => (state === "removed" ? tonedBadge("good", WORDS.removed, state) : badge(state));
+const fileBadge = (state) => (state === "removed" ? tonedBadge("good", WORDS.removed, state)
+  : state === "ready" ? tonedBadge("", state, state) : badge(state));
 const runAction = (job, role) => (job.running ? "jobCancel" : (job.enabled || role === "admin") && "jobRun");
 
 /** Returns a function that updates a job from `answer` with the live status, once that is the newer of the two. */
@@ -71,6 +74,7 @@ function Job({ query: { name = "?", state, before } }) {
       "jobRemove"], subjectOf(job), name))}
     ${problems(job)}
     ${job.state === "failed" && job.last_run.state === "failed" && errorNotice(WORDS.failed(job))}
+    ${job.lost_files > 0 && html`<${Lost} job=${job} />`}
     ${job.running && html`<${Running} run=${job.running} />`}
     ${facts({
       state: badge(job.state),
@@ -89,6 +93,14 @@ function Job({ query: { name = "?", state, before } }) {
     ${job && html`
       <${Runs} job=${job} />
       <${Files} name=${name} state=${state} before=${before} added=${job.files - answer.value.files} />`}`;
+}
+
+function Lost({ job: { name, lost_files } }) {
+  return html`
+    <div class="notice bad" role="alert">
+      <p>${text(WORDS.lost(lost_files))} ${link(WORDS.showLost, "job", { name, state: "lost" })}</p>
+      ${buttons(["jobAcknowledge"], { name }, name)}
+    </div>`;
 }
 
 function Running({ run }) {
@@ -144,7 +156,8 @@ function Files({ name, state, before, added }) {
     <${Table} label=${WORDS.files} rows=${files} sort=${false} tone=${toneOf} searched=${!!state}
       empty=${emptyState(...WORDS.noFiles)} columns=${{
         remote_file: (_, { path }) => path, state: fileBadge, time: (time) => when(time), size, file_detail: detail,
-        actions: (_, { path, state }) => buttons([state !== "held" && "jobForget"], { name, remote_file: path }, path),
+        actions: (_, { path, state }) =>
+          buttons([!NOT_FORGETTABLE.includes(state) && "jobForget"], { name, remote_file: path }, path),
       }} />
     ${pager("before", more && files.at(-1).id)}`;
   const answer = useAnswer(`${pathOf(name)}/files`, { state, before, limit: PAGE_ROWS });
@@ -163,6 +176,7 @@ export const PAGES = {
   job: { component: Job, above: "jobs" },
 };
 export const PROBLEMS = {
+  "lost-job-files": ["bad", oneOrAll("job", "jobs")],
   "broken-jobs": ["bad", oneOrAll("job", "jobs")],
   "failing-jobs": ["bad", oneOrAll("job", "jobs")],
   "failed-job-files": ["warn", oneOrAll("job", "jobs")],

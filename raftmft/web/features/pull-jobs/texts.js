@@ -14,7 +14,7 @@ export const TEXTS = {
   about: { jobs: "Pull jobs fetch files from partners' servers, and take each file exactly once." },
   problems: {
     "broken-jobs": ["Broken jobs", "Show the job"], "failing-jobs": ["Failing jobs", "Show the job"],
-    "failed-job-files": ["Remote files", "Show the job"],
+    "failed-job-files": ["Remote files", "Show the job"], "lost-job-files": ["Lost files", "Show the job"],
   },
   labels: {
     connection: "Connection", remote_directory: "Remote directory", remote_names: "File names",
@@ -23,7 +23,8 @@ export const TEXTS = {
     move_to: "Move to", recursive: "Include subdirectories", stable_for_s: "Unchanged for", marker: "Marker file",
     if_exists: "If the name exists", last_run: "Last run", last_success: "Last success", run_result: "Result",
     taken_when: "Takes a file", taken_total: "Taken in total", remote_file: "Remote file", remote_files: "Remote files",
-    file_detail: "Details", run_member: "Member",
+    file_detail: "Details", run_member: "Member", max_wait_s: "Report after waiting for",
+    if_unchanged: "If only the time or path changes", skip_existing: "Skip existing files",
   },
   hints: {
     remote_directory: "A relative path begins at the connection's directory, which is the default.",
@@ -36,6 +37,9 @@ export const TEXTS = {
     stable_for_s: "A file is taken once it has not changed for this time. Default: 30s.",
     marker: "A file is taken only once this file exists beside it. Examples: {{name}}.done, {{stem}}.ok.",
     if_exists: "With rename, both files are kept, and the new one gets a number.",
+    max_wait_s: "A file that is still not ready after this time needs attention. Default: 6h.",
+    if_unchanged: "With skip, a taken file is not stored again if its content is the same.",
+    skip_existing: "The job never takes the files that are on the server now.",
   },
   actions: {
     jobAdd: action("Add job", "Fetches files from a partner's server, and stores them as the uploads of a user.", {
@@ -51,6 +55,8 @@ export const TEXTS = {
       { submit: "List files", after: "Nothing was changed." }),
     jobCancel: action("Cancel run", "Stops the run. The next run continues a partly fetched file.",
       { submit: "Stop the run" }),
+    jobAcknowledge: action("Acknowledge", "The status no longer reports the job's lost files. First ask the partner "
+      + "to provide them again."),
     jobForget: action("Forget", "Deletes the job's records of this file. If it is still on the server, the next run "
       + "fetches it as a new upload, which triggers rules again."),
   },
@@ -72,6 +78,8 @@ export const TEXTS = {
     broken: (name, line) => `Job ${name} cannot run: ${line}.`,
     failed: ({ failed_runs: count, last_run }) =>
       `${count > 1 ? `The last ${number(count)} runs` : "The last run"} failed: ${last_run.error}`,
+    lost: (count) => `${counted(count, "file")} left the partner's server without being stored.`,
+    showLost: "Show lost files",
     otherFailures: (count) => `${counted(count, "other file")} failed too.`,
     newFiles: (count) => `The job has taken ${counted(count, "more file")} since this list was loaded.`,
     storedAs: (path) => `stored as ${path}`,

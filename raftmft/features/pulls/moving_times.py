@@ -1,0 +1,52 @@
+"""Recognizes files whose listed modification time is always the current time, and drops that time.
+
+Such a file would never settle, and would have a new key in every listing. Without its time, it is a file like those of
+a server that reports none. A file that is being written in place looks the same, so its content is checked before it is
+taken (Times.UNPROVEN in calls.py).
+"""
+
+from __future__ import annotations
+
+import posixpath
+from contextlib import suppress
+
+import trio
+
+from raftmft.core.pulls.files import RemoteFile
+from raftmft.core.pulls.jobs import Job, joined
+from raftmft.core.pulls.store import PullStore
+from raftmft.features.pulls.calls import TICK_S
+from raftmft.features.pulls.fetcher import Fetcher
+from raftmft.features.pulls.listing import MAX_ENTRIES, Listing, list_source, sliced
+from raftmft.features.pulls.selection import Selection
+from raftmft.node.host.clock import now_ms
+from raftmft.outbound.remote.base import FileError
+
+MAX_CLOCK_ERROR_S = 26 * 3600
+"""How far a server's idea of the current time may be from ours. It covers any two time zones."""
+
+
+async def list_job(fetcher: Fetcher, store: PullStore, job: Job, selection: Selection, *,
+                   is_suspected: bool = False) -> Listing:
+    """Like `list_source`, without moving times. Directories are listed twice if the server `is_suspected` of those, or
+    if a recent file differs from its record.
+    """
+    listing, now_s = await list_source(fetcher, job.settings, selection), now_ms() // 1000
+    recent = {file.path: (key, file) async for key, file in sliced(listing.files.items())
+              if file.mtime is not None and abs(file.mtime - now_s) <= MAX_CLOCK_ERROR_S and not file.etag}
+    directories = {posixpath.dirname(path) async for path, (key, _) in sliced(recent.items())
+                   if is_suspected or (store.has_live_version(job.id, path) and store.file(job.id, key) is None)}
+    if directories:
+        await trio.sleep_until(listing.ended_s + TICK_S)
+    for directory in sorted(directories):
+        with suppress(FileError):
+            async for entry in sliced(await fetcher.entries(directory, MAX_ENTRIES)):
+                key, file = recent.pop(joined(directory, entry.name), (b"", None))
+                if file is not None and _has_moved(file, entry.size, entry.mtime):
+                    del listing.files[key]
+                    listing.moving.add(listing.add(file._replace(mtime=None), job.settings, selection))
+    return listing
+
+
+def _has_moved(file: RemoteFile, size: int, mtime: int | None) -> bool:
+    return size == file.size and mtime is not None and mtime > (file.mtime or 0)

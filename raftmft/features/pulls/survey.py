@@ -1,0 +1,177 @@
+"""Compares a listing with the job's records: which files have left the server, and which may only look different.
+
+It only reads the state, so runs and dry runs share it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+import trio
+
+from raftmft.core.pulls.files import (
+    ACKNOWLEDGED,
+    EXISTING,
+    FAILED,
+    HELD,
+    LOST,
+    OUTSTANDING,
+    READ,
+    READY,
+    REFUSED,
+    TAKEN,
+    WAITING,
+    FileRecord,
+    Mark,
+    RemoteFile,
+)
+from raftmft.core.pulls.jobs import KEEP, Job
+from raftmft.core.pulls.records import FORGET_AFTER_MS
+from raftmft.core.pulls.store import PullStore
+from raftmft.features.pulls.listing import SLICE, Listing, sliced
+from raftmft.features.pulls.selection import Selection
+from raftmft.node.host.clock import now_ms
+
+GONE = "it has left the server before it was stored"
+REPLACED = "another file has replaced it on the server before it was stored"
+EDITED = "the job was changed before it was stored, and no longer lists it; check whether it is still on the server"
+MAX_PREDECESSORS = 100
+"""Limits the records with other paths that a file is compared with."""
+ZONE_STEP_S, MAX_ZONE_SHIFT_S = 900, 26 * 3600
+_KNOWN = (*READ, EXISTING)
+
+
+@dataclass(slots=True)
+class Survey:
+    """`marks` and `lost` are the changes to the records, and `lost` is by reason.
+
+    `predecessors` has, by the key of a listed file, the records of files that are no longer listed and may be that one.
+    """
+
+    marks: dict[Mark, list[bytes]] = field(default_factory=lambda: defaultdict(list))
+    lost: dict[str, list[FileRecord]] = field(default_factory=lambda: defaultdict(list))
+    predecessors: dict[bytes, list[FileRecord]] = field(default_factory=dict)
+
+
+def has_same_metadata(record: FileRecord, file: RemoteFile) -> bool:
+    """Returns whether a file is the recorded one, for a record without a digest. In doubt, it is another file.
+
+    A change of the server's time zone shifts times by quarter hours, but so does a partner who rewrites a file every
+    hour. The new time of a rewritten file cannot be older than the record.
+    """
+    if record.size != file.size or record.mtime is None or file.mtime is None:
+        return record.size == file.size
+    shift_s = abs(file.mtime - record.mtime)
+    return not shift_s or (shift_s <= MAX_ZONE_SHIFT_S and not shift_s % ZONE_STEP_S
+                           and file.mtime < record.time_ms // 1000 - MAX_ZONE_SHIFT_S)
+
+
+class Surveyor:
+    """Makes the survey of one listing. Without `is_accounting` (feature level 13), it only ages records."""
+
+    def __init__(self, store: PullStore, job: Job, selection: Selection, listing: Listing, *,
+                 is_accounting: bool) -> None:
+        self._store, self._job, self._selection, self._listing = store, job, selection, listing
+        self._is_accounting = is_accounting
+        self._survey = Survey()
+        self._by_path: dict[bytes, RemoteFile] = {}
+        self._names: set[bytes] = set()
+        self._known: set[bytes] = set()
+        """The keys of the listed files that are not to be fetched."""
+        self._unlisted: list[FileRecord] = []
+        """The records of known files that are not listed, while a file of their name is."""
+
+    async def survey(self) -> Survey:
+        """Returns the survey."""
+        async for file in sliced(self._listing.files.values()):
+            self._by_path[file.path] = file
+            self._names.add(file.name.lower())
+        after = b""
+        while records := self._store.unremoved(self._job.id, after, SLICE):
+            for record in records:
+                self._examine(record)
+            after = records[-1].key
+            await trio.lowlevel.checkpoint()
+        claimed = await self._find_predecessors() if self._unlisted else set()
+        async for record in sliced(self._unlisted):
+            if record.key not in claimed:
+                self._age(record)
+        return self._survey
+
+    def _examine(self, record: FileRecord) -> None:
+        marks, is_outstanding = self._survey.marks, self._is_accounting and record.state in OUTSTANDING
+        if record.state == LOST:
+            return
+        if record.key in self._listing.files and record.state != ACKNOWLEDGED:
+            if record.state in _KNOWN:
+                self._known.add(record.key)
+            if is_outstanding and not self._selection.selects(record.path):
+                marks[Mark.DROPPED].append(record.key)
+            elif record.missing_ms:
+                marks[Mark.SEEN].append(record.key)
+        elif record.path not in self._by_path and not self._listing.covers(record.path):
+            return
+        elif is_outstanding:
+            if reason := self._reason_for_loss(record):
+                self._survey.lost[reason].append(record)
+            else:
+                marks[Mark.DROPPED].append(record.key)
+        elif self._is_accounting and record.state in _KNOWN and _name_of(record) in self._names:
+            self._unlisted.append(record)
+        else:
+            self._age(record)
+
+    def _reason_for_loss(self, record: FileRecord) -> str:
+        """Returns "" if an outstanding file that is not listed has only changed, or no longer concerns the job."""
+        if (successor := self._by_path.get(record.path)) is not None:
+            return "" if record.state == WAITING or has_same_metadata(record, successor) else REPLACED
+        if self._selection.selects(record.path):
+            return GONE
+        return EDITED if record.state == READY and _name_of(record) not in self._names else ""
+
+    def _age(self, record: FileRecord) -> None:
+        if record.state == REFUSED and self._is_accounting and not record.missing_ms and (
+                record.path not in self._by_path and self._selection.selects(record.path)):
+            self._survey.lost[GONE].append(record)
+            return
+        # An empty directory may be a volume that is not mounted, unless the job itself empties it.
+        may_be_removed = record.state == TAKEN and self._job.settings.after != KEEP and not record.detail
+        if record.state == HELD or not (self._listing.files or record.state == FAILED or may_be_removed):
+            return
+        if not record.missing_ms:
+            self._survey.marks[Mark.MISSING].append(record.key)
+        elif self._listing.files and now_ms() - record.missing_ms >= FORGET_AFTER_MS:
+            self._survey.marks[Mark.EXPIRED].append(record.key)
+
+    async def _find_predecessors(self) -> set[bytes]:
+        """Returns the keys of all predecessors.
+
+        A file may be the latest version at its path, a file with its name and time that has been moved, or a file with
+        its name in the directory that the job listed before it was changed.
+        """
+        at_path: dict[bytes, FileRecord] = {}
+        elsewhere: dict[tuple[bytes, int | None], list[FileRecord]] = defaultdict(list)
+        async for record in sliced(self._unlisted):
+            if record.missing_ms and self._job.settings.after != KEEP:
+                continue  # the job has probably removed it, and was interrupted before it could record that
+            if (last := self._store.last_version(self._job.id, record.path)) is None or last.key != record.key:
+                continue
+            at_path[record.path] = record
+            if record.mtime is not None and record.path not in self._by_path:
+                elsewhere[_name_of(record), record.mtime].append(record)
+            if not record.missing_ms and not self._selection.selects(record.path):
+                elsewhere[_name_of(record), None].append(record)
+        async for key, file in sliced(self._listing.files.items()):
+            if key in self._known or not self._selection.selects(file.path):
+                continue
+            found = [at_path[file.path]] if file.path in at_path else []
+            for mtime in {file.mtime, None}:
+                found += elsewhere.get((file.name.lower(), mtime), [])[:MAX_PREDECESSORS]
+            if found:
+                self._survey.predecessors[key] = found
+        return {record.key for found in self._survey.predecessors.values() for record in found}
+
+
+def _name_of(record: FileRecord) -> bytes:
+    return record.path.rpartition(b"/")[2].lower()

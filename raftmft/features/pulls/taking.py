@@ -1,0 +1,140 @@
+"""Takes one file that is ready, removes it on the server, and records why either has failed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import trio
+
+from raftmft.core.names import text_of
+from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, FileRecord, Mark, RemoteFile
+from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, Job
+from raftmft.errors import NotApplied
+from raftmft.features.pulls.calls import TICK_S, Fetched, Times
+from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
+from raftmft.features.pulls.planning import EXISTS, Action, Planner
+from raftmft.features.pulls.recorder import LONG_PAUSE_MS, SHORT_PAUSE_MS, Recorder
+from raftmft.features.pulls.removal import Removal
+from raftmft.features.pulls.survey import has_same_metadata
+from raftmft.outbound.remote.base import Changed, ChangedDuringRead, FileError, NotFound, RemoteError, Step
+from raftmft.wire.pull import Offer
+
+_PASSING = frozenset({"quota", "no space", "limit", "conflict", "scan result", "not found", "exists", "error"})
+"""The reasons for a failed upload that can pass without a change of the configuration."""
+
+
+class Taker:
+    """The transfers of one attempt. Methods raise RaftmftError, but no FileError. `check_user` may raise too."""
+
+    def __init__(self, job: Job, planner: Planner, fetcher: Fetcher, recorder: Recorder, removal: Removal,
+                 open_session: OpenSession, progress: Progress, check_user: Callable[[], None]) -> None:
+        self._settings, self._planner, self._fetcher = job.settings, planner, fetcher
+        self._recorder, self._removal, self._progress = recorder, removal, progress
+        self._open_session, self._check_user = open_session, check_user
+        self._elusive: set[bytes] = set()
+        """The keys of the listed files that were gone or different when this attempt tried to read them."""
+        self._has_proven_times = False
+        self.unopened: set[bytes] = set()
+        """The keys of the ready files that no attempt has opened."""
+        self.unchanged = 0
+        """The number of files that were recognized by their content."""
+        self.may_have_lost = False
+        """Whether a file that was not stored may have left the server, which only another listing can show."""
+
+    async def take_and_remove(self, file: RemoteFile, times: Times) -> bool:
+        """Does what remains to be done for a file. Returns False if the server has another file in its place."""
+        if (record := self._recorder.record_of(file)) is None or record.state not in STORED:
+            if not await self._take(file, times):
+                return False
+            record = self._recorder.record_of(file)
+        decision = None if record is None else self._planner.by_record(file, record)
+        if record is None or decision is None or decision.action != Action.REMOVE:
+            return True
+        return await self._removal.remove(file, record)
+
+    async def is_rewritten(self, file: RemoteFile, record: FileRecord) -> bool:
+        """Compares a taken file with its digest. If it has other content, it becomes a new file."""
+        self._progress.begin("comparing", text_of(file.path), record.size)
+        try:
+            if (digest := await self._fetcher.digest(file)) == record.digest:
+                return False
+        except FileError:
+            return False
+        await trio.sleep(TICK_S)
+        with suppress(FileError):
+            if await self._fetcher.digest(file) != digest:  # it is being written, or is generated for each download
+                return False
+        await self._recorder.mark(Mark.DIFFERENT, [record.key])
+        return True
+
+    async def fail(self, file: RemoteFile, reason: str, max_pause_ms: int = SHORT_PAUSE_MS) -> None:
+        """Records why a file was not stored."""
+        await self._recorder.note(file, FAILED, reason, max_pause_ms)
+        self._planner.failed.add(file.key(self._settings.connection))
+
+    async def _take(self, file: RemoteFile, times: Times) -> bool:
+        key, path = file.key(self._settings.connection), self._planner.selection.local_path(file.path)
+        earlier = {record.digest: record for record in reversed(self._planner.comparable(key))}
+        if self._planner.is_skipped(file):
+            await self._recorder.note(file, SKIPPED, EXISTS)
+            return True
+        if times == Times.UNPROVEN and self._has_proven_times:
+            times = Times.MEANINGLESS
+        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode())
+        was_unopened, may_have_lost = key in self.unopened, self.may_have_lost
+        self.unopened.discard(key)
+        self.may_have_lost = True
+        self._progress.begin("fetching", text_of(file.path), file.size)
+        try:
+            fetched = await self._fetcher.fetch(file, offer, self._open_session, list(earlier), times)
+        except (NotFound, Changed) as error:
+            if key in self._elusive and times != Times.UNPROVEN:  # listed unchanged, so waiting would hide it forever
+                await self.fail(file, f"the server keeps listing the file, but {error}")
+                return True
+            self._elusive.add(key)
+            if was_unopened and not isinstance(error, NotFound | ChangedDuringRead):  # it is still being written
+                await self._recorder.observe(WAITING, [file])
+                self.may_have_lost = may_have_lost
+            return False
+        except FileError as error:
+            await self.fail(file, str(error))
+            return True
+        self.may_have_lost = may_have_lost or (fetched.was_opened and bool(fetched.reason))
+        if not fetched.was_opened:
+            fetched = await self._compared_instead(file, earlier) or fetched
+        if fetched.reason and not fetched.same_as:
+            await self._refused(file, fetched)
+            return True
+        if fetched.same_as:
+            await self._recorder.recognize([(earlier[fetched.same_as], file)])
+            self.unchanged += 1
+        self._has_proven_times |= times == Times.UNPROVEN and fetched.is_verified
+        if fetched.has_vanished:
+            self._removal.vanished.add(key)
+        if fetched.is_verified and self._settings.after != KEEP:
+            self._removal.was_read(key)
+        return True
+
+    async def _compared_instead(self, file: RemoteFile, earlier: dict[str, FileRecord]) -> Fetched | None:
+        """Recognizes a file that cannot be stored, for example because its first copy fills the quota.
+
+        Reading a new file here could use up its only copy, so its size and time must already suggest a known one.
+        """
+        if any(has_same_metadata(record, file) and file.mtime is not None for record in earlier.values()):
+            with suppress(FileError):
+                if (digest := await self._fetcher.digest(file)) in earlier:
+                    return Fetched("", "", is_verified=True, same_as=digest)
+        return None
+
+    async def _refused(self, file: RemoteFile, fetched: Fetched) -> None:
+        self._check_user()
+        if fetched.reason == "unavailable":
+            raise NotApplied(fetched.text)
+        if fetched.reason == "connection lost":
+            await self._fetcher.close()
+            raise RemoteError(Step.TRANSFER, fetched.text)
+        if fetched.reason == "exists" and self._settings.if_exists == SKIP and not fetched.was_opened:
+            await self._recorder.note(file, SKIPPED, EXISTS)
+        elif (record := self._recorder.record_of(file)) is None or record.state not in READ:
+            await self.fail(file, fetched.text, SHORT_PAUSE_MS if fetched.reason in _PASSING else LONG_PAUSE_MS)
