@@ -64,6 +64,16 @@ def test_pasv_is_used_from_the_moment_that_the_port_of_epsv_is_blocked(server: S
     assert server.commands.count("EPSV") == 1 and len(server.sessions) == 2
 
 
+def test_pasv_is_tried_if_the_connection_of_epsv_does_not_arrive(server: ScriptedServer, remote: Remote) -> None:
+    def pasv(session: Session, _: str) -> str:
+        del server.script["RETR"]
+        session.do_EPSV("")
+        return "227 Passive (127,0,0,1,{},{})".format(*divmod(session.listener.getsockname()[1], 256))
+
+    server.script = {"RETR": "425 No data connection", "PASV": pasv}
+    assert read(remote) == CONTENT
+
+
 def test_an_unusual_greeting_and_auth_ssl_are_accepted(server: ScriptedServer) -> None:
     server.greeting = "\r\n220-Société\r\n2200 Main Street\r\n220 Ready\r\n"
     server.script["AUTH"] = lambda session, name: session.do_AUTH(name) if name == "SSL" else "504 Unknown"
@@ -147,6 +157,7 @@ def test_a_cut_listing_is_requested_again(server: ScriptedServer, remote: Remote
 
 @pytest.mark.parametrize("reply", ["550 Permission denied", "450 Busy", "550 Not found or access denied", "421 Bye"])
 def test_a_refusal_or_an_outage_is_not_a_missing_file(server: ScriptedServer, remote: Remote, reply: str) -> None:
+    server.files["/not found/a"] = CONTENT
     server.script = dict.fromkeys(("MLST", "CWD"), reply)
     for operation in (lambda: remote.stat(b"not found/a"), lambda: list(remote.entries(b"not found"))):
         with pytest.raises(RemoteError) as failure:

@@ -71,6 +71,10 @@ def sending(*lines: str, reply: str = "226 Done") -> Hook:
     return lambda session, _: session.send("".join(f"{line}\r\n" for line in lines).encode()) and reply
 
 
+def by_name(handle: Hook) -> Hook:
+    return lambda session, name: "550 Name not found" if "/" in name else handle(session, session.path(name))
+
+
 def take(remote: Remote, path: bytes, entry: Entry) -> bytes:
     content = b"".join(remote.read(path, entry))
     remote.delete(path, entry)
@@ -163,6 +167,13 @@ def test_a_file_is_taken_whichever_commands_the_server_lacks(server: ScriptedSer
         assert take(remote, b"a", entry) == CONTENT
 
 
+def test_a_mailbox_without_paths_and_cwd_is_usable(server: ScriptedServer, remote: Remote) -> None:
+    server.script = {"CWD": "502 Not implemented",
+                     **{verb: by_name(getattr(Session, f"do_{verb}")) for verb in ("SIZE", "MDTM", "RETR", "DELE")}}
+    assert list(remote.entries(b"")) == [A]
+    assert take(remote, b"a", A) == CONTENT
+
+
 def test_data_sets_and_members_are_taken_from_z_os(server: ScriptedServer) -> None:
     """It has no slashes and no sizes, and accepts CWD to any name."""
     def cwd(session: Session, name: str) -> str:
@@ -177,9 +188,6 @@ def test_data_sets_and_members_are_taken_from_z_os(server: ScriptedServer) -> No
             return "550 No data sets found."
         lines = [f"PRD001 3390 2024/01/05 1 15 FB 80 800 PS {name}" for name in names]
         return sending(*([MEMBERS, *names] if session.directory == "/OUT" else [DATA_SETS, *lines]))(session, "")
-
-    def by_name(handle: Hook) -> Hook:
-        return lambda session, name: "501 Invalid data set name" if "/" in name else handle(session, session.path(name))
 
     server.files = {"/DAY.CSV": b"data set", "/OUT/PAY1": b"member"}
     server.script = {"PWD": "257 \"'ACME.'\" is working directory.", "CWD": cwd, "LIST": listing,

@@ -96,8 +96,9 @@ def test_another_member_continues_a_file_on_vsftpd(ftps_partner: DirectoryPartne
     assert ftps_partner.names() == ["in/a.csv"]
 
 
-@pytest.mark.parametrize(("script", "resumes"), [({}, True), ({"RETR": "550 Denied"}, True),
-                                                 ({"REST": "502 No"}, False), ({"REST": "350 Ignored"}, False)])
+@pytest.mark.parametrize(("script", "resumes"), [
+    ({}, True), ({"RETR": "550 Denied"}, True), ({"REST": "502 No"}, False), ({"REST": "350 Ignored"}, False),
+    ({"REST": "350 Ignored", **dict.fromkeys(("MLST", "MLSD", "LIST", "SIZE"), "502 No")}, False)])
 def test_an_ftps_upload_resumes_where_the_server_can(server: ScriptedServer, script: dict[str, str], resumes: bool
                                                      ) -> None:
     event = Event(server.endpoint, content := LARGE[:3 << 20])

@@ -167,7 +167,7 @@ class FtpsDelivery:
         # A file with all bytes may still lack the end of its transfer, at which a server publishes or processes it.
         if found.complete and (self._was_closed or (found.is_readable and path != self._target)):
             return True
-        if found.good_bytes:
+        if found.good_bytes and self._remote.size_of(path) is not None:  # only the size shows that REST was obeyed
             with suppress(CannotResume):
                 await self._write(path, found.good_bytes, progress)
                 return True

@@ -2,7 +2,8 @@
 
 Commands name files by absolute paths, so that no name is taken for an option or a home directory. A listing is
 requested after CWD, because servers expand wildcards in the argument of LIST. On z/OS, IBM i and OpenVMS, the login
-directory has no such path. There, the client enters one directory after another, and then sends the bare name.
+directory has no such path. There, the client enters one directory after another, and then sends the bare name. It
+also sends bare names to a server that finds a listed file only that way.
 
 The code 550 can mean "does not exist" or "not permitted". Where its text does not say which, the parent directory is
 checked.
@@ -72,6 +73,7 @@ class FtpsRemote:
         bounds = checks.ListingBounds(path)
         listing = self._list(path, bounds)
         bounds.restart_counting()
+        self._learn_naming(path, listing)
         for start in range(0, len(listing.entries), ENTRIES_PER_BATCH):
             if start:
                 bounds.count(0, 0)
@@ -224,8 +226,10 @@ class FtpsRemote:
         """Returns the reply to the last CWD."""
         reply = Reply(250, "")
         if path.startswith(b"/"):
-            self._working_directory = None
-            return self._control.ask("CWD", path)
+            if (answer := self._control.ask("CWD", path)).is_ok:
+                self._working_directory = None
+            is_there = path == self._control.home and self._working_directory == b""  # some servers have no CWD
+            return reply if is_there else answer
         if path != self._working_directory:
             self._return_home()
             for name in filter(None, path.split(b"/")):
@@ -244,13 +248,24 @@ class FtpsRemote:
 
     def _names_of(self, *paths: bytes) -> list[bytes]:
         """Returns the arguments that name these files. It may change the directory, and replace the connection."""
-        if all(path.startswith(b"/") for path in paths):
+        are_absolute = all(path.startswith(b"/") for path in paths)
+        if are_absolute and not self._dialect.needs_bare_names:
             return list(paths)
         directories = {posixpath.dirname(path) for path in paths}
         if len(directories) == 1 and self._change_to(directories.pop()).is_ok:
             return [posixpath.basename(path) for path in paths]
-        self._return_home()
+        if not are_absolute:
+            self._return_home()
         return list(paths)
+
+    def _learn_naming(self, directory: bytes, listing: Listing) -> None:
+        """Asks for one file of the directory that has just been listed."""
+        names = (each.name for each in listing.entries if each.kind == Kind.FILE and each.name[:1].isalnum())
+        name = next(names, b"") if self._dialect.needs_bare_names is None else b""
+        path, control = posixpath.join(directory, name), self._control
+        if name and path.startswith(b"/") and can_send(path) and not control.is_closed:
+            verb = "MLST" if self._dialect.has_mlst else "SIZE"
+            self._dialect.needs_bare_names = control.ask(verb, path).code >= 500 and control.ask(verb, name).is_ok
 
     def _ask(self, verb: str, path: bytes) -> Reply:
         [name] = self._names_of(path)

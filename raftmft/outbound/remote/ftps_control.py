@@ -36,6 +36,7 @@ MAX_PIPELINED_COMMANDS = 64
 MAX_UNCHECKED_IDLE_S = 5.0
 MAX_CHECK_S = 10.0
 UNKNOWN_COMMAND = (500, 502, 504)
+_NO_DATA_CONNECTION = 425
 _FORBIDDEN = re.compile(rb"[\r\n\0]")
 _REPLY = re.compile(r"[1-6][0-9][0-9]")
 
@@ -78,6 +79,8 @@ class Dialect:
     has_mlsd: bool = False
     has_mlst: bool = False
     omits_close_notify: bool = False
+    needs_bare_names: bool | None = None
+    """Whether it finds a file only in the working directory. None until that has been tried."""
 
 
 class _Framing(ftplib.FTP):
@@ -173,6 +176,10 @@ class Control:
             if reply.code < 200:
                 data.close()
                 reply = self.final_reply()
+            if reply.code == _NO_DATA_CONNECTION and self.dialect.has_epsv:  # a firewall may have answered instead
+                self.dialect.has_epsv = False
+                data.close()
+                return self.open_data(verb, argument, offset)
             self._check_data_reply(reply)
             if not reply.is_ok:
                 raise Refused(reply)
@@ -367,7 +374,7 @@ class Control:
         return True
 
     def _check_data_reply(self, reply: Reply) -> None:
-        if reply.code in (425, 426, 521, 522):
+        if reply.code in (_NO_DATA_CONNECTION, 426, 521, 522):
             raise self.failure(f"the data connection failed ({self.shown(reply)}); check the firewalls for the "
                                "server's passive ports, and the server's log")
 
