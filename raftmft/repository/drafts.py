@@ -126,11 +126,12 @@ class SnapshotDraft:
 
     def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = (),
                clock_ms: int = 0, ancestors: Mapping[str, int] | None = None,
-               host: Mapping[str, str] | None = None) -> Snapshot:
+               host: Mapping[str, str] | None = None, lost: list[str] | None = None) -> Snapshot:
         """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
 
         Raises ContentLacking otherwise, or DamageFound, after which the caller may begin another draft. Raises NotOwner
-        if the repository belongs to another cluster.
+        if the repository belongs to another cluster. `lost`, if not None, makes the snapshot good although chunks are
+        missing, and becomes its `lost_examples`.
         """
         assert self._state is not None, "add_state comes first"
         repository, excused, snapshot_id = self._repository, set(missing), new_id(info.time_ms)
@@ -143,6 +144,8 @@ class SnapshotDraft:
         if 0 < clock_ms < info.time_ms - MAX_CLOCK_SKEW_MS:
             value["clock_ms"] = clock_ms
         value |= {key: dict(given) for key, given in (("ancestors", ancestors), ("host", host)) if given}
+        if lost is not None:
+            value["lost"] = lost
         snapshot = decode_snapshot(snapshot_id, value)
         repository.check_identity()
         repository.check_owner(info.cluster_id)

@@ -68,7 +68,8 @@ def _described(snapshot: Snapshot, damaged: Collection[str], history: History | 
     return {"id": snapshot.id, "time": iso(info.time_ms), "state": state, "cluster": info.cluster,
             "cluster_id": info.cluster_id, "index": info.index, "users": info.users, "files": info.files,
             "file_bytes": info.file_bytes, "audit_records": info.audit_records, "audit_head": info.audit_head,
-            "missing_chunks": snapshot.missing, "diverged": history.divergence(snapshot) if history else ""}
+            "missing_chunks": snapshot.missing, "lost_chunks": snapshot.lost,
+            "diverged": history.divergence(snapshot) if history else ""}
 
 
 def bounded(problems: list[str]) -> list[str]:

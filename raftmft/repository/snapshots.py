@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -60,6 +61,9 @@ class Snapshot:
 
     `ancestors` is the history of the cluster (history.py). `host` has the name of the member that made the snapshot,
     and its settings that concern clients. Both are empty in snapshots of versions that do not record them.
+
+    If `missing_list` has only chunks that the cluster had lost and that no current file needs, they are counted in
+    `lost` instead of `missing`, and the snapshot is good. `lost_examples` names some versions or other items with them.
     """
 
     id: str
@@ -75,6 +79,8 @@ class Snapshot:
     audit_list: IdList = field(default=IdList(), repr=False)
     ancestors: Mapping[str, int] = field(default_factory=dict, repr=False, compare=False)
     host: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
+    lost: int = 0
+    lost_examples: tuple[str, ...] = ()
 
 
 def snapshot_ids(repository: Repository) -> list[str]:
@@ -191,6 +197,20 @@ def contents_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[byt
     return read_list(repository, snapshot.content_list)
 
 
+def lost_ids(repository: Repository, snapshot: Snapshot) -> set[bytes]:
+    """Returns the chunks that are counted in `lost`, which a restore must not expect."""
+    return set(chain.from_iterable(read_list(repository, snapshot.missing_list))) if snapshot.lost else set()
+
+
+def loss_text(snapshot: Snapshot) -> str:
+    """Says what a good snapshot lacks, or returns "" if it lacks nothing."""
+    if not snapshot.lost:
+        return ""
+    examples = f"; this affects at least {', '.join(snapshot.lost_examples)}" if snapshot.lost_examples else ""
+    return (f"the snapshot has all current files, but lacks {counted(snapshot.lost, 'chunk')} of other content that "
+            f"the cluster had lost{examples}")
+
+
 def cluster_key_of(repository: Repository, snapshot: Snapshot) -> bytes:
     """Returns the cluster key as of the snapshot. The repository's keys must come from the passphrase."""
     return repository.keys.unseal(SNAPSHOT.prefix + snapshot.id, snapshot.sealed_key)
@@ -230,12 +250,15 @@ def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
     """Checks the value of a snapshot record. Unknown keys are ignored, so that later versions can add some."""
     details: dict[str, Any] = {each.name: typed(value["info"][each.name], int if each.type == "int" else str)
                                for each in fields(SnapshotInfo)}
-    return Snapshot(snapshot_id, SnapshotInfo(**details), typed(value["chunks"], int), typed(value["missing"], int),
+    lost = typed(value["missing"], int) if "lost" in value else 0
+    return Snapshot(snapshot_id, SnapshotInfo(**details), typed(value["chunks"], int),
+                    typed(value["missing"], int) - lost,
                     typed(value["state_bytes"], int), IdList.decode(value["state_list"]),
                     IdList.decode(value["content_list"]), IdList.decode(value["missing_list"]),
                     typed(value["sealed_key"], bytes), typed(value.get("clock_ms", time_of(snapshot_id)), int),
                     IdList.decode(value.get("audit_list", IdList())),
-                    _map_of(value.get("ancestors", {}), int), _map_of(value.get("host", {}), str))
+                    _map_of(value.get("ancestors", {}), int), _map_of(value.get("host", {}), str),
+                    lost, tuple(typed(text, str) for text in value.get("lost", ())))
 
 
 def _map_of(value: Any, kind: type[Any]) -> dict[str, Any]:

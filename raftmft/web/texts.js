@@ -500,6 +500,8 @@ const COMMON = {
       + "until two keepers release the hold.", { hints: { path: "Examples: /:inbox/acme, /USER." } }),
     holdRelease: action("Release", "After two keepers have requested the release, "
       + "the files can be modified and can expire again."),
+    versionDrop: action("Give up", "Removes the entry of this lost version or deleted file. A backup may still have "
+      + "its content, until its snapshots are pruned."),
     fileRestore: action("Restore", "Restores a deleted file or a previous version.", {
       hints: { to: "Leave empty to restore it to its original path." } }),
 

@@ -19,6 +19,7 @@ from raftmft.core.sqlite_version import require_sqlite
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
+from raftmft.repository.snapshots import loss_text
 from raftmft.repository.storage.locations import Location
 from raftmft.text.display import counted
 
@@ -96,14 +97,16 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     how = (f"reads them from {location} on demand, and copies them once the cluster is resumed." if on_demand else
            f"copies them from {location} while it serves clients. To wait for it, run: raftmft status --wait restored")
     notes = [f"Snapshot {chosen.id} of {time} has {size_text(restored.file_bytes)} of files. The node {how}"]
-    if chosen.missing or restored.audit_missing:
+    if chosen.lost:
+        notes.append(f"Warning: {loss_text(chosen)}. After the copy, raftmft file list --damaged lists all of it.")
+    if chosen.missing or (restored.audit_missing and incomplete):
         notes.append(f"The snapshot is incomplete: it lacks {counted(chosen.missing, 'chunk')} and "
                      f"{counted(restored.audit_missing, 'old audit record')}. After the copy, raftmft file list "
                      "--damaged lists what is lost.")
     _report(restored, data_dir, settings, output, {
         "source": str(location), "snapshot": chosen.id, "time": time, "file_bytes": restored.file_bytes,
         "missing_chunks": chosen.missing, "audit_records": restored.audit_records, "audit_head": restored.audit_head,
-        "audit_missing": restored.audit_missing}, notes)
+        "audit_missing": restored.audit_missing, "lost_chunks": chosen.lost}, notes)
 
 
 def _refuse(why: str, options: dict[str, str | bool | None]) -> None:

@@ -80,6 +80,10 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
                      for one in listed["snapshots"]])
         if diverged:
             click.echo(diverged_note(diverged), err=True)
+        if lossy := [one["id"] for one in listed["snapshots"] if one.get("lost_chunks")]:
+            click.echo(f"Versions or other content that the cluster had lost are absent from "
+                       f"{counted(len(lossy), 'snapshot')}, first from {lossy[0]}. No current file is affected.",
+                       err=True)
         if listed["total"] > limit:
             click.echo(f"These are the newest {limit} of {listed['total']} snapshots; see --limit.", err=True)
     _raise_for(listed["problems"], target, output)

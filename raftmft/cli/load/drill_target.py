@@ -28,7 +28,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.keys.sshkeys import make_ssh_key
 from raftmft.repository.errors import BlobUnavailable
-from raftmft.repository.snapshots import contents_of, read_snapshot
+from raftmft.repository.snapshots import contents_of, lost_ids, read_snapshot
 from raftmft.repository.storage.locations import Location
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted
@@ -101,7 +101,10 @@ class TargetDrill:
             missing += 1
 
         with opened(self.location, self.passphrase_file, cache) as repository:
-            listed = contents_of(repository, read_snapshot(repository, snapshot_id))
+            snapshot = read_snapshot(repository, snapshot_id)
+            lost = lost_ids(repository, snapshot)
+            listed = ([chunk_id for chunk_id in ids if chunk_id not in lost]
+                      for ids in contents_of(repository, snapshot))
             # `lacking` also returns chunks in retired packs, which may still be readable.
             for _ in chain.from_iterable(repository.read_many(repository.lacking(ids), failed) for ids in listed):
                 pass

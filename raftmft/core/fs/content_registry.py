@@ -59,7 +59,8 @@ class ReferenceKind:
     """One kind of reference: the rows of `sources` that match `condition`.
 
     `name` appears in the admin API. `remedy` is the advice to show if the content is lost, with {key} as a placeholder
-    for the row's key. `in_file_totals` is True if the totals of homes and folders include this kind.
+    for the row's key. `in_file_totals` is True if the totals of homes and folders include this kind. `is_current`
+    is True for a file that its sender regards as delivered, without which no backup is good.
     """
 
     name: str
@@ -67,6 +68,7 @@ class ReferenceKind:
     remedy: str
     condition: str = "1"
     in_file_totals: bool = False
+    is_current: bool = False
 
 
 class Reference(NamedTuple):
@@ -99,18 +101,19 @@ _RESULTS = Source("event_results", RESULT_POSITION, "t.event", "t.tree", "t.size
 _TOMBSTONES = Source("tombstones", "t.version", "t.file", "t.tree", "t.size > 0")
 _PACKS = Source("audit_packs", "t.version", "t.version", "0", depth="0")
 
-_EXPIRES = "it cannot be restored, and is removed by its retention policy; see raftmft retention list"
+_DROP_KEPT = "only a backup may still have it; to give it up, run raftmft file drop {key}"
 _DROP_EVENT = "run raftmft event drop {key}, and upload the file again"
 
-FILE = ReferenceKind("file", (_INODES,), "upload it again, or remove it", "t.nlink > 0", in_file_totals=True)
+FILE = ReferenceKind("file", (_INODES,), "upload it again, or remove it", "t.nlink > 0", in_file_totals=True,
+                     is_current=True)
 HELD = ReferenceKind("held", (_INODES,), "run raftmft inspection drop {key}, and upload it again", "t.nlink <= 0",
-                     in_file_totals=True)
+                     in_file_totals=True, is_current=True)
 REMOVED = ReferenceKind("removed", _REMOVED_INODES, "it disappears when it is closed; see raftmft sessions list")
 PARTIAL = ReferenceKind("partial", (_PARTIALS, _RESUMABLE), "upload it again from the start")
 SOURCE = ReferenceKind("source", (_SOURCES, _REPLACED),
                        "it disappears when the upload ends; see raftmft file list --uploading")
-VERSION = ReferenceKind("version", _KEPT, _EXPIRES, "t.file != 0")
-TRASH = ReferenceKind("trash", _KEPT, _EXPIRES, "t.file = 0")
+VERSION = ReferenceKind("version", _KEPT, _DROP_KEPT, "t.file != 0")
+TRASH = ReferenceKind("trash", _KEPT, _DROP_KEPT, "t.file = 0")
 EVENT = ReferenceKind("event", (_EVENTS,), _DROP_EVENT)
 RESULT = ReferenceKind("result", (_RESULTS,), _DROP_EVENT)
 TOMBSTONE = ReferenceKind("tombstone", (_TOMBSTONES,), "it disappears within a minute")
@@ -138,11 +141,11 @@ def all_positions(reader: sqlite3.Connection) -> Iterator[list[Positioned]]:
 
 def ordered_contents(reader: sqlite3.Connection, after: int, tables: frozenset[str], *,
                      invert: bool = False) -> sqlite3.Cursor:
-    """Returns (position, size, depth, ids) of references above the position `after`, sorted by position.
+    """Returns (position, index in KINDS, size, depth, ids) of references above `after`, sorted by position.
 
     They are those that depend on nothing but their own row in one of `tables`, or with `invert`, all others.
     """
-    selects = _selects(_restricted(tables, invert), _tables(reader), "{position}", "{position} > +?1")
+    selects = _selects(_restricted(tables, invert), _tables(reader), "{position}, {kind}", "{position} > +?1")
     return reader.execute(f"{' UNION ALL '.join(selects)} ORDER BY 1", (after,))
 
 

@@ -164,3 +164,12 @@ class RestoreRemove(Command):
     may_destroy: bool = False
     source: str = ""
     actor: str = ""
+
+
+@command(183, CONFINED_LINKS)
+class KeptDrop(Command):
+    """Removes a version or trash entry whose `content` the proposer has found to be lost. Value: {"path"}."""
+
+    version: int
+    content: Manifest
+    actor: str = ""

@@ -14,17 +14,20 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.names import path_text
-from raftmft.core.retention.commands import RetentionCheck, RetentionStep, RetentionTick, TrashEvict
+from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import KeptDrop, RetentionCheck, RetentionStep, RetentionTick, TrashEvict
+from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 FILES_AT_ONCE = TREES_AT_ONCE = 100
 MAX_POSTPONE_MS = 86_400_000
 
 
 class Expiry:
-    """Applies RetentionTick, RetentionCheck, RetentionStep and TrashEvict."""
+    """Applies RetentionTick, RetentionCheck, RetentionStep, TrashEvict and KeptDrop."""
 
     def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter) -> None:
         self._state, self._namespace, self._trash_store, self._audit = state, namespace, trash_store, audit
@@ -71,6 +74,26 @@ class Expiry:
                 excess -= size
                 self._purge_one(policy, version, path, size, digest, is_early=True)
         return {}
+
+    def drop(self, command: KeptDrop) -> dict[str, Any]:
+        """Removes the entry of lost content. Under a hold or write-once, even that entry is evidence and stays."""
+        version, content = command.version, command.content
+        rows = self._rows("SELECT tree, path, time_ms, digest FROM kept WHERE version = ? AND size = ? AND ids = ?",
+                          version, content.size, content.ids)
+        if not rows or (policy := self._policies.get(rows[0][0])) is None:
+            raise Refuse(Code.NOT_FOUND, no_version(version))
+        _, path, kept_ms, digest = rows[0]
+        if policy.holds:
+            raise Protected(Code.CONFLICT, f"{policy.path} has a legal hold, so its versions and trash stay; see "
+                                           "raftmft hold list", policy.path + path)
+        if policy.write_once_s and self._state.now_ms - kept_ms < 1000 * policy.write_once_s:
+            raise Protected(Code.CONFLICT, f"{policy.path} is write-once, so this entry stays for that period; see "
+                                           "raftmft retention list", policy.path + path)
+        self._rows("DELETE FROM kept WHERE version = ?", version)
+        self._policies.count_kept(policy.tree, -1, -content.size)
+        self._audit.record("retention", user=clipped(command.actor) or None, path=policy.path + path,
+                           size=content.size, digest=digest, outcome=f"dropped lost version {version}")
+        return {"path": policy.path + path}
 
     def step(self, command: RetentionStep) -> dict[str, Any]:
         """Updates files for a changed policy, purges trash and expires files, each for at most FILES_AT_ONCE files."""
@@ -206,6 +229,11 @@ class Expiry:
 
     def _path(self, policy: Policy, file: int) -> str:
         return policy.path + path_text(self._gate.path_of(file))
+
+
+def no_version(version: int) -> str:
+    """Returns the error message for a version that is not kept."""
+    return f"no version {version} is kept; see raftmft file list --damaged"
 
 
 def _excess(policy: Policy) -> int:

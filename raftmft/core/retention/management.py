@@ -44,7 +44,7 @@ class Retention:
             c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
             c.RetentionCheck: expiry.check, c.HoldAdd: self._hold, c.HoldRelease: self._release,
             c.KeepersSet: self.keepers.set, c.RequestCancel: self.keepers.cancel,
-            c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict}
+            c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict, c.KeptDrop: expiry.drop}
 
     def is_in_use(self) -> bool:
         """Returns whether any tree has a policy."""

@@ -12,6 +12,7 @@ from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.views import View
+from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
 from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
@@ -55,6 +56,11 @@ class TrashStore:
             f"{order_by(sort, ORDERS, 'version')} LIMIT ? OFFSET ?", *values, after, contains, limit, offset)]
         return [{**row, "path": tree + row["path"],
                  "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))} for row in rows]
+
+    def content_of(self, version: int) -> Manifest | None:
+        """Returns the content of a version or trash entry, or None if there is none with this number."""
+        rows = self._rows("SELECT size, depth, ids FROM kept WHERE version = ?", version)
+        return Manifest(*rows[0]) if rows else None
 
     def inode_at(self, view: View, names: Path) -> int:
         """Returns the inode at a path of a tree, or 0 if there is none."""

@@ -70,6 +70,7 @@ TARGET = {"name": str, "location": str, "options": None, "schedule": str, "next_
           "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None)}
 SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": str, "index": int, "users": int,
             "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int,
+            "lost_chunks": int,
             "diverged": str}
 
 _LOCATION = Field("location", "text", "a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH", most=1024)

@@ -21,6 +21,7 @@ from raftmft.features.backup.api import BackupTargetsApi
 from raftmft.features.backup.checks import backup_findings, pause_findings
 from raftmft.features.backup.health import describe_targets, has_good_backup
 from raftmft.features.backup.key_export import key_export_status
+from raftmft.features.backup.losses import LossCheck
 from raftmft.features.backup.restore.api import RestoreApi
 from raftmft.features.backup.restore.copier import Copier
 from raftmft.features.backup.restore.read_ahead import ReadAhead
@@ -42,6 +43,7 @@ from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.references import files_of
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission
@@ -62,6 +64,7 @@ class StorageNode(Node, Protocol):
     logged: LoggedChunks
     in_use: InUse
     locator: ChunkLocator
+    reference_counts: ReferenceCounts
     coverage: Coverage
     repairer: Repairer
     repair_mark: Marker
@@ -88,9 +91,11 @@ class BackupFeature(Feature):
         machine, epoch, view = self._machine, node.epoch, node.view
         access = TargetAccess(machine, node.vault, node.settings, node.data_dir)
         uploader = Uploader(machine, epoch, node.links, access, node.local_chunks, node.fetcher)
+        losses = LossCheck(node.presence, lambda ids: files_of(ids, node.state, node.fetcher.read,
+                                                               node.reference_counts))
         self._service = BackupService(node, RunServices(node.me, machine, epoch, node.driver, view, node.keys,
                                                         node.in_use, uploader, node.snapshotter, node.checkpointer,
-                                                        node.settings), access)
+                                                        node.settings, losses), access)
         self._copier = Copier(node.me, node.state, view, node.restore_source, node.storage, node.fetcher,
                               node.repair_mark, is_here=node.logged.is_here, copies=node.copies_on_any,
                               has_space=node.space.has_space, recheck=node.repairer.check_all)

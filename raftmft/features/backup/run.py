@@ -3,6 +3,7 @@
 A *round* reads the state, has the members send the chunks that the target lacks, and then saves the snapshot. If that
 snapshot would be incomplete, another round begins with the current state, because the chunks may be available
 again or no longer referenced. Only the last round saves an incomplete snapshot, and the run then counts as failed.
+losses.py describes the missing chunks that leave a snapshot good.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.backup.activity import ClientActivity
 from raftmft.features.backup.agent import Agent, first_error
 from raftmft.features.backup.batches import BatchQueue, divide
+from raftmft.features.backup.losses import LossCheck
 from raftmft.features.backup.progress import JobResult, Progress
 from raftmft.features.backup.upkeep import Upkeep
 from raftmft.features.backup.uploader import Uploader
@@ -65,6 +67,7 @@ class RunServices:
     snapshotter: Snapshotter
     checkpointer: Checkpointer
     settings: Settings
+    losses: LossCheck
 
 
 class BackupRun:
@@ -126,7 +129,7 @@ class BackupRun:
         saved: dict[str, Any] | None = await agent.call(f"{PLANNING}:commit", {
             "cluster_key": key, "missing": self._missing, "is_last_try": is_last, "clock_ms": clock_ms,
             "bytes_per_s": self._target.settings.bandwidth, "host": node.settings.for_clients},
-            {"found": self._upkeep.found})
+            {"found": self._upkeep.found, "lost": node.losses.confirm})
         return saved
 
     async def _needed(self, keys: set[int]) -> set[int]:
@@ -212,11 +215,14 @@ class BackupRun:
 
     def _result(self, saved: dict[str, Any]) -> JobResult:
         sent_bytes = self._sent_bytes.total() + saved.pop("state_bytes")
+        warnings = [f"{name} did not send its share: {why}" for name, why in self._dropped_out.items()]
+        if loss := saved.pop("loss"):
+            warnings.append(f"{loss}; see raftmft file list --damaged")
         result = {**saved, "sent_chunks": self._sent_chunks, "sent_bytes": sent_bytes, "members": self._sent_bytes,
-                  "warnings": [f"{name} did not send its share: {why}" for name, why in self._dropped_out.items()]}
+                  "warnings": warnings}
         if missing := saved["missing_chunks"]:
             return JobResult(f"snapshot {saved['snapshot']} is incomplete, because no member could supply "
                              f"{counted(missing, 'chunk')}; see raftmft file list --damaged", result=result)
         summary = (f"snapshot {saved['snapshot']} as of entry {saved['index']}, {counted(saved['files'], 'file')}, "
-                   f"{size_text(saved['file_bytes'])}; sent {size_text(sent_bytes)}")
+                   f"{size_text(saved['file_bytes'])}; sent {size_text(sent_bytes)}{loss and '; '}{loss}")
         return JobResult("", summary, result, saved["snapshot"], saved["time_ms"])

@@ -6,15 +6,16 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.outcome import Rejection
+from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
+from raftmft.core.retention.expiry import no_version
 from raftmft.core.retention.trash import ORDERS
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.retention.reuse import checked_restore
 from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
-from raftmft.node.chunks.presence import Presence
+from raftmft.node.chunks.presence import ContentLost, Presence
 from raftmft.node.config.view import StateView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -69,6 +70,8 @@ class RetentionApi:
                                                      "made this request", partial(self._do, c.HoldRelease), DONE),
             Operation("GET", f"{V1}/versions", "List the retained versions of a file", partial(self._kept, "versions"),
                       {"versions": [KEPT]}, query=_PAGE),
+            Operation("DELETE", f"{V1}/versions/{{version}}", "Give up a version or trash entry whose content is lost",
+                      self._drop, {"path": str}, where=(Field("version", "whole", "the version"),)),
             Operation("GET", f"{V1}/trash", "List the files in the trash at and below a path",
                       partial(self._kept, "trash"), {"trash": [KEPT]}, query=_PAGE),
             Operation("POST", f"{V1}/file/restore", "Restore a former version, or a file from the trash",
@@ -85,6 +88,18 @@ class RetentionApi:
         await self._epoch.barrier()
         command = c.FileRestore(**call.body, actor=call.actor)
         return await self._epoch.value(await checked_restore(self._machine, self._presence, command))
+
+    async def _drop(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        version = call.path["version"]
+        if (content := self._retention.trash_store.content_of(version)) is None:
+            raise Rejected(Code.NOT_FOUND, no_version(version))
+        try:
+            await self._presence.require(content, f"version {version}")
+        except ContentLost:
+            return await self._epoch.value(c.KeptDrop(version, content, call.actor))
+        raise Rejected(Code.CONFLICT, f"version {version} is not lost, so only its retention policy removes it; see "
+                                      "raftmft file list --damaged")
 
     async def _set(self, call: Call) -> Any:
         if not call.body.keys() & OFF.keys():

@@ -64,7 +64,18 @@ class Presence:
                 await self._require(ids, what)
                 await trio.lowlevel.checkpoint()
 
+    async def lost(self, ids: Sequence[bytes], what: str) -> set[bytes]:
+        """Returns those of the chunks that no member has. Raises ContentUnreachable if that cannot be determined."""
+        found: set[bytes] = set()
+        for start in range(0, len(ids), MAX_IDS):
+            found |= await self._lost(ids[start:start + MAX_IDS], what)
+        return found
+
     async def _require(self, ids: Sequence[bytes], what: str) -> None:
+        if await self._lost(ids, what):
+            raise ContentLost(what)
+
+    async def _lost(self, ids: Sequence[bytes], what: str) -> set[bytes]:
         missing, silent = set(ids), list[str]()
         for _ in range(MAX_ROUNDS):
             missing = {chunk_id async for chunk_id in Walk().over(missing) if not self._is_here(chunk_id)}
@@ -76,10 +87,10 @@ class Presence:
                 except RaftmftError:  # It names the backup's location, which clients must not learn.
                     raise ContentUnreachable(what, "it has not been restored from the backup yet") from None
             if not missing:
-                return
+                break
             if silent:
                 raise ContentUnreachable(what, f"it may be on {', '.join(silent)}, which cannot be reached")
-        raise ContentLost(what)
+        return missing
 
     async def _ask_others(self, missing: set[bytes]) -> list[str]:
         """Removes the chunks that other members store from `missing`, and returns the names of those that did not

@@ -29,7 +29,7 @@ from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.repository.errors import BlobUnavailable
 from raftmft.repository.repository import Repository
-from raftmft.repository.snapshots import Snapshot, cluster_key_of, load_state
+from raftmft.repository.snapshots import Snapshot, cluster_key_of, load_state, lost_ids
 from raftmft.repository.storage.locations import Location
 from raftmft.server.offline.backups import Backup, Origin, found_cluster, verify_state
 from raftmft.server.offline.restored_journal import begin_journal
@@ -54,8 +54,8 @@ def restore(repository: Repository, location: Location, snapshot: Snapshot, made
         raise CorruptFile(f"the state of snapshot {snapshot.id} cannot be read: {error}, or choose another with "
                           "--snapshot or --as-of") from None
     progress("verifying the state and the audit log")
-    backup, content_bytes = _verified(repository, snapshot, name, state, made, settings)
-    if backup.audit_missing and not incomplete:
+    backup, content_bytes, absent_packs = _verified(repository, snapshot, name, state, made, settings)
+    if backup.audit_missing and not incomplete and not absent_packs <= lost_ids(repository, snapshot):
         raise ConfigError(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}; choose another snapshot, "
                           "or restore without them with --incomplete")
     old_key = cluster_key_of(repository, snapshot)
@@ -81,8 +81,8 @@ def restore(repository: Repository, location: Location, snapshot: Snapshot, made
 
 
 def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path, made: DataDir,
-              settings: Settings) -> tuple[Backup, int]:
-    """Stores the packs of the audit log, verifies the state, and returns its summary and the size of its content."""
+              settings: Settings) -> tuple[Backup, int, set[bytes]]:
+    """Stores the audit log's packs, and verifies the state. Returns its summary, content size and unreadable packs."""
     info = snapshot.info
     try:
         with closing(open_reader(str(state))) as reader:
@@ -102,4 +102,4 @@ def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path
     if (backup.cluster_id, backup.audit_records, backup.audit_head) != (
             info.cluster_id, info.audit_records, info.audit_head):
         raise CorruptFile(f"the audit log in {name} is not the one that was backed up; choose another snapshot")
-    return backup, content_bytes
+    return backup, content_bytes, set(pack_ids) - places.keys()

@@ -35,6 +35,8 @@ export function Health() {
         health: badge,
         size,
         missing_on: names,
+        actions: (_, { kind, health, id }) => health === "lost" && (kind === "version" || kind === "trash")
+          && buttons(["versionDrop"], { version: id }, T.files.version(id)),
       }} />`;
   return html`
     ${pageActions(buttons(["checkFiles", "scrub"]))}

@@ -231,3 +231,23 @@ def test_the_forecast_is_what_then_happens(r, terms, is_held):
     assert (expected.expiring_files, expected.expiring_bytes) == (
         files - r.stored("folder f")[0], size - r.stored("folder f")[1])
     assert (expected.purged_files, expected.purged_bytes) == (len(purged), sum(purged))
+
+
+# --- lost content ----------------------------------------------------------------------------------------------------
+def test_a_lost_version_can_be_dropped_unless_a_hold_or_write_once_protects_it(r):
+    r.policy(versions=2, trash_s=DAY)
+    for size in (1, 2, 3):
+        r.put(r.ann, "f/d/a", size)
+    store = r.machine.retention.trash_store
+    first, second = (row["version"] for row in store.kept("/:f/d/a", trash=False, after=0, limit=2))
+    drop = rc.KeptDrop(first, store.content_of(first), "root")
+    assert r.refused(rc.KeptDrop(second, drop.content)) == Code.NOT_FOUND
+    r.ok(rc.HoldAdd("case", "/:f/d"))
+    r.denied(drop)
+    r.release("case")
+    r.policy(write_once_s=HOUR)
+    r.denied(drop)
+    r.wait(HOUR)
+    assert r.ok(drop) == {"path": "/:f/d/a"} and r.last()["outcome"] == f"dropped lost version {first}"
+    assert r.kept("/:f/d/a") == [2] and r.machine.retention.policies.all()[0].kept_bytes == 2
+    assert r.refused(drop) == Code.NOT_FOUND

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from pathlib import Path
@@ -127,7 +128,9 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     directory.mkdir()
     assert "mounted" in backups.error("run", "t") and not os.listdir(directory)
     backups.json("target", "set", "t", "--location", str(unmounted))
+    backups.where = (str(unmounted), *backups.where[1:])
 
+    lone.run("retention", "set", "/demo", "--versions", "1")
     lost = backups.put("lost", MIB)
     for segment, content in lone.segments("n1", Path.read_bytes):
         if (offset := content.find(lost[:64])) >= 0:
@@ -136,6 +139,17 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     assert "is incomplete, because no member could supply 1 chunk" in backups.error("run", "t")
     assert backups.states() == ["good", "incomplete"]
     assert backups.target()["last_good"]["snapshot"] == good["last_good"]["snapshot"]
+
+    replacement = backups.put("lost", 10)
+    result = backups.json("run", "t")["result"]
+    assert (result["missing_chunks"], result["lost_chunks"]) == (0, 1)
+    version = re.search(r"/demo/lost \(kept version (\d+)", result["warnings"][0])[1]
+    assert backups.extracted() == {"secret-name": data, "lost": replacement}
+    assert f"raftmft file drop {version}".encode() in lone.run("check", "sync", check=False).stdout
+    lone.run("file", "drop", version)
+    backups.put("lost", 20)
+    (intact,) = json.loads(lone.run("file", "versions", "/demo/lost", "-o", "json").stdout)
+    assert b"is not lost" in lone.run("file", "drop", str(intact["version"]), check=False).stderr
 
 
 @pytest.mark.timings({"features.backup.schedule.PRUNE_EVERY_MS": 0})

@@ -15,6 +15,7 @@ from blake3 import blake3
 
 from raftmft.core.backup.tables import SPAN_BITS, STAMPED
 from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.commands import AdminDid
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
@@ -22,10 +23,20 @@ from raftmft.features.backup.tasks import content_list, planning
 from raftmft.repository import drafts
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import ContentLacking, RepositoryError
+from raftmft.repository.facts import forget_facts
 from raftmft.repository.generations import Keep
 from raftmft.repository.idlists import read_list
 from raftmft.repository.prune import prune
-from raftmft.repository.snapshots import STATE_BLOCK_BYTES, contents_of, load_state, select_snapshot, snapshot_ids
+from raftmft.repository.snapshots import (
+    STATE_BLOCK_BYTES,
+    contents_of,
+    load_state,
+    loss_text,
+    lost_ids,
+    read_snapshot,
+    select_snapshot,
+    snapshot_ids,
+)
 from raftmft.repository.verify import verify
 from tests.support.core.machine_world import World
 from tests.support.core.reference_world import Scenes
@@ -77,7 +88,7 @@ class Site:
         lacking = {}
         with closing(drafts.SnapshotDraft(self.repository)) as draft:
             listing = content_list.ContentList(draft, lambda each: None if each in unavailable else self.chunks[each],
-                                               lacking.update)
+                                               lambda found: lacking.update(each[:2] for each in found))
             listing.add_all(self.db, info)
             draft.add_state(self.folder / "state", block_ids(self.folder / "state"))
             self.repository.write_pack((each, self.chunks[each]) for each in lacking if each not in unavailable)
@@ -267,3 +278,58 @@ def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned
     load_state(site.repository, select_snapshot(site.repository), path)
     assert path.read_bytes() == image
     task.shared[planning.PLAN].close()
+
+
+# --- content that the cluster has lost -------------------------------------------------------------------------------
+def add_version(site, content):
+    site.world.index += SPAN
+    site.db.execute("INSERT INTO kept VALUES (?1, 1, 1, '/a', ?1, 0, 0, 0, 0, 0, '', ?2, ?3, ?4, NULL)",
+                    (site.world.index, content.size, content.depth, content.ids))
+
+
+def planned_run(site, lost=(), *, is_confirmed=True):
+    """Performs the last round of a run in which no member supplies `lost`, and returns the snapshot."""
+    answers = {"chunk": lambda each: None if each in lost else site.chunks[each], "found": lambda *_: None,
+               "lost": lambda ids: ["/ann/a"] if is_confirmed else None}
+    task = SimpleNamespace(repository=site.repository, scratch=site.folder, shared={}, pacer=SimpleNamespace(),
+                           ask=lambda name, *values: answers[name](*values))
+    site.world.now_ms += 1000
+    site.ok(AdminDid("tick", "root"))
+    site.repository.claim("test", site.world.machine.settings.cluster_id)
+    (path := site.folder / "checkpoint").unlink(missing_ok=True)
+    site.db.execute("VACUUM INTO ?", (str(path),))
+    planning.begin(task)
+    planning.read_state(task, str(path), block_ids(path), 1, min_pinned_s=math.inf)
+    lacking = [each for each, _ in planning.page(task, 0, 1000)]
+    site.repository.write_pack((each, site.chunks[each]) for each in lacking if each not in lost)
+    saved = planning.commit(task, CLUSTER_KEY, [each for each in lacking if each in lost], True, 0)
+    task.shared[planning.PLAN].close()
+    return read_snapshot(site.repository, saved["snapshot"])
+
+
+def test_a_snapshot_is_good_without_lost_content_that_no_current_file_needs(site):
+    content = Manifest(10, 0, site.store())
+    site.add_files(2)
+    add_version(site, content)
+    assert planned_run(site, [content.ids], is_confirmed=False).missing == 1
+    for incremental in (False, True):
+        good = planned_run(site, [content.ids])
+        assert (good.missing, lost_ids(site.repository, good)) == (0, {content.ids}) and "/ann/a" in loss_text(good)
+        pruned = prune(site.repository, Keep(last=1), now_ms=site.world.now_ms, incremental=incremental)
+        assert (pruned.kept, pruned.problems) == ([good.id], [])
+    report = verify(site.repository, read_share=1)
+    assert (report.problems, report.incomplete, select_snapshot(site.repository)) == ([], [], good)
+    site.add_files(1, content=content)
+    add_version(site, content)
+    assert planned_run(site, [content.ids]).missing == 1
+
+
+def test_a_prune_keeps_content_that_only_the_target_still_has(site):
+    data = [site.store() for _ in range(100)]
+    index = site.store(b"".join(data))
+    add_version(site, Manifest(100 * CHUNK_SIZE, 1, index))
+    planned_run(site)
+    forget_facts(site.repository.catalog)
+    later = planned_run(site, [index, *data])
+    assert prune(site.repository, Keep(last=1), now_ms=site.world.now_ms).kept == [later.id]
+    assert (later.missing, later.lost, site.repository.lacking([index, *data])) == (0, 0, [])

@@ -9,6 +9,7 @@ import trio
 
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
+from raftmft.features.backup.losses import LossCheck
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 
 IDS = [bytes([number]) * 32 for number in range(101)]
@@ -35,8 +36,9 @@ def members():
         return b"".join(IDS[:100])
 
     members.is_index_damaged = False
-    members.require = Presence(lambda chunk_id: chunk_id in members.held["a"], lambda: {"b": "B", "c": "C"},
-                               lambda member: member not in members.dead, who_holds, read_index).require
+    members.presence = Presence(lambda chunk_id: chunk_id in members.held["a"], lambda: {"b": "B", "c": "C"},
+                                lambda member: member not in members.dead, who_holds, read_index)
+    members.require = members.presence.require
     return members
 
 
@@ -80,3 +82,15 @@ async def test_content_in_the_backup_of_a_restore_counts_and_is_not_lost_while_t
     listed.clear()
     with pytest.raises(ContentUnreachable, match="not been restored from the backup yet; see"):
         await require(SMALL, "x")
+
+
+async def test_a_backup_gives_up_on_chunks_only_if_every_member_has_denied_having_them(members):
+    async def describe(ids):
+        return dict.fromkeys(ids, "/ann/a (version)")
+
+    confirm = LossCheck(members.presence, describe).confirm
+    members.held["a"].difference_update(IDS[:2])
+    assert await confirm(IDS[:2]) == ["/ann/a (version)"]
+    assert await confirm(IDS[:3]) is None
+    members.dead = {"c"}
+    assert await confirm(IDS[:2]) is None

@@ -17,7 +17,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.ResumableOpen(1, b"k", 2, 3), c.ResumableRevoke(1, b"k"), c.ResumableDelete(1, b"k", True),
     c.PullJobSet("in", 4, "{}", True, "root"), c.PullJobRemove("in", "root"), c.PullBegin("in", "id", 5, "root"),
     c.PullAssign(7, 1, "id"), c.PullEnd(7, 2, "down", "{}", True), c.PullCancel("in", "root"),
-    c.BackupPassphraseChange("s3", 4, b"sealed", "root"),
+    c.BackupPassphraseChange("s3", 4, b"sealed", "root"), c.KeptDrop(4, MANIFEST, "root"),
     c.PullRewind("in", 5), c.BackupRewind("s3", 5), c.BackupVerified(5, 1, 5), c.RuleRewind("a", 5),
     c.PullForget("in", b"a", "root"), c.PullLogin(7, 2, "192.0.2.1:22"), c.PullNote(7, 2, "[]", "failed", "no", 5),
     c.PullMark(7, 2, "seen", (b"k",)), c.PullObserve(7, 2, "ready", ("[]",)), c.PullLose(7, 2, (b"k",), "gone"),

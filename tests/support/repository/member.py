@@ -129,7 +129,7 @@ class Member:
                                  member=lambda _: None),
             keys=SimpleNamespace(present=lambda: CLUSTER_KEY), settings=SimpleNamespace(for_clients={}),
             in_use=SimpleNamespace(consulting=nullcontext), uploader=SimpleNamespace(send=send, chunk=None),
-            snapshotter=SimpleNamespace(pinned=lambda: nullcontext(image)))
+            snapshotter=SimpleNamespace(pinned=lambda: nullcontext(image)), losses=SimpleNamespace(confirm=None))
 
     @asynccontextmanager
     async def _agent(self, _: str) -> AsyncIterator[Any]:

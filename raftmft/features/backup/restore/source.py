@@ -149,7 +149,8 @@ class BackupSource:
         try:
             result = await self._call("copy", {
                 "ids": ids, "writer": writer, "segment_bytes": min(SEGMENT_BYTES, own.segment_size),
-                "reserve_bytes": own.reserve_bytes}, callbacks={"advance": advance, "adopt": self._adopt})
+                "reserve_bytes": own.reserve_bytes, "snapshot": self.restore.snapshot if self.restore else ""},
+                callbacks={"advance": advance, "adopt": self._adopt})
         except RaftmftError:
             await self._adopt_all(writer)
             raise

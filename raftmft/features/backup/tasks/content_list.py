@@ -13,7 +13,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.backup.stamps import Stamps
 from raftmft.core.backup.tables import STAMPED
 from raftmft.core.command import CONFINED_LINKS
-from raftmft.core.fs.content_registry import ordered_contents
+from raftmft.core.fs.content_registry import KINDS, ordered_contents
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest, split_ids
 from raftmft.repository.drafts import SnapshotDraft
 from raftmft.repository.idlists import BOUNDARY, MAX_PIECE_IDS, MIN_PIECE_IDS
@@ -28,14 +28,16 @@ class ContentList:
     """Adds the referenced chunks to a draft.
 
     `read_index` returns an index chunk, or None if no member has it; those are collected in `unreadable`. `on_lacking`
-    gets the id and approximate size of the chunks that the target lacks.
+    gets the chunks that the target lacks: the id, the approximate size, and whether a current file refers to it. A
+    chunk can be reported several times.
     """
 
     def __init__(self, draft: SnapshotDraft, read_index: Callable[[bytes], bytes | None],
-                 on_lacking: Callable[[list[tuple[bytes, int]]], None]) -> None:
+                 on_lacking: Callable[[list[tuple[bytes, int, bool]]], None]) -> None:
         self._draft, self._read_index, self._on_lacking = draft, read_index, on_lacking
         self.unreadable: list[bytes] = []
         self._sizes: dict[bytes, int] = {}  # of the chunks in the current piece
+        self._current: set[bytes] = set()  # those of them that current files refer to
         self._piece_ids: list[bytes] = []  # of the current section
         self._chunks = 0
 
@@ -45,8 +47,8 @@ class ContentList:
         after: int | None = _BEFORE_ALL
         while after is not None:
             after = self._add_section(reader, stamps, f"section {info.cluster_id} after {after:+020}".encode(), after)
-        for _, *content in ordered_contents(reader, _BEFORE_ALL, STAMPED, invert=True):
-            self._add(*content)
+        for _, kind, size, depth, ids in ordered_contents(reader, _BEFORE_ALL, STAMPED, invert=True):
+            self._add(size, depth, ids, KINDS[kind].is_current)
         self._end_piece()
         self._add_audit_packs(reader)
 
@@ -55,7 +57,7 @@ class ContentList:
         packs = AuditLog(reader).packs()
         self._piece_ids = []
         for pack in packs:
-            self._add_chunk(pack.chunk_id, pack.size)
+            self._add_chunk(pack.chunk_id, pack.size, is_current=False)
         self._end_piece()
         self._draft.mark_audit_packs(b"".join(self._piece_ids), b"".join(pack.chunk_id for pack in packs))
 
@@ -75,35 +77,40 @@ class ContentList:
             self._draft.facts.put(key, head + b"".join(self._piece_ids))
         return last
 
-    def _add_until_boundary(self, rows: Iterable[tuple[int, int, int, bytes]]) -> int | None:
+    def _add_until_boundary(self, rows: Iterable[tuple[int, int, int, int, bytes]]) -> int | None:
         """Adds whole positions until a piece has ended. Empty and identical files end none, so they are counted."""
         for count, (position, references) in enumerate(groupby(rows, itemgetter(0)), 1):
-            for _, size, depth, ids in sorted(set(references)):
-                self._add(size, depth, ids)
+            contents: dict[tuple[int, int, bytes], bool] = {}
+            for _, kind, size, depth, ids in references:
+                contents[size, depth, ids] = KINDS[kind].is_current or contents.get((size, depth, ids), False)
+            for content, is_current in sorted(contents.items()):
+                self._add(*content, is_current)
             if self._piece_ids or count >= MAX_PIECE_IDS:
                 return int(position)
         return None
 
-    def _add(self, size: int, depth: int, ids: bytes) -> None:
+    def _add(self, size: int, depth: int, ids: bytes, is_current: bool) -> None:
         if size > CHUNK_SIZE or (size and depth):
             content = Manifest(size, depth, ids)
             for index_id in content.index_ids():
                 if (listed := self._read_index(index_id)) is None:
                     self.unreadable.append(index_id)
-                self._add_chunk(index_id, len(listed or b""))
-                size = self._add_data(split_ids(listed or b""), size)
-            self._add_data(content.data_ids(), size)
+                self._add_chunk(index_id, len(listed or b""), is_current)
+                size = self._add_data(split_ids(listed or b""), size, is_current)
+            self._add_data(content.data_ids(), size, is_current)
         elif size:
-            self._add_chunk(ids, size)
+            self._add_chunk(ids, size, is_current)
 
-    def _add_data(self, ids: list[bytes], left_bytes: int) -> int:
+    def _add_data(self, ids: list[bytes], left_bytes: int, is_current: bool) -> int:
         for chunk_id in ids:
-            self._add_chunk(chunk_id, max(0, min(left_bytes, CHUNK_SIZE)))
+            self._add_chunk(chunk_id, max(0, min(left_bytes, CHUNK_SIZE)), is_current)
             left_bytes -= CHUNK_SIZE
         return left_bytes
 
-    def _add_chunk(self, chunk_id: bytes, size: int) -> None:
+    def _add_chunk(self, chunk_id: bytes, size: int, is_current: bool) -> None:
         self._sizes[chunk_id] = size
+        if is_current:
+            self._current.add(chunk_id)
         if len(self._sizes) >= (MIN_PIECE_IDS if chunk_id < BOUNDARY else MAX_PIECE_IDS):
             self._end_piece()
 
@@ -112,7 +119,7 @@ class ContentList:
             piece = b"".join(sizes)
             assert len(piece) == len(sizes) * ID_SIZE
             piece_id, lacking = self._draft.add_contents(piece)
-            self._on_lacking([(chunk_id, sizes[chunk_id]) for chunk_id in lacking])
+            self._on_lacking([(chunk_id, sizes[chunk_id], chunk_id in self._current) for chunk_id in lacking])
             self._piece_ids.append(piece_id)
             self._chunks += len(sizes)
-            self._sizes = {}
+            self._sizes, self._current = {}, set()

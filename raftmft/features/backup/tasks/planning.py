@@ -10,7 +10,7 @@ import shutil
 import sqlite3
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -27,8 +27,9 @@ from raftmft.features.backup.tasks import upkeep
 from raftmft.features.backup.tasks.content_list import ContentList
 from raftmft.features.backup.tasks.task import Task
 from raftmft.repository.drafts import SnapshotDraft
-from raftmft.repository.errors import ContentLacking, DamageFound
-from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo
+from raftmft.repository.errors import BlobUnavailable, ContentLacking, DamageFound
+from raftmft.repository.repository import Repository
+from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo, loss_text
 
 PLAN = "plan"
 MIN_PINNED_S, COPY_BYTES_S = 5.0, 200 << 20
@@ -48,7 +49,7 @@ class Plan:
     def __init__(self, task: Task) -> None:
         self.draft = SnapshotDraft(task.repository)
         self.unreadable: list[bytes] = []
-        """The index chunks that no member supplied."""
+        """The index chunks that neither a member nor the target supplied."""
         self.ancestors: dict[str, int] = {}
         self.copy: Path | None = None
         """A private copy of the state, if one was necessary."""
@@ -56,7 +57,8 @@ class Plan:
         database.discard(str(task.scratch / "plan.db"))
         self._db = sqlite3.connect(task.scratch / "plan.db", check_same_thread=False)
         self._db.executescript("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; "
-                               "CREATE TABLE lacking (number INTEGER PRIMARY KEY, id BLOB UNIQUE, size INTEGER)")
+                               "CREATE TABLE lacking (number INTEGER PRIMARY KEY, id BLOB UNIQUE, size INTEGER, "
+                               "is_current INTEGER)")
 
     def list_contents(self, task: Task, state: Path, term: int, deadline_s: float = math.inf) -> None:
         """Finds the lacking chunks of a state that does not change. Raises _PinExpired after the monotonic deadline."""
@@ -66,12 +68,13 @@ class Plan:
 
         def read_index(index_id: bytes) -> Any:
             check_deadline()
-            return task.ask("chunk", index_id)
+            return task.ask("chunk", index_id) or _stored(task.repository, index_id)
 
-        def add(lacking: list[tuple[bytes, int]]) -> None:
+        def add(lacking: list[tuple[bytes, int, bool]]) -> None:
             check_deadline()
             with self._lock:
-                self._db.executemany("INSERT OR IGNORE INTO lacking (id, size) VALUES (?, ?)", lacking)
+                self._db.executemany("INSERT INTO lacking (id, size, is_current) VALUES (?, ?, ?) ON CONFLICT (id) "
+                                     "DO UPDATE SET is_current = 1 WHERE excluded.is_current", lacking)
 
         contents = ContentList(self.draft, read_index, add)
         with closing(sqlite3.connect(f"{state.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as reader:
@@ -92,6 +95,14 @@ class Plan:
         """Queries the table `lacking`. Any thread may call it."""
         with self._lock:
             return self._db.execute(sql, values).fetchall()
+
+
+def _stored(repository: Repository, index_id: bytes) -> bytes | None:
+    """Reads an index chunk from the target. Unless a snapshot lists the chunks that it names, a prune deletes them."""
+    with suppress(BlobUnavailable):
+        if repository.reader.best_places([index_id]):
+            return repository.read(index_id)
+    return None
 
 
 def begin(task: Task) -> None:
@@ -174,19 +185,23 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
            bytes_per_s: int, clock_ms: int = 0, host: dict[str, str] | None = None) -> dict[str, Any] | None:
     """Stores the state, and saves the snapshot. `missing` are the chunks that no member could supply.
 
-    Unless this is the last try, nothing is saved and None is returned if the snapshot would not be complete.
+    Unless this is the last try, nothing is saved and None is returned if the snapshot would not be good. If no current
+    file needs the missing chunks, the callback "lost" decides that (`LossCheck.confirm`).
     """
     made: Plan = task.shared[PLAN]
     info = made.info
     missing = [*missing, *made.unreadable]
-    if missing and not is_last_try:
+    is_dispensable = missing and all(made.rows("SELECT 1 FROM lacking WHERE id = ? AND NOT is_current", chunk_id)
+                                     for chunk_id in missing)
+    lost = task.ask("lost", missing) if is_dispensable else None
+    if missing and lost is None and not is_last_try:
         return None
     task.pacer.bytes_per_s = bytes_per_s
     if made.copy is not None:
         made.draft.add_state(made.copy, made.block_ids, send_now=True)
     try:
         snapshot = made.draft.commit(info, cluster_key, missing=missing, clock_ms=clock_ms, ancestors=made.ancestors,
-                                     host=host)
+                                     host=host, lost=lost)
     except ContentLacking as error:
         if isinstance(error, DamageFound):
             upkeep.report(task, error.lines)
@@ -195,4 +210,5 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
         return None
     return {"snapshot": snapshot.id, "time_ms": snapshot.clock_ms, "index": info.index, "users": info.users,
             "files": info.files, "file_bytes": info.file_bytes, "audit_head": info.audit_head,
-            "missing_chunks": snapshot.missing, "state_bytes": made.draft.written_bytes}
+            "missing_chunks": snapshot.missing, "lost_chunks": snapshot.lost, "loss": loss_text(snapshot),
+            "state_bytes": made.draft.written_bytes}

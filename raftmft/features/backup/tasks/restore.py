@@ -5,13 +5,14 @@ target.
 from __future__ import annotations
 
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks.task import Task
-from raftmft.repository.errors import BlobUnavailable
-from raftmft.repository.snapshots import snapshot_ids
+from raftmft.repository.errors import BlobUnavailable, ObjectDamaged
+from raftmft.repository.snapshots import lost_ids, read_snapshot, snapshot_ids
+from raftmft.repository.storage.base import ObjectMissing
 from raftmft.store.writer import SegmentWriter
 
 STEP_BYTES, STEP_CHUNKS = 8 << 20, 2048
@@ -43,10 +44,12 @@ def listed(task: Task, ids: list[bytes]) -> list[bytes]:
     return list({place.id for place in task.repository.catalog.use(lambda cache: cache.places(ids))})
 
 
-def copy(task: Task, ids: list[bytes], writer: str, segment_bytes: int, reserve_bytes: int) -> dict[str, Any]:
+def copy(task: Task, ids: list[bytes], writer: str, segment_bytes: int, reserve_bytes: int,
+         snapshot: str) -> dict[str, Any]:
     """Writes chunks to new segments of the node's chunk store, and has the node adopt each one once it is durable.
 
-    The result lists the chunks that the backup has lost as `missing`. `error` is set if others could not be read.
+    The result lists the chunks that the backup has lost as `missing`, except those that the cluster had lost before
+    the snapshot. `error` is set if others could not be read.
     """
     missing: list[bytes] = []
     failure = ""
@@ -82,4 +85,8 @@ def copy(task: Task, ids: list[bytes], writer: str, segment_bytes: int, reserve_
             handing_over.result()
     if current:
         task.ask("adopt", current)
+    if missing:
+        with suppress(BlobUnavailable, ObjectDamaged, ObjectMissing):
+            lost = lost_ids(task.repository, read_snapshot(task.repository, snapshot))
+            missing = [chunk_id for chunk_id in missing if chunk_id not in lost]
     return {"missing": missing, "error": failure}
