@@ -103,6 +103,7 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
     say(output, added, f"Added the backup target {name}, with {'a new' if added['is_new'] else 'the existing'} "
                        f"repository at {added['location']}.\nKeep the passphrase outside the cluster: nothing can be "
                        f"restored without it.\n{reading}{following} raftmft backup run {name}")
+    _warn(output, [added.get("storage_warning", "")])
 
 
 @target.command("set", epilog="Example: raftmft backup target set offsite --schedule '*/5 * * * *' --keep-last 12")
@@ -124,6 +125,7 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
             if any(field.startswith("keep_") for field in body) else "")
     say(output, changed, f"Changed the backup target {name}: schedule {changed['schedule'] or 'none'}; keeps "
                          f"{_kept(changed)}; bandwidth {_rate(changed)}; verifies content {_verified(changed)}.{hint}")
+    _warn(output, [changed.get("storage_warning", "")])
 
 
 @target.command("passphrase", epilog="Example: raftmft backup target passphrase nas --passphrase-file old.pass "
@@ -174,6 +176,7 @@ def list_(client: Client, output: str) -> None:
             click.echo(f"{one['name']}: {one['job']['kind']} in progress, {job_text(one['job'])}")
         if one["error"]:
             click.echo(f"{one['name']}: {one['error']}")
+    _warn(output, [one.get("storage_warning", "") for one in listed["targets"]])
 
 
 @target.command(epilog="Example: raftmft backup target remove nas")

@@ -19,7 +19,8 @@ def backup_lines(status: dict[str, Any]) -> list[str]:
     lines = [_target_line(target) for target in status.get("backups", [])]
     if not lines and status["feature_level"] >= FULL_BACKUPS:
         lines.append("no backup target is configured (see raftmft backup target add --help)")
-    return [*lines, *(f"warning: {warning}" for warning in backup_warnings(status))]
+    of_storage = filter(None, (target.get("storage_warning") for target in status.get("backups", [])))
+    return [*lines, *(f"warning: {warning}" for warning in (*backup_warnings(status), *of_storage))]
 
 
 def _target_line(target: dict[str, Any]) -> str:

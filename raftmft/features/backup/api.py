@@ -43,6 +43,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.service import CLAIM, BackupService
+from raftmft.features.backup.temporary_storage import storage_warning
 from raftmft.node.api.fields import Field, limit_field, validating
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.host.clock import now_ms
@@ -67,7 +68,8 @@ JOB = {"id": int, "target": str, "kind": str, "state": str, "actor": str, "membe
 TARGET = {"name": str, "location": str, "options": None, "schedule": str, "next_run": (str, None),
           "keep": {name: int for name in GENERATIONS}, "append_only": bool, "bandwidth": int, "added": str,
           "verify_every_s": int,
-          "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None)}
+          "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None),
+          "storage_warning": str}
 SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": str, "index": int, "users": int,
             "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int,
             "lost_chunks": int,
@@ -93,7 +95,8 @@ _SETTINGS = (
 class BackupTargetsApi:
     """The operations behind `raftmft backup target`, `run`, `list`, `prune`, `verify`, `jobs` and `cancel`."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, service: BackupService) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, service: BackupService, host: str) -> None:
+        self._host = host
         self._machine, self._epoch, self._service, self._access = machine, epoch, service, service.access
 
     def operations(self) -> list[Operation]:
@@ -294,7 +297,8 @@ class BackupTargetsApi:
                 "keep": {name: settings.keep.get(name, 0) for name in GENERATIONS},
                 "append_only": settings.append_only, "bandwidth": settings.bandwidth, "added": iso(target.added_ms),
                 "verify_every_s": settings.verify_every_s,
-                "last_good": good, "error": target.error, "job": await self._shown_job(job) if job else None}
+                "last_good": good, "error": target.error, "job": await self._shown_job(job) if job else None,
+                "storage_warning": storage_warning(target, self._host)}
 
     # --- jobs ------------------------------------------------------------------------------------
     async def _begin(self, kind: str, call: Call) -> Any:

@@ -34,6 +34,7 @@ from raftmft.features.backup.sources.chunks import ChunkImport
 from raftmft.features.backup.sources.recreation import Recreation
 from raftmft.features.backup.sources.source import BackupSources
 from raftmft.features.backup.state_api import BackupsApi
+from raftmft.features.backup.temporary_storage import storage_finding, storage_warning
 from raftmft.features.backup.uploader import Uploader
 from raftmft.features.base import Feature, Labeled, Node
 from raftmft.features.retention.feature import RetentionFeature
@@ -122,11 +123,13 @@ class BackupFeature(Feature):
         state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
         return [*RecreationApi(self._recreation).operations(),
                 *BackupsApi(state, epoch, node.snapshotter, node.snapshots, reader).operations(),
-                *BackupTargetsApi(self._machine, epoch, self._service).operations(),
+                *BackupTargetsApi(self._machine, epoch, self._service, node.settings.name).operations(),
                 *RestoreApi(state, epoch, self._service.access).operations()]
 
     def extend_status(self, status: dict[str, Any], now_ms: int) -> None:
         status["backups"] = describe_targets(self._machine, now_ms)
+        for described, target in zip(status["backups"], self._machine.backups.targets(), strict=True):
+            described["storage_warning"] = storage_warning(target, self._node.settings.name)
         status["key_export"] = key_export_status(self._machine.settings, has_good_backup(self._machine))
         status |= self._restore.describe()
         if status["restore"]:
@@ -152,7 +155,8 @@ class BackupFeature(Feature):
         return {"backup_progress": progress}
 
     def findings(self, now_ms: int) -> list[Finding]:
-        return [*pause_findings(self._machine), *backup_findings(self._machine, now_ms)]
+        of_storage = (storage_finding(target, self._node.settings.name) for target in self._machine.backups.targets())
+        return [*pause_findings(self._machine), *filter(None, of_storage), *backup_findings(self._machine, now_ms)]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return metrics.measure(status)

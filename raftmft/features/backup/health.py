@@ -33,7 +33,8 @@ TARGET_HEALTH = {
     "name": str, "schedule": str, "last_good": (str, None), "last_good_snapshot": (str, None),
     "age_seconds": (int, None), "overdue": bool, "failures": int, "damaged_snapshots": int, "error": str,
     "verify_every_s": int, "verification_backlog_s": int,
-    "running": ({"id": int, "kind": str, "member": str, "since": str}, None), "warnings": [str]}
+    "running": ({"id": int, "kind": str, "member": str, "since": str}, None), "warnings": [str],
+    "storage_warning": str}
 _JOB_NAMES = {RUN: "backup", VERIFY: "verification", PRUNE: "prune"}
 
 
@@ -88,7 +89,7 @@ def has_good_backup(machine: Machine) -> bool:
 
 
 def describe_targets(machine: Machine, now_ms: int) -> list[dict[str, Any]]:
-    """Returns a document of the form TARGET_HEALTH for each target."""
+    """Returns a document of the form TARGET_HEALTH for each target, without the host's `storage_warning`."""
     return [_describe(health, machine) for health in health_of(machine, now_ms)]
 
 

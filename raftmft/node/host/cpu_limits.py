@@ -7,13 +7,13 @@ and v2). All of them can change while it runs, so each sample reads them again. 
 from __future__ import annotations
 
 import os
-import re
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from raftmft.node.host.mounts import parse_mounts
 from raftmft.node.host.usage import host_busy_s
 
 _UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
@@ -95,14 +95,10 @@ def _directories(controller: str, path: str, mounts: str) -> dict[PurePosixPath,
     """Returns where a cgroup and its ancestors are mounted. The controller of cgroup v2 is ""."""
     own = PurePosixPath(path)
     found: dict[PurePosixPath, str] = {}
-    for line in mounts.splitlines():
-        mount, _, source = line.partition(" - ")
-        kind, *_, options = source.split()
-        if (kind == "cgroup" and controller in options.split(",")) if controller else kind == "cgroup2":
-            root, point = (re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), field)
-                           for field in mount.split()[3:5])
-            found |= {group: f"{point}/{group.relative_to(root)}" for group in (own, *own.parents)
-                      if group.is_relative_to(root)}
+    for mount in parse_mounts(mounts):
+        if (mount.kind == "cgroup" and controller in mount.options) if controller else mount.kind == "cgroup2":
+            found |= {group: f"{mount.point}/{group.relative_to(mount.root)}" for group in (own, *own.parents)
+                      if group.is_relative_to(mount.root)}
     return found
 
 

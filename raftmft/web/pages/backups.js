@@ -70,6 +70,7 @@ function Target({ target, hasLink }) {
     <section class="target card" aria-label=${name}>
       ${hasLink && html`<h2>${text(name)}</h2>`}
       ${health?.warnings.map(warning)}
+      ${target.storage_warning && warning(target.storage_warning)}
       ${job && html`<${Running} job=${job} />`}
       ${facts({
         last_good: health ? age(health) : T.unknown, schedule: code(schedule) || B.manual,

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from raftmft.node.host.mounts import why_temporary
 from tests.support.cluster.backups import Backups
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_SWEEP
@@ -97,6 +98,7 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     backups = Backups(lone, tmp_path)
     lone.store_plain()
     directory = backups.add_directory("--keep-last", "1")
+    assert bool(backups.target()["storage_warning"]) == bool(why_temporary(str(directory)))
     data = backups.put("secret-name", 3 * MIB)
     first = backups.json("run", "t")["result"]["snapshot"]
     stored = b"".join(path.read_bytes() for path in directory.rglob("*") if path.is_file())
