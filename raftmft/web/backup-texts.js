@@ -34,8 +34,10 @@ function duration(seconds) {
 }
 
 const RESULTS = {
-  run: ({ snapshot, files, file_bytes, sent_bytes }) =>
+  run: ({ snapshot, files, file_bytes, sent_bytes, read_bytes, warnings = [] }) => [
     `Saved snapshot ${snapshot} with ${counted(files, "file")} (${size(file_bytes)}). Sent ${size(sent_bytes)}.`,
+    read_bytes && `Verified ${size(read_bytes)}.`, ...warnings.map((line) => `Warning: ${line}.`),
+  ].filter(Boolean).join(" "),
   prune: ({ removed, kept, freed_bytes, dry_run }) => `${dry_run ? "Would delete" : "Deleted"} `
     + `${counted(removed, "snapshot")} and ${size(Math.max(0, freed_bytes))}, leaving ${counted(kept, "snapshot")}.`,
   verify: () => "No damage was found.",
@@ -51,6 +53,7 @@ export const backups = {
   ago: (seconds) => `${duration(seconds)} ago`,
   kept: ({ keep, append_only }) => Object.entries(keep).filter(([, count]) => count)
     .map(([period, count]) => `${count} ${period === "last" ? "latest" : period}`).join(", ") || (append_only ? "all (append-only)" : "all"),
+  verified: (seconds) => (seconds ? `every ${duration(seconds)}` : "never"),
   running: ({ kind, member, state, progress }) => {
     if (state === "waiting") return "Waiting for an earlier job.";
     const amount = progress?.unit === "bytes" ? size : number;
@@ -117,6 +120,7 @@ export const labels = {
   snapshot: "Snapshot", ssh_rsa: "Accept RSA signatures with SHA-1", started_by: "Started by", steps: "Steps",
   sse: "Server-side encryption", sse_kms_key_id: "KMS key",
   removed: "Affected snapshots", take_over: "Take over a repository that belongs to another cluster",
+  verify_every_s: "Verify all content every", verified: "Content is verified",
 };
 
 export const hints = {
@@ -129,11 +133,12 @@ export const hints = {
   keep_last: "If all five counts are empty or 0, every snapshot is kept.",
   new_passphrase: "At least 12 characters. Store it outside the cluster.",
   passphrase: "At least 12 characters. Store it outside the cluster.",
-  read_percent: "Leave empty to check only the structure. Enter 100 to read everything.",
+  read_percent: "Leave empty to read only the state and the lists. Enter 100 to read everything.",
   region: "Default: us-east-1.",
   sse: "AES256, aws:kms or aws:kms:dsse, if the bucket requires it for new objects.",
   sse_kms_key_id: "For aws:kms: the key's ID, ARN or alias.",
   take_over: "The other cluster's backups to it then fail.",
+  verify_every_s: "Backups download all stored content once in this period. New targets: 30d. Enter off for never.",
 };
 
 export const actions = {

@@ -35,9 +35,11 @@ def test_a_target_is_added_used_and_removed(page, cluster, tmp_path):
     dialog.get_by_label("Confirm passphrase").fill(PASSPHRASE)
     dialog.locator(".primary").click()
     assert "with 1 file" in do(page, "Back up now: nas")
-    do(page, "Edit: nas", {"Schedule": "30 2 29 2 *", "Keep daily": "7"})
+    expect(page.get_by_role("region", name="nas")).to_contain_text("every 30 days")
+    do(page, "Edit: nas", {"Schedule": "30 2 29 2 *", "Keep daily": "7", "Verify all content every": "off"})
     (target,) = json.loads(cluster.run("backup", "target", "list", "-o", "json").stdout)["targets"]
     assert (target["schedule"], target["keep"]["last"], target["keep"]["daily"]) == ("30 2 29 2 *", 5, 7)
+    assert target["verify_every_s"] == 0
 
     visit(page, "cluster")
     expect(page.locator("dl div", has_text="Last good backup").first).to_contain_text("seconds ago")

@@ -2,7 +2,9 @@
 
 import { followJob, followRecreation, followRestore } from "../backup-jobs.js";
 import { T } from "../texts.js";
-import { admin, bytes, field, file, flag, folded, list, needed, operator, picker, secret, whole } from "./fields.js";
+import {
+  admin, bytes, field, file, flag, folded, list, needed, operator, period, picker, secret, whole,
+} from "./fields.js";
 
 const nested = (object) => (name, option, more) => field(name, option, { sentAs: `${object}.${name}`, ...more });
 const [ofLocation, credential] = [nested("options"), nested("credentials")];
@@ -25,6 +27,7 @@ const LOCATIONS = {
 const ofTarget = [
   field("schedule", "--schedule {}", { emptied: "off" }),
   ...["last", "hourly", "daily", "weekly", "monthly"].map((it) => field(`keep_${it}`, `--keep-${it} {}`, whole)),
+  field("verify_every_s", "--verify-every {}", { ...period, emptied: "off" }),
   ...folded(field("bandwidth", "--bandwidth {}", bytes), field("take_over", "--take-over", flag),
     field("append_only", "--append-only", { ...flag, otherwise: "" }))];
 const targetActions = Object.entries(LOCATIONS).flatMap(([kind, fields]) => [

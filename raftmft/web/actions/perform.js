@@ -90,6 +90,7 @@ export async function impactOf(action, input, signal) {
 function sent(one, typed) {
   if (typed === "" && isNumber(one)) return 0;
   if (one.amount) {
+    if (one.emptied && typed === one.emptied) return 0;
     return ask("GET", "/panel/amount", { query: { kind: one.amount, text: typed } }).catch(({ message }) => {
       throw new Error(`${T.labels[one.name] ?? one.label}: ${message}`);
     });

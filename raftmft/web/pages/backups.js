@@ -16,6 +16,12 @@ const B = T.backups;
 const age = ({ age_seconds: seconds }) => (seconds === null ? B.noneYet : B.ago(seconds));
 const warning = (line) => html`<p class="notice warn">${text(sentence(line))}</p>`;
 
+/** A period as it is typed, in the largest unit that expresses it exactly. */
+function periodText(seconds) {
+  const [length, unit] = [[86_400, "d"], [3600, "h"], [60, "m"], [1, "s"]].find(([one]) => !(seconds % one));
+  return seconds ? `${seconds / length}${unit}` : "off";
+}
+
 /** The same distinction as `kind_of` in repository/storage/urls.py. */
 function kindOf({ location }) {
   if (/^(\/|file:)/i.test(location)) return "directory";
@@ -65,6 +71,7 @@ function Target({ target, hasLink }) {
   const job = health?.running && { ...health.running, progress: live.backup_progress[health.running.id] };
   const counts = Object.entries(target.keep).map(([period, count]) => [`keep_${period}`, count]);
   const subject = { ...options, ...Object.fromEntries(counts), name, location, schedule, bandwidth, append_only,
+    verify_every_s: periodText(target.verify_every_s),
     ca_certificate: options.ca, ssh_rsa: !!options.ssh_rsa };
   return html`
     <section class="target card" aria-label=${name}>
@@ -75,6 +82,7 @@ function Target({ target, hasLink }) {
       ${facts({
         last_good: health ? age(health) : T.unknown, schedule: code(schedule) || B.manual,
         ...(next_run && Date.parse(next_run) > live.now_ms && { next_run: when(next_run) }), keep: B.kept(target),
+        verified: B.verified(target.verify_every_s),
         bandwidth: bandwidth ? T.aSecond(size(bandwidth)) : B.unlimited, location: code(location),
       })}
       <div class="buttons">
