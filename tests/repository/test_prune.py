@@ -18,6 +18,7 @@ from raftmft.repository import prune as pruning
 from raftmft.repository.errors import ContentLacking, NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
 from raftmft.repository.history import FOREIGN, NEWER, History
+from raftmft.repository.packs import path_of
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import list_snapshots, snapshot_ids
 from raftmft.repository.storage.base import StorageError
@@ -312,6 +313,23 @@ def test_a_pack_whose_needed_data_cannot_be_copied_is_not_deleted(tmp_path: Path
     (problem,) = prune(repository, Keep(last=2)).problems
     assert problem.startswith(f"{path} was kept") and path in storage.objects
     assert repository.lacking([place.id]) == [place.id]
+
+
+@pytest.mark.parametrize("incremental", [False, True])
+@pytest.mark.parametrize("damaged", [0, 1])
+def test_the_only_intact_copy_of_a_blob_is_never_deleted(tmp_path: Path, damaged: int, incremental: bool) -> None:
+    storage = new_storage()
+    with closing(repository_in(storage, tmp_path / "cache")) as repository:
+        snapshot = back_up(repository, tmp_path, EVERYTHING)
+        repository.write_pack(blobs(range(70)).items())
+        place = sorted(repository.catalog.use(lambda cache: cache.places(list(blobs([0])))),
+                       key=lambda place: len(storage.objects[path_of(place.pack)]))[damaged]
+        path = path_of(place.pack)
+        storage.objects[path] = flipped(storage.objects[path], place.offset)
+        for _ in range(2):
+            prune(repository, Keep(), incremental=incremental)
+            assert_all_restorable(storage, tmp_path, [snapshot.id])
+    assert path not in storage.objects
 
 
 def test_a_truncated_pack_is_deleted_once_a_backup_has_replaced_it(tmp_path: Path) -> None:

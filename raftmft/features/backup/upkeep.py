@@ -62,7 +62,7 @@ class Upkeep:
             if not self._findings or isinstance(error, NotApplied | OutcomeUnknown):
                 raise
             result = JobResult(str(error))  # The snapshots that the damage affects must not stay good.
-        if await self._needs_verification():
+        if await self._needs_verification(result):
             result = await self._verified(result)
             if result.result.get("snapshot") in (result.damaged or ()):
                 result = await self._saved_again(result, save)
@@ -87,10 +87,10 @@ class Upkeep:
             self._warnings.append(f"the next run continues to verify the content, because {share['error']}")
         return bool(share["damaged"])
 
-    async def _needs_verification(self) -> bool:
+    async def _needs_verification(self, result: JobResult) -> bool:
         try:
             return bool(self._findings or await self._agent.call(f"{UPKEEP}:needs_verification", {
-                "known": self._target.damaged}))
+                "known": self._target.damaged, "is_complete": not result.error}))
         except RaftmftError as error:
             self._warnings.append(f"the older snapshots were not checked, because {error}")
             return False
@@ -106,7 +106,7 @@ class Upkeep:
         self._warnings += checked.result.get("problems", [checked.error])[:MAX_FINDINGS]
         if checked.result:
             with suppress(RaftmftError):  # The next run then verifies again.
-                await self._agent.call(f"{UPKEEP}:verified", {"known": damaged})
+                await self._agent.call(f"{UPKEEP}:verified", {"known": damaged, "is_complete": not result.error})
         if result.good_snapshot and own not in damaged:
             return replace(result, damaged=damaged)
         return replace(result, error=result.error or f"snapshot {own} was saved, but {checked.error}", damaged=damaged,

@@ -9,7 +9,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.backup import registry
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.levels import SMALL_FILES
+from raftmft.core.levels import PULL_JOBS, SMALL_FILES
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World
 
@@ -45,6 +45,19 @@ def test_an_earlier_level_has_no_targets():
     world.rise(SMALL_FILES)
     assert world.refused(c.BackupTargetSet("nas", 0, SETTINGS.encode(), b"")) == Code.CONFLICT
     assert world.machine.backups.targets() == world.machine.backups.running() == []
+
+
+def test_a_target_of_level_12_verifies_no_content_until_that_is_turned_on():
+    world = World(":memory:")
+    world.rise(PULL_JOBS)
+    assert "verify" not in SETTINGS.encode()
+    world.ok(c.BackupTargetSet("nas", 0, SETTINGS.encode(), b""))
+    assert world.refused(change(world, verify_every_s=60)) == Code.INVALID
+    world.rise()
+    assert target(world).settings == SETTINGS
+    world.now_ms += 5000
+    world.ok(change(world, verify_every_s=60))
+    assert target(world).verified_ms == world.now_ms
 
 
 @pytest.mark.parametrize("name, settings", [

@@ -135,6 +135,7 @@ def test_what_cannot_be_restored_is_named_and_the_rest_comes_back(lone: Cluster,
     assert "2 entries could not be restored" in line and result["snapshot"] == snapshot
     assert "missing from the backup" in problems(result["restore"])["missing"]
     assert "is damaged" in problems(result["restore"])["flipped"]
+    assert (packs["flipped"].parents[2] / "retired" / packs["flipped"].name).exists(), "so the next run repairs it"
     assert sftp("@ls -1").stdout.split()[-2:] == [b"fine", b"other"]
 
     shutil.copytree(tmp_path / "intact", tmp_path / "target", dirs_exist_ok=True)

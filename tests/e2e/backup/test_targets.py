@@ -99,6 +99,7 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     lone.store_plain()
     directory = backups.add_directory("--keep-last", "1")
     assert bool(backups.target()["storage_warning"]) == bool(why_temporary(str(directory)))
+    assert backups.target()["verify_every_s"] == 30 * 86_400
     data = backups.put("secret-name", 3 * MIB)
     first = backups.json("run", "t")["result"]["snapshot"]
     stored = b"".join(path.read_bytes() for path in directory.rglob("*") if path.is_file())
@@ -115,13 +116,11 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     missing.unlink()
     assert backups.json("run", "t")["result"]["sent_chunks"] == 3
     assert backups.extracted() == {"secret-name": data}
-    # Whether an index still describes the truncated pack depends on the state's size. Without one, a prune keeps it.
-    for index in directory.glob("index/*"):
-        index.unlink()
+    assert backups.states() == ["good", "good"] and backups.target()["error"] == ""
     assert backups.json("prune", "t", "--dry-run")["result"]["removed_snapshots"] == [first]
     assert len(backups.states()) == 2
     assert backups.json("prune", "t")["result"]["removed_snapshots"] == [first]
-    assert re.search(f"{truncated.name}.* is truncated.*no snapshot is affected", backups.error("verify", "t"))
+    assert not truncated.exists() and not flipped.exists()
     backups.json("verify", "t", "--read-data", "100%")
     good = backups.target()
     assert backups.states() == ["good"] and good["error"] == ""
@@ -129,8 +128,9 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     directory.rename(unmounted := tmp_path / "unmounted")
     directory.mkdir()
     assert "mounted" in backups.error("run", "t") and not os.listdir(directory)
-    backups.json("target", "set", "t", "--location", str(unmounted))
     backups.where = (str(unmounted), *backups.where[1:])
+    backups.json("target", "set", "t", "--location", str(unmounted), "--verify-every", "off")
+    assert backups.target()["verify_every_s"] == 0
 
     lone.run("retention", "set", "/demo", "--versions", "1")
     lost = backups.put("lost", MIB)

@@ -87,6 +87,18 @@ def test_damage_is_reported_once_and_outlasts_a_good_run(cluster: Cluster) -> No
     assert "target far has 1 damaged snapshot" in warning and "raftmft backup run far" in warning
 
 
+def test_a_verification_of_content_that_is_a_period_behind_is_reported(cluster: Cluster) -> None:
+    cluster.ok(c.BackupTargetSet("far", 0, TargetSettings("/mnt/far", verify_every_s=2 * 86_400).encode(), b"sealed"))
+    added_ms = cluster.machine.backups.target("far").added_ms
+    for hours, warnings in ((47, 0), (48, 1)):
+        succeed(cluster, added_ms + hours * HOUR_MS)
+        assert len(lines(cluster)) == 1 + warnings
+    assert "content is verified every 2 d" in lines(cluster)[0] and "is 2 d behind" in lines(cluster)[1]
+    assert measure_targets(cluster.machine)["far"]["backup_verification_backlog_seconds"] == 48 * 3600
+    cluster.ok(c.BackupVerified(begin(cluster), 1, added_ms + HOUR_MS))
+    assert not warned(cluster)
+
+
 @pytest.mark.parametrize(("schedule", "overdue_after_ms"), [
     ("*/5 * * * *", 20 * MINUTE_MS), ("0 * * * *", 2 * HOUR_MS), ("0 0 * * *", 36 * HOUR_MS)])
 def test_a_backup_is_overdue_after_the_grace_period(cluster: Cluster, schedule: str, overdue_after_ms: int) -> None:

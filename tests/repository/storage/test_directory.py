@@ -6,6 +6,7 @@ import errno
 import os
 import stat
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -69,6 +70,24 @@ def test_temporary_files_are_not_listed_and_old_ones_are_deleted(tmp_path: Path)
     assert old.exists()
     storage.put("packs/ab/new", b"")
     assert set(folder.iterdir()) == {recent, pack, folder / "new"}
+
+
+def test_only_errors_that_can_concern_one_file_make_it_unreadable(tmp_path: Path,
+                                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+    storage = DirectoryStorage(tmp_path)
+    for name in ("fine", "locked"):
+        storage.put(name, b"x")
+    (tmp_path / "locked").chmod(0)
+    (tmp_path / "dangling").symlink_to("nowhere")
+    (tmp_path / "loop").symlink_to("loop")
+    monkeypatch.setattr(os, "access", lambda *_, **__: False)  # as for any user but root
+    assert sorted(storage.list("")) == [("fine", 1), ("locked", 1)] and storage.doubtful == {"locked"}
+    for code, expected in ((errno.EIO, base.ObjectUnreadable), (errno.EACCES, base.ObjectUnreadable),
+                           (errno.ESTALE, base.StorageError), (errno.EMFILE, base.StorageError)):
+        monkeypatch.setattr(os, "pread", Mock(side_effect=OSError(code, os.strerror(code))))
+        with pytest.raises(base.StorageError) as caught:
+            storage.get("fine")
+        assert caught.type is expected
 
 
 def test_special_files_do_not_block(tmp_path: Path) -> None:

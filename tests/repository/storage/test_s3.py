@@ -19,6 +19,7 @@ import trustme
 
 from raftmft.outbound import network
 from raftmft.outbound.s3.service import Credentials
+from raftmft.repository.storage import base
 from raftmft.repository.storage.base import Storage
 from raftmft.repository.storage.locations import Location, open_storage
 from raftmft.repository.storage.s3 import S3Storage
@@ -131,6 +132,21 @@ def test_wrong_answers_are_rejected(s3_proxy: FaultyProxy, storage: Storage) -> 
         s3_proxy.heal()
         s3_proxy.inject(answer)
         assert expected in failure(storage, operation)
+
+
+def test_archived_and_refused_objects_differ_from_other_failures(s3_proxy: FaultyProxy, storage: Storage) -> None:
+    s3_proxy.inject(listing("<IsTruncated>false</IsTruncated>" + "".join(
+        f"<Contents><Key>{storage._bucket.prefix}{name}</Key><Size>1</Size><StorageClass>{name}</StorageClass>"
+        "</Contents>" for name in ("STANDARD", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"))))
+    assert len(list(storage.list(""))) == 4 and storage.doubtful == {"GLACIER", "DEEP_ARCHIVE"}
+    for status, code, is_of_object in (
+            (403, "InvalidObjectState", True), (403, "AccessDenied", True), (400, "KMS.DisabledException", True),
+            (400, "KMS.ThrottlingException", False), (403, "InvalidAccessKeyId", False), (400, "ExpiredToken", False)):
+        s3_proxy.heal()
+        s3_proxy.inject(s3_error(status, code))
+        with pytest.raises(base.StorageError) as caught:
+            storage.get("pack")
+        assert (caught.type is base.ObjectUnreadable) == is_of_object, code
 
 
 def test_wrong_settings_are_named(minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch,

@@ -54,8 +54,9 @@ class OpenSnapshot:
     `origin` identifies the user or folder of the path, and `notes` are lines for the administrator.
     """
 
-    def __init__(self, agent: Agent, target: str, path: str, selected: Mapping[str, Any], cluster_id: str) -> None:
-        self._agent, self.target, self.path = agent, target, path
+    def __init__(self, agent: Agent, target: str, path: str, selected: Mapping[str, Any], cluster_id: str,
+                 writer: str) -> None:
+        self._agent, self.target, self.path, self._writer = agent, target, path, writer
         self.id: str = selected["id"]
         self.time_ms: int = selected["time_ms"]
         self.origin: int = selected["origin"]
@@ -79,7 +80,8 @@ class OpenSnapshot:
 
     async def download(self, ids: Sequence[bytes], take: Callable[[Chunks], Awaitable[None]]) -> Mapping[bytes, str]:
         """Passes the chunks to `take`, a few MiB at a time. Returns one line for each that could not be read."""
-        return dict(await self._agent.call(f"{_TASKS}:download", {"ids": list(ids)}, {"take": take}))
+        return dict(await self._agent.call(f"{_TASKS}:download", {"ids": list(ids), "writer": self._writer},
+                                           {"take": take}))
 
 
 @asynccontextmanager
@@ -89,12 +91,13 @@ async def open_snapshot(access: TargetAccess, machine: Machine, target: str, pat
     kind, name = owner_of(path)
     names = names_in_tree(path)
     path = root_path(kind, name) + (path_text(names) if names else "")
+    writer = "" if machine.settings.is_paused else machine.settings.cluster_id
     async with access.open(target) as agent:
         selected = await agent.call(f"{_TASKS}:select", {
-            "target": target, "path": path, "names": names, **selection._asdict()})
+            "target": target, "path": path, "names": names, "writer": writer, **selection._asdict()})
         if isinstance(selected, str):
             raise Rejected(Code.NOT_FOUND, selected)
-        yield OpenSnapshot(agent, target, path, selected, machine.settings.cluster_id)
+        yield OpenSnapshot(agent, target, path, selected, machine.settings.cluster_id, writer)
 
 
 def names_in_tree(path: str) -> Path:

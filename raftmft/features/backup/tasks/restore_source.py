@@ -22,6 +22,7 @@ from raftmft.core.state import State
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks.saved_account import read_account, root_path
 from raftmft.features.backup.tasks.task import Task
+from raftmft.features.backup.tasks.upkeep import retire_suspects
 from raftmft.repository.errors import BlobUnavailable, NoSnapshot, ObjectDamaged
 from raftmft.repository.snapshots import Snapshot, load_state, select_snapshot, snapshot_ids
 from raftmft.repository.trees import DIRECTORY, Entry, StateTrees
@@ -48,16 +49,18 @@ class _Loaded:
 
 
 def select(task: Task, target: str, path: str, names: list[bytes], time_ms: int | None, snapshot: str,
-           preferred: str) -> dict[str, Any] | str:
+           preferred: str, writer: str) -> dict[str, Any] | str:
     """Loads the snapshot that a Selection describes, and returns its description, or else why there is none.
 
-    `names` are the names of `path` within its home or folder.
+    `names` are the names of `path` within its home or folder. For `writer`, see `retire_suspects`.
     """
     task.repository.check_identity()
     try:
         loaded = _search(task, target, path, names, time_ms, snapshot, preferred)
     except NoSnapshot as error:
         return str(error)
+    finally:
+        retire_suspects(task, writer)
     task.shared[__name__] = loaded
     chosen, notes = loaded.snapshot, []
     if chosen.missing:
@@ -92,7 +95,7 @@ def absent(task: Task, ids: list[bytes]) -> list[bytes]:
     return [chunk_id for chunk_id in ids if chunk_id not in found]
 
 
-def download(task: Task, ids: list[bytes]) -> list[tuple[bytes, str]]:
+def download(task: Task, ids: list[bytes], writer: str) -> list[tuple[bytes, str]]:
     """Passes the chunks to the callback "take" in pack order, and returns (id, error) for the unreadable ones."""
     errors: list[tuple[bytes, str]] = []
     chunks: list[tuple[bytes, bytes]] = []
@@ -105,6 +108,7 @@ def download(task: Task, ids: list[bytes]) -> list[tuple[bytes, str]]:
             chunks, size = [], 0
     if chunks:
         task.ask("take", chunks)
+    retire_suspects(task, writer)
     return errors
 
 

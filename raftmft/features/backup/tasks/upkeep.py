@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import suppress
 from typing import Any
 
 from blake3 import blake3
 
+from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks.task import Task
 from raftmft.repository import damage, keys, reports
 from raftmft.repository.facts import Facts
@@ -48,26 +50,37 @@ def read_due(task: Task, since_ms: int, now_ms: int, period_s: int, limit_s: flo
             "error": share.error}
 
 
-def needs_verification(task: Task, known: list[str]) -> bool:
-    """Returns whether there are signs of damage, unless they are those that `verified` has recorded."""
-    recorded, signs = Facts(task.repository.catalog, _KIND).get(_KEY), _signs(task.repository, known)
+def needs_verification(task: Task, known: list[str], is_complete: bool) -> bool:
+    """Returns whether there are signs of damage, unless they are those that `verified` has recorded.
+
+    An incomplete run may not have repaired all that a complete one does.
+    """
+    recorded, signs = Facts(task.repository.catalog, _KIND).get(_KEY), _signs(task.repository, known, is_complete)
     return recorded == _UNKNOWN or signs not in (recorded, None)
 
 
-def verified(task: Task, known: list[str]) -> None:
+def verified(task: Task, known: list[str], is_complete: bool) -> None:
     """Records the present signs, so that damage that cannot be repaired does not cause a verification in each run."""
     task.repository.refresh()
-    _remember(task.repository, _signs(task.repository, known) or b"none")
+    _remember(task.repository, _signs(task.repository, known, is_complete) or b"none")
 
 
-def _signs(repository: Repository, known: list[str]) -> bytes | None:
+def retire_suspects(task: Task, writer: str) -> None:
+    """Retires the damaged packs that a restore has met, if the cluster `writer` owns the repository and can write."""
+    with suppress(RaftmftError):
+        found = damage.suspected_packs(task.repository)
+        if found and (owner := task.repository.owner()) is not None and owner.cluster_id == writer:
+            damage.retire_damaged(task.repository, found)
+
+
+def _signs(repository: Repository, known: list[str], is_complete: bool) -> bytes | None:
     """Returns a hash of the unusable packs, differing configs and damaged snapshots, or None if there are none."""
     unusable = repository.catalog.use(lambda cache: cache.db.execute(
         "SELECT name, size FROM listed WHERE number NOT IN usable ORDER BY name").fetchall())
     configs = sorted({repr(keys.read_config(repository.storage, name)) for name in keys.CONFIGS})
     if not unusable and not known and len(configs) == 1:
         return None
-    return blake3(json.dumps([unusable, sorted(known), configs]).encode()).digest()
+    return blake3(json.dumps([unusable, sorted(known), configs, is_complete]).encode()).digest()
 
 
 def _remember(repository: Repository, signs: bytes) -> None:
