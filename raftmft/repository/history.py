@@ -15,6 +15,7 @@ from raftmft.repository.snapshots import Snapshot
 
 NEWER = "newer than the state that was restored or recovered"
 FOREIGN = "made by another cluster"
+UNKNOWN = "unreadable, and from before the restore or recovery"
 
 
 @dataclass(frozen=True, slots=True)

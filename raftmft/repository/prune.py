@@ -34,7 +34,7 @@ from raftmft.repository.cache import EACH_ID, Cache, number_of
 from raftmft.repository.damage import retire_suspects
 from raftmft.repository.errors import NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
-from raftmft.repository.history import History
+from raftmft.repository.history import UNKNOWN, History
 from raftmft.repository.indexes import Indexes
 from raftmft.repository.parallel import batches
 from raftmft.repository.prune_scope import Scope
@@ -176,8 +176,15 @@ class _Prune:
             raise RepositoryError(f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
                                   "backup, or when the restore from it has finished")
         times_ms, ranks, not_good, diverged = {}, {}, set(), self.report.diverged
+        is_own_time = False
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
-            reason = history.divergence(found) if history and isinstance(found, Snapshot) else ""
+            if history is None:
+                reason = ""
+            elif isinstance(found, Snapshot):
+                reason = history.divergence(found)
+                is_own_time = is_own_time or found.info.cluster_id == history.cluster_id
+            else:  # The object may be readable again later.
+                reason = UNKNOWN if history.ancestors and not is_own_time else ""
             if reason and forget_diverged and name not in protected:
                 forgotten.add(name)
             elif reason and name not in forgotten:

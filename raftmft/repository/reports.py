@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
@@ -22,13 +22,16 @@ MAX_PROBLEMS, MAX_PROBLEM_CHARS = 30, 600
 
 
 def listing(repository: Repository, newest: int, damaged: Collection[str] = (),
-            history: History | None = None) -> dict[str, Any]:
+            history: History | None = None,
+            check: Callable[[list[Snapshot]], set[str]] | None = None) -> dict[str, Any]:
     """Describes the `newest` snapshots, oldest first. `damaged` are the ids that a verification has reported.
 
-    `history` is that of the cluster that prunes. By default, it is taken from the owner's snapshots.
+    `history` is that of the cluster that prunes. By default, it is taken from the owner's snapshots. `check`
+    finds further damaged snapshots.
     """
     repository.check_identity()
     snapshots, problems = list_snapshots(repository, newest=newest)
+    damaged = {*damaged, *(check(snapshots) if check and snapshots else ())}
     history = history or _owners_history(repository, snapshots)
     return {"snapshots": [_described(snapshot, damaged, history) for snapshot in snapshots],
             "total": len(snapshot_ids(repository)), "problems": bounded(problems)}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -83,6 +83,10 @@ class Snapshot:
     lost_examples: tuple[str, ...] = ()
 
 
+FirstGood = Callable[[list[Snapshot]], Snapshot | None]
+"""Returns the first of these complete snapshots that can be restored."""
+
+
 def snapshot_ids(repository: Repository) -> list[str]:
     """Returns the ids of all snapshots, oldest first, without reading any of them."""
     return sorted(name for name in repository.records.names(SNAPSHOT) if _has_valid_time(name))
@@ -131,7 +135,7 @@ def matching_id(repository: Repository, ids: list[str], given: str) -> str:
 
 
 def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snapshot_id: str | None = None,
-                    incomplete: bool = False) -> Snapshot:
+                    incomplete: bool = False, first_good: FirstGood | None = None) -> Snapshot:
     """Returns the snapshot with this id, or else the newest one at or before `as_of_ms`.
 
     An id may be abbreviated to a unique prefix or to the part after its hyphen. Raises NoSnapshot if there is no such
@@ -157,11 +161,16 @@ def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snap
             return snapshot
         problem = (f"snapshot {chosen} is incomplete: the cluster could not supply "
                    f"{counted(snapshot.missing, 'chunk')}")
-    earlier = ids[:ids.index(chosen)][::-1][:MAX_SUGGESTION_READS]
-    for name, found in read_snapshots(repository, earlier):
-        if isinstance(found, Snapshot) and not found.missing:
-            raise NoSnapshot(f"{problem}; the previous good snapshot is {name}")
-    raise NoSnapshot(f"{problem}; no good snapshot was found before it")
+    raise NoSnapshot(f"{problem}; {previous_good(repository, chosen, first_good)}")
+
+
+def previous_good(repository: Repository, snapshot_id: str, first_good: FirstGood | None = None) -> str:
+    """Returns the part of an error message that names the newest good snapshot before this one."""
+    earlier = [name for name in snapshot_ids(repository) if name < snapshot_id][::-1][:MAX_SUGGESTION_READS]
+    complete = [found for _, found in read_snapshots(repository, earlier)
+                if isinstance(found, Snapshot) and not found.missing]
+    good = first_good(complete) if first_good else next(iter(complete), None)
+    return f"the previous good snapshot is {good.id}" if good else "no good snapshot was found before it"
 
 
 def load_state(repository: Repository, snapshot: Snapshot, path: Path) -> None:

@@ -50,6 +50,11 @@ def no_progress(phase: str, done: int, total: int) -> None:
     """A Progress that shows nothing."""
 
 
+def progress_text(tell: Callable[[str], None]) -> Progress:
+    """Returns a Progress that passes one line to `tell`."""
+    return lambda phase, done, total: tell(f"{phase}, {done} of {total}" if total else phase)
+
+
 class Usage:
     """The blobs that the added snapshots need. `repository` must have been opened for this alone."""
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from raftmft.cli.backup.location import location_options
+from raftmft.cli.backup.restore_review import Review, describe, difference_lines, time_text
 from raftmft.cli.backup.restore_target import restore_from
 from raftmft.cli.common.host_options import host_options
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, passphrase
@@ -19,12 +20,14 @@ from raftmft.core.sqlite_version import require_sqlite
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
+from raftmft.repository.restorable import Choice
 from raftmft.repository.snapshots import loss_text
 from raftmft.repository.storage.locations import Location
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see restore_target.py).
     from raftmft.server.offline.backups import Backup
+    from raftmft.server.offline.comparison.report import Differences
 
 
 @click.command(epilog="Example: raftmft restore --from /mnt/backups/files --passphrase-file pass --data-dir "
@@ -42,6 +45,15 @@ if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see 
 @click.option("--snapshot", metavar="ID", help="With --from: use this snapshot. See 'raftmft backup list'.")
 @click.option("--incomplete", is_flag=True,
               help="With --from: accept a snapshot that lacks some content or old audit records.")
+@click.option("--quick", is_flag=True,
+              help="With --from: check the packs only by their names and sizes, without a request for each.")
+@click.option("--apply-revocations/--no-apply-revocations", default=None,
+              help="With --from: whether to withdraw the access that a newer snapshot shows as revoked.  [default: ask "
+                   "on a terminal, otherwise only list it]")
+@click.option("--revocations-from", metavar="ID",
+              help="With --from: take the revocations from this snapshot.  [default: the newest readable one]")
+@click.option("--dry-run", is_flag=True,
+              help="With --from: check the snapshot and show the differences, but create no cluster.")
 @click.option("--on-demand", is_flag=True,
               help="With --from: read only the content that is needed, and copy the rest after 'raftmft resume'.")
 @click.option("--key-export", type=click.Path(),
@@ -56,13 +68,18 @@ if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see 
 @output_option
 def restore(file: str | None, source: str | None, locate: Callable[[str], Location], data_dir: Path,
             settings: Settings, passphrase_file: str | None, as_of: str | None, snapshot: str | None, incomplete: bool,
-            on_demand: bool, key_export: str | None, new_host_key: bool, incomplete_audit: bool, output: str) -> None:
+            quick: bool, apply_revocations: bool | None, revocations_from: str | None, dry_run: bool, on_demand: bool,
+            key_export: str | None, new_host_key: bool, incomplete_audit: bool, output: str) -> None:
     """Create a new single-member cluster from a backup.
 
     With --from, a snapshot of a backup target is restored, including the content of files. The target's passphrase is
     the only key that you need. The node serves clients as soon as it has started, reads content from LOCATION when a
     client needs it, and copies the rest in the background. 'raftmft status' shows the progress. Hosts that join in the
-    meantime must be able to read LOCATION too.
+    meantime must be able to read LOCATION too. The command first checks that all packs of the snapshot can be read.
+
+    The command reports what differs from the lost cluster for clients. If a newer snapshot shows that access was
+    revoked, it lists those revocations and can apply them before any client logs in. That deletes no files and copies
+    no credentials: a removed user is disabled, and a changed password is removed.
 
     FILE is the result of 'raftmft backup create', or a member's raft/checkpoint directory or raft/snapshot.NUMBER file.
     Give either --key-export with --passphrase-file, or --new-host-key. FILE contains no file content. Content that no
@@ -76,9 +93,13 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     made = DataDir(data_dir)
     if file is not None and source is None:
         _refuse("applies only with --from",
-                {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand})
-        restored = _from_file(file, made, settings, key_export, passphrase_file, new_host_key, incomplete_audit)
-        _report(restored, data_dir, settings, output, {}, _losses(restored) if new_host_key else [])
+                {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand,
+                 "--quick": quick, "--apply-revocations": apply_revocations, "--revocations-from": revocations_from,
+                 "--dry-run": dry_run})
+        restored, differences = _from_file(file, made, settings, key_export, passphrase_file, new_host_key,
+                                           incomplete_audit)
+        _report(restored, data_dir, settings, output, describe(differences, False),
+                [*(_losses(restored) if new_host_key else []), *difference_lines(differences)])
         return
     if file is not None or source is None:
         raise click.UsageError("give either --from LOCATION or a backup FILE.")
@@ -91,22 +112,26 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
         raise click.UsageError("--from needs --passphrase-file, with the passphrase of the backup target.")
     location, phrase = locate(source), passphrase(passphrase_file)
     check_host(settings, made)
-    restored, chosen = restore_from(location, phrase, made, settings, as_of=as_of, snapshot_id=snapshot,
-                                    incomplete=incomplete, on_demand=on_demand)
-    time = f"{datetime.fromtimestamp(chosen.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    as_of_ms = None if as_of is None else round(datetime.fromisoformat(as_of).timestamp() * 1000)
+    review = Review(output, apply_revocations, dry_run)
+    restored, prepared = restore_from(location, phrase, made, settings,
+                                      Choice(as_of_ms, snapshot, incomplete, quick, revocations_from),
+                                      on_demand=on_demand, review=review.decide)
+    chosen, time = prepared.snapshot, time_text(prepared)
     how = (f"reads them from {location} on demand, and copies them once the cluster is resumed." if on_demand else
            f"copies them from {location} while it serves clients. To wait for it, run: raftmft status --wait restored")
     notes = [f"Snapshot {chosen.id} of {time} has {size_text(restored.file_bytes)} of files. The node {how}"]
     if chosen.lost:
         notes.append(f"Warning: {loss_text(chosen)}. After the copy, raftmft file list --damaged lists all of it.")
-    if chosen.missing or (restored.audit_missing and incomplete):
-        notes.append(f"The snapshot is incomplete: it lacks {counted(chosen.missing, 'chunk')} and "
+    if prepared.missing or (restored.audit_missing and incomplete):
+        notes.append(f"The snapshot is incomplete: it lacks {counted(prepared.missing, 'chunk')} and "
                      f"{counted(restored.audit_missing, 'old audit record')}. After the copy, raftmft file list "
                      "--damaged lists what is lost.")
     _report(restored, data_dir, settings, output, {
         "source": str(location), "snapshot": chosen.id, "time": time, "file_bytes": restored.file_bytes,
-        "missing_chunks": chosen.missing, "audit_records": restored.audit_records, "audit_head": restored.audit_head,
-        "audit_missing": restored.audit_missing, "lost_chunks": chosen.lost}, notes)
+        "missing_chunks": prepared.missing, "audit_records": restored.audit_records, "audit_head": restored.audit_head,
+        "audit_missing": restored.audit_missing, "lost_chunks": chosen.lost,
+        **describe(prepared.differences, review.apply)}, [*notes, *review.closing_lines(prepared.differences)])
 
 
 def _refuse(why: str, options: dict[str, str | bool | None]) -> None:
@@ -116,7 +141,7 @@ def _refuse(why: str, options: dict[str, str | bool | None]) -> None:
 
 
 def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | None, passphrase_file: str | None,
-               new_host_key: bool, incomplete_audit: bool) -> Backup:
+               new_host_key: bool, incomplete_audit: bool) -> tuple[Backup, Differences]:
     from raftmft.server.offline import backups
 
     if "://" in file or Path(file, "snapshots").is_dir():

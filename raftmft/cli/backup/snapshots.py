@@ -47,23 +47,22 @@ def _required(passphrase_file: str | None) -> str:
 @click.argument("target")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=1000, show_default=True,
               help="List at most this many of the newest snapshots.")
+@click.option("--quick", is_flag=True, help="For a location: do not check the packs, and list snapshots as unchecked.")
 @passphrase_option
 @location_options
-def list_(client: Client | None, output: str, target: str, limit: int, passphrase_file: str | None,
+def list_(client: Client | None, output: str, target: str, limit: int, quick: bool, passphrase_file: str | None,
           locate: Callable[[str], Location]) -> None:
     """List the snapshots on a backup target, oldest first.
 
     TARGET is the name of a cluster's backup target, or a location with --passphrase-file, which needs no cluster.
 
     A snapshot is good, incomplete (the cluster could not supply all of its content), or damaged (according to the
-    latest verification in this cluster).
+    latest verification in this cluster). For a location, a snapshot is damaged if a pack that it needs is missing,
+    truncated or unreadable.
     """
-    with progress("reading snapshots"):
+    with progress("reading snapshots") as tell:
         if not _is_name(target, passphrase_file):
-            from raftmft.repository import reports
-
-            with opened(locate(target), _required(passphrase_file)) as repository:
-                listed = reports.listing(repository, limit)
+            listed = _list_location(locate(target), _required(passphrase_file), limit, quick, tell)
         elif client is None:
             raise click.UsageError(NO_NODE)
         else:
@@ -87,6 +86,21 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
         if listed["total"] > limit:
             click.echo(f"These are the newest {limit} of {listed['total']} snapshots; see --limit.", err=True)
     _raise_for(listed["problems"], target, output)
+
+
+def _list_location(location: Location, passphrase_file: str, limit: int, quick: bool,
+                   tell: Callable[[str], None]) -> dict[str, Any]:
+    from raftmft.repository import reports
+    from raftmft.repository.restorable import PackCheck
+    from raftmft.repository.usage import progress_text
+
+    with opened(location, passphrase_file) as repository:
+        listed = reports.listing(repository, limit, check=None if quick else (
+            lambda snapshots: PackCheck(repository, progress_text(tell)).damaged(snapshots)))
+    for one in listed["snapshots"]:
+        if quick and one["state"] == "good":
+            one["state"] = "unchecked"
+    return listed
 
 
 @click.command(cls=OptionalNodeCommand, epilog="Example: raftmft backup verify offsite --read-data 10%")

@@ -14,11 +14,9 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from raftmft.cli.backup.location import opened
 from raftmft.cli.load.drill_scratch import Scratch, scratch_node
 from raftmft.cli.load.target import Target, require_ssh, write_known_hosts
 from raftmft.core.machine.database import open_reader
@@ -27,8 +25,6 @@ from raftmft.drill.restored_files import Sample, Tree, read_back
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.keys.sshkeys import make_ssh_key
-from raftmft.repository.errors import BlobUnavailable
-from raftmft.repository.snapshots import contents_of, lost_ids, read_snapshot
 from raftmft.repository.storage.locations import Location
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted
@@ -70,16 +66,14 @@ class TargetDrill:
         return {**report, "passed": not report["reasons"]}
 
     def _restore_and_read(self, folder: Path, report: dict[str, Any], tell: Callable[[str], None]) -> None:
-        tell("restoring the state")
+        tell("checking the packs and restoring the state")
         now_s, began = time.time(), time.monotonic()
-        with scratch_node(folder, [*self._reaching(), "--on-demand"]) as node:
+        with scratch_node(folder, [*self._reaching(), "--on-demand", "--incomplete"]) as node:
             restored = node.restored
             report |= {"serving_after_s": round(time.monotonic() - began, 1), "snapshot_time": restored["time"],
                        "age_s": max(0, int(now_s - datetime.fromisoformat(restored["time"]).timestamp())),
-                       **{key: restored[key] for key in ("cluster", "snapshot", "files", "file_bytes")}}
-            tell("checking that the target has all content")
-            missing = report["missing_chunks"] = self._count_missing(restored["snapshot"], folder / "cache")
-            if missing:
+                       **{key: restored[key] for key in ("cluster", "snapshot", "files", "file_bytes", "missing_chunks")}}
+            if missing := restored["missing_chunks"]:
                 report["reasons"].append(f"the target lacks {counted(missing, 'chunk')} of snapshot "
                                          f"{restored['snapshot']}; run raftmft backup verify, and then a new backup")
             with closing(open_reader(str(DataDir(node.data_dir).state))) as state:
@@ -89,26 +83,6 @@ class TargetDrill:
             report["reasons"] += found.failures
             report["read"] = {"files": found.files, "bytes": found.size, "largest_bytes": found.largest,
                               "without_digest": found.without_digest}
-
-    def _count_missing(self, snapshot_id: str, cache: Path) -> int:
-        """Counts the snapshot's chunks that no object of the target contains, including those of versions and trash."""
-        missing = 0
-
-        def failed(_: bytes, error: RaftmftError) -> None:
-            nonlocal missing
-            if not isinstance(error, BlobUnavailable):
-                raise error
-            missing += 1
-
-        with opened(self.location, self.passphrase_file, cache) as repository:
-            snapshot = read_snapshot(repository, snapshot_id)
-            lost = lost_ids(repository, snapshot)
-            listed = ([chunk_id for chunk_id in ids if chunk_id not in lost]
-                      for ids in contents_of(repository, snapshot))
-            # `lacking` also returns chunks in retired packs, which may still be readable.
-            for _ in chain.from_iterable(repository.read_many(repository.lacking(ids), failed) for ids in listed):
-                pass
-        return missing
 
 
 def summary(report: dict[str, Any]) -> list[str]:

@@ -60,6 +60,8 @@ from raftmft.raft.snapshots import (
 )
 from raftmft.raft.state_file import roll_back
 from raftmft.server.offline.bootstrap import write_member
+from raftmft.server.offline.comparison import report
+from raftmft.server.offline.comparison.report import Differences
 from raftmft.server.offline.restored_journal import begin_journal
 from raftmft.store.disk import SegmentStore
 from raftmft.wire.frames import FrameError
@@ -215,7 +217,7 @@ def _facts(path: str, snapshot: Origin, reader: sqlite3.Connection, packs_presen
 
 
 def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[RingKey] | None, *,
-            incomplete_audit: bool = False) -> Backup:
+            incomplete_audit: bool = False) -> tuple[Backup, Differences]:
     """Restores an open backup as the first member of a new cluster, in a directory that `made.made()` has just created.
 
     The certificate authority, the cluster key and the cluster id are new, so the new cluster is independent of the old
@@ -225,6 +227,7 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
     """
     scratch = made.state.parent / "backup.db"
     backup = examine(source, scratch)
+    differences = report.of_file(scratch, settings, has_new_host_key=keys is None)
     discard(str(scratch))
     if backup.audit_missing and not incomplete_audit:
         raise ConfigError(f"{source.name} lacks {backup.audit_missing} old audit records; use a complete backup from "
@@ -235,9 +238,11 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
     def begin(refound: Refound, _: bytes) -> None:
         _store_packs(blocks, made, settings)
         _store_snapshot(source, blocks.state, made, refound.member.id)
-        begin_journal(made, backup.index, backup.term, refound, pause, [RestoreOrigin(backup.cluster_id, backup.index)])
+        begin_journal(made, backup.index, backup.term, refound, pause,
+                      [RestoreOrigin(backup.cluster_id, backup.index, differences.remembered(apply=False))])
 
-    return found_cluster(backup, made, settings, None if keys is None else _opened(source.name, backup, keys), begin)
+    opened = None if keys is None else _opened(source.name, backup, keys)
+    return found_cluster(backup, made, settings, opened, begin), differences
 
 
 def found_cluster(backup: Backup, made: DataDir, settings: Settings, opened: tuple[bytes, bytes] | None,

@@ -10,8 +10,9 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NoReturn
 
 from raftmft.cluster.certificates import SealBroken, unseal
 from raftmft.core import levels
@@ -20,62 +21,105 @@ from raftmft.core.commands import ClusterPause, Refound, RestoreBegin, RestoreOr
 from raftmft.core.fs.content_registry import total_bytes
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.sqlite_errors import failure
-from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld, RaftmftError
+from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 from raftmft.features.backup.restore import sealed_source
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import HOST_KEY, sealed_with
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import SnapshotFolder
-from raftmft.repository.errors import BlobUnavailable
+from raftmft.repository.errors import BlobUnavailable, NoSnapshot
 from raftmft.repository.repository import Repository
-from raftmft.repository.snapshots import Snapshot, cluster_key_of, load_state, lost_ids
+from raftmft.repository.restorable import Choice, PackCheck
+from raftmft.repository.snapshots import Snapshot, cluster_key_of, load_state, lost_ids, previous_good, select_snapshot
+from raftmft.repository.storage.base import ObjectUnreadable
 from raftmft.repository.storage.locations import Location
+from raftmft.repository.usage import progress_text
 from raftmft.server.offline.backups import Backup, Origin, found_cluster, verify_state
+from raftmft.server.offline.comparison import report
+from raftmft.server.offline.comparison.report import Differences
 from raftmft.server.offline.restored_journal import begin_journal
 from raftmft.store.disk import SegmentStore
 from raftmft.text.display import counted
 
 
-def restore(repository: Repository, location: Location, snapshot: Snapshot, made: DataDir, settings: Settings, *,
-            incomplete: bool, on_demand: bool, progress: Callable[[str], None]) -> Backup:
-    """Restores the snapshot as the first member of a new cluster, in a directory that `made.made()` has just created.
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """A snapshot whose verified state is in the file `state`. It lacks `missing` chunks."""
 
-    The repository must have been unlocked with its passphrase. With `incomplete`, packs of the audit log may be
-    missing. For `on_demand`, see RestoreBegin. Raises RaftmftError or OSError.
+    snapshot: Snapshot
+    missing: int
+    state: Path
+    backup: Backup
+    content_bytes: int
+    differences: Differences
+
+
+def prepare(repository: Repository, made: DataDir, settings: Settings, choice: Choice,
+            progress: Callable[[str], None]) -> Prepared:
+    """Chooses and checks a snapshot, and reads its state into a directory that `made.made()` has just created.
+
+    The repository must have been unlocked with its passphrase. Raises RaftmftError or OSError.
     """
-    info, name, state = snapshot.info, f"snapshot {snapshot.id} in {location}", made.state.parent / "backup.db"
+    check = PackCheck(repository, progress_text(progress), quick=choice.quick)
+    snapshot = select_snapshot(repository, as_of_ms=choice.as_of_ms, snapshot_id=choice.snapshot_id,
+                               incomplete=choice.incomplete, first_good=check.first_good)
+    info, name, state = snapshot.info, f"snapshot {snapshot.id} in {repository}", made.state.parent / "backup.db"
     if info.level > levels.CURRENT.newest:
         raise ProgramTooOld(levels.too_old(info.level, levels.CURRENT.newest))
+
+    def refuse(problem: str, *, may_accept: bool = False) -> NoReturn:
+        instead = "; to restore it without what it lacks, give --incomplete" * may_accept
+        raise NoSnapshot(f"{problem}; {previous_good(repository, snapshot.id, check.first_good)}{instead}") from None
+
+    is_damaged = bool(check.damaged([snapshot]))
+    missing = max(snapshot.missing, check.lost_blobs() - snapshot.lost, int(is_damaged))
+    if is_damaged and not choice.incomplete:
+        cause = check.cause()
+        if check.is_intact(snapshot.state_list):
+            refuse(f"snapshot {snapshot.id} lacks {counted(missing, 'chunk')}, because {cause}", may_accept=True)
+        refuse(f"the state of snapshot {snapshot.id} cannot be read: {cause}")
     progress("reading the state")
     try:
         load_state(repository, snapshot, state)
-    except BlobUnavailable as error:
-        raise CorruptFile(f"the state of snapshot {snapshot.id} cannot be read: {error}, or choose another with "
-                          "--snapshot or --as-of") from None
+    except (BlobUnavailable, ObjectUnreadable) as error:
+        refuse(f"the state of snapshot {snapshot.id} cannot be read: {str(error).partition(';')[0]}")
     progress("verifying the state and the audit log")
     backup, content_bytes, absent_packs = _verified(repository, snapshot, name, state, made, settings)
-    if backup.audit_missing and not incomplete and not absent_packs <= lost_ids(repository, snapshot):
-        raise ConfigError(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}; choose another snapshot, "
-                          "or restore without them with --incomplete")
-    old_key = cluster_key_of(repository, snapshot)
+    unexpected = len(absent_packs and absent_packs - lost_ids(repository, snapshot))
+    if unexpected and not choice.incomplete:
+        refuse(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}", may_accept=True)
+    return Prepared(snapshot, max(missing, unexpected), state, backup, content_bytes,
+                    report.of_snapshot(repository, snapshot, state, settings, progress, choice.compare_with))
+
+
+def restore(repository: Repository, location: Location, prepared: Prepared, made: DataDir, settings: Settings, *,
+            on_demand: bool, apply_revocations: bool) -> Backup:
+    """Makes the prepared directory the first member of a new cluster. For `on_demand`, see RestoreBegin.
+
+    Raises RaftmftError or OSError.
+    """
+    snapshot, state, backup, differences = prepared.snapshot, prepared.state, prepared.backup, prepared.differences
+    info, old_key = snapshot.info, cluster_key_of(repository, snapshot)
 
     def begin(refound: Refound, cluster_key: bytes) -> None:
         sealed = sealed_with(cluster_key, refound.sealed_vault, sealed_source.NAME,
                              sealed_source.encode(location, repository.keys.for_cluster()))
         SnapshotFolder(str(made.snapshots)).make(str(state), info.index, info.term,
                                                  Configuration((refound.member.id,)).encode())
-        source = RestoreBegin(str(location), snapshot.id, info.index, content_bytes, sealed, on_demand=on_demand)
+        source = RestoreBegin(str(location), snapshot.id, info.index, prepared.content_bytes, sealed,
+                              on_demand=on_demand)
+        origin = RestoreOrigin(info.cluster_id, info.index, differences.remembered(apply_revocations))
         begin_journal(made, info.index, info.term, refound,
                       ClusterPause(str(location), snapshot.id, info.time_ms, info.index),
-                      [source, RestoreOrigin(info.cluster_id, info.index)])
+                      [source, origin, *differences.commands(apply_revocations)])
 
-    progress("creating the cluster")
     try:
         restored = found_cluster(backup, made, settings, (old_key, unseal(old_key, HOST_KEY, backup.sealed_host_key)),
                                  begin)
     except SealBroken:
-        raise CorruptFile(f"the cluster key in {name} does not decrypt its secrets; choose another snapshot") from None
+        raise CorruptFile(f"the cluster key in snapshot {snapshot.id} does not decrypt its secrets; choose another "
+                          "snapshot") from None
     discard(str(state))
     return replace(restored, time_ms=info.time_ms)
 
@@ -91,7 +135,7 @@ def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path
         raise failure(error, f"the database in {name}", CorruptFile, "use another backup") from None
 
     def skip_lost(_: bytes, error: RaftmftError) -> None:
-        if not isinstance(error, BlobUnavailable):
+        if not isinstance(error, BlobUnavailable | ObjectUnreadable):
             raise error
 
     with closing(SegmentStore(made.chunks, "restored", settings.segment_bytes)) as store:

@@ -36,7 +36,10 @@ INDEXED_BYTES = 65 << 20
 
 @dataclass(frozen=True)
 class Backup:
-    """A target with two snapshots, of a cluster that is gone. Only the later one has the file "later"."""
+    """A target with two snapshots, of a cluster that is gone. Only the later one has the file "later".
+
+    The user "former" was removed between them.
+    """
 
     folder: Path
     passphrase: Path
@@ -66,10 +69,12 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backup]:
         hosts.start(old)
         hosts.wait_ready(old)
         add_user(hosts, old, "ann")
+        Client(str(old.data_dir), None).call("POST", "/api/v1/users", {"name": "former"})
         asyncio.run(fill(old))
         hosts.json(old, "backup", "target", "add", "nas", str(folder), "--passphrase-file", str(passphrase))
         hosts.json(old, "backup", "run", "nas")
         (first,) = (path.name for path in (folder / "snapshots").iterdir())
+        Client(str(old.data_dir), None).call("DELETE", "/api/v1/users/former")
         put(old, "later", b"only in the second snapshot")
         hosts.json(old, "backup", "run", "nas")
         key = host_key(sftp_port(old))
@@ -128,6 +133,8 @@ def test_a_refused_restore_says_why_and_leaves_nothing(hosts: Hosts, backup: Bac
     assert "either --as-of or --snapshot" in refused(
         run_restore(hosts, backup, copied, "--as-of", "1h", "--snapshot", backup.first), 2)
     assert "not needed with --from" in refused(run_restore(hosts, backup, copied, "--new-host-key"), 2)
+    dry_run = run_restore(hosts, backup, copied, "--snapshot", backup.first, "--dry-run", "-o", "json").stdout
+    assert [(one["name"], one["applied"]) for one in json.loads(dry_run)["revocations"]] == [("former", False)]
     shutil.rmtree(copied / "packs")
     assert "the state of snapshot" in refused(run_restore(hosts, backup, copied))
     assert not (tmp_path / "a").exists()
@@ -140,12 +147,13 @@ def test_a_refused_restore_says_why_and_leaves_nothing(hosts: Hosts, backup: Bac
 def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(hosts: Hosts, backup: Backup,
                                                                            copied: Path) -> None:
     before = snapshot(copied)
-    a = hosts._made("a", run_restore(hosts, backup, copied, "--snapshot", backup.first))
+    a = hosts._made("a", run_restore(hosts, backup, copied, "--snapshot", backup.first, "--apply-revocations"))
     away = copied.rename(copied.with_name("away"))
     copied.mkdir()
     hosts.start(a)
     assert run(hosts, a, "status", "--wait", "ready").returncode == 0
     assert host_key(sftp_port(a)) == backup.host_key
+    assert Client(str(a.data_dir), None).get("/api/v1/users/former")["enabled"] is False
     assert str(copied) in wait_for("the error", lambda: status(a)["restore"]["error"])
     shown = run(hosts, a, "status")
     assert shown.returncode == 3 and f"restoring content from {copied}: 0 % of" in shown.stdout.decode()

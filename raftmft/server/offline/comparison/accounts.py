@@ -1,0 +1,239 @@
+"""Finds the access that users and groups have lost between a restored state and a newer one.
+
+The newer state may be an attacker's. The commands therefore only take access away: they copy no credential from it, and
+lift no restriction. They also delete no files, so a removed user is disabled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raftmft.core.command import WEB_ACCESS, Command
+from raftmft.core.commands import ApiKeyRevoke, Arrange, ConfigSet, UserKeyAdd, UserKeyRemove
+from raftmft.core.identity.access.fields import (
+    CERTIFICATE_REQUIRED,
+    CERTIFICATES,
+    GRANT,
+    GROUP,
+    OPTION,
+    USER,
+    Change,
+    Fields,
+    encode,
+    grant_text,
+    told,
+)
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line, with_limits
+from raftmft.core.options import PROTOCOLS_KEY
+from raftmft.core.protocols import PROTOCOLS, is_allowed
+from raftmft.server.offline.comparison.grants import Grants, corrections, narrowed, replaced
+from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, SavedState, allowed_protocols
+
+_RESTRICTIONS = ("networks", "hours", "names")
+"""These restrict access if they are set, but two values cannot be merged."""
+_FLAGS = ("read_only", "must_change_password", CERTIFICATE_REQUIRED)
+
+
+def arranged(verb: str, kind: str, name: str, fields: Fields) -> Command:
+    """Returns the command for one change."""
+    return Arrange(encode([Change(verb, kind, name, fields)]), ACTOR)
+
+
+class _Holder:
+    """A user or group in both states. `result` has its fields after the revocations that have been found so far."""
+
+    def __init__(self, kind: str, name: str, old: Fields, new: Fields) -> None:
+        self.kind, self.name, self.old, self.new = kind, name, old, new
+        self.result = dict(old)
+
+    def revocation(self, change: str, action: str, *commands: Command) -> Revocation:
+        return Revocation(self.kind, self.name, change, action, commands)
+
+    def set(self, change: str, action: str, **fields: object) -> Revocation:
+        self.result |= fields
+        return self.revocation(change, action, arranged("set", self.kind, self.name, fields))
+
+    def disable(self, change: str, advice: str = "") -> Iterator[Revocation]:
+        if self.result["enabled"]:
+            yield self.set(change, f"disable the user{advice}", enabled=False)
+
+    def limit(self, field: str, value: object) -> Revocation:
+        return self.set(f"{field} changed to {told(field, self.new[field])}", f"set it to {told(field, value)}",
+                        **{field: value})
+
+    def limits(self) -> Iterator[Revocation]:
+        old, new = self.old, self.new
+        for field in (*_FLAGS, *_RESTRICTIONS):
+            if new.get(field) and not old[field]:
+                yield self.limit(field, new[field])
+            elif new.get(field) and new[field] != old[field]:
+                yield self.revocation(f"{field} changed from {old[field]} to {new[field]}", "set it if that is right")
+        for field in ("links", "managers"):
+            had, has = (_items(fields.get(field, "")) for fields in (old, new))
+            if (left := [item for item in had if item in has]) != had:
+                yield self.limit(field, left if field == "managers" else ",".join(left))
+
+    def grants(self) -> Iterator[Revocation]:
+        for grant, left in narrowed(self.old["grants"], self.new["grants"]):
+            self.result["grants"] = replaced(self.result["grants"], grant, left)
+            if left is None:
+                yield self.revocation(f"grant {grant_text(grant)} withdrawn", "revoke it", arranged(
+                    "revoke", self.kind, self.name, {key: grant[key] for key in GRANT[:3]}))
+            else:
+                yield self.revocation(f"grant {grant_text(grant)} reduced", f"leave {left['rights']}",
+                                      arranged("grant", self.kind, self.name, left))
+
+
+class AccountComparison:
+    """Compares the users and groups of the restored state `old` with those of `new`."""
+
+    def __init__(self, old: SavedState, new: SavedState, now_ms: int) -> None:
+        self._old, self._new, self._now_ms = old, new, now_ms
+        self._groups = {name: _Holder(GROUP, name, fields, new.groups.get(name, fields))
+                        for name, fields in old.groups.items()}
+        self._default_protocols: tuple[str, ...] = old.options.get(PROTOCOLS_KEY)
+        self._seeds = [state.by_key("SELECT name, sealed FROM totp JOIN users USING (uid) WHERE sealed <> x''")
+                       for state in (old, new)]
+        self._identities = [state.by_key("SELECT name, issuer || ' ' || subject FROM user_subjects JOIN users "
+                                         "USING (uid)", level=WEB_ACCESS) for state in (old, new)]
+
+    def revocations(self) -> Iterator[Revocation]:
+        """Yields the revocations. Call it only once."""
+        old, new = self._old, self._new
+        if left := _fewer_protocols(self._default_protocols, new.options.get(PROTOCOLS_KEY)):
+            self._default_protocols = left
+            yield Revocation(OPTION, PROTOCOLS_KEY, "protocols withdrawn", f"set it to {','.join(left)}",
+                             (ConfigSet(PROTOCOLS_KEY, ",".join(left), ACTOR),))
+        for group in self._groups.values():
+            yield from group.limits()
+            yield from group.grants()
+            if left := _fewer_protocols(*(tuple(_items(fields["protocols"])) for fields in (group.old, group.new))):
+                yield group.limit("protocols", ",".join(left))
+        for name, fields in old.users.items():
+            user = _Holder(USER, name, fields, new.users.get(name, {}))
+            if new.origins.get(name) != old.origins[name]:
+                yield from user.disable("removed", ", and keep the files")
+                continue
+            yield from self._account(user)
+            yield from self._keys(user)
+            yield from user.limits()
+            yield from user.grants()
+            yield from self._memberships(user)
+            yield from self._remaining_access(user)
+
+    def newer_credentials(self) -> list[str]:
+        """Returns the users who have got a password, key or second factor that the restored state lacks."""
+        def differs(name: str, old: Fields, new: Fields) -> bool:
+            return bool(new["password_hash"] not in ("", old["password_hash"]) or set(new["keys"]) - set(old["keys"])
+                        or self._seeds[0].get(name) != self._seeds[1].get(name)
+                        or _api_keys(self._new, name).keys() - _api_keys(self._old, name).keys())
+
+        return [name for name, fields in self._old.users.items()
+                if self._new.origins.get(name) == self._old.origins[name]
+                and differs(name, fields, self._new.users[name])]
+
+    def _account(self, user: _Holder) -> Iterator[Revocation]:
+        old, new = user.old, user.new
+        if not new["enabled"]:
+            yield from user.disable("disabled")
+        if new["directory"] != old["directory"]:
+            yield from user.disable("LDAP directory changed")
+        old_seed, new_seed = (seeds.get(user.name) for seeds in self._seeds)
+        if new_seed and new_seed != old_seed:
+            yield from user.disable("second factor changed" if old_seed else "second factor added",
+                                    " until you enroll and enable it again")
+        old_identity, new_identity = (identities.get(user.name) for identities in self._identities)
+        if old_identity and new_identity != old_identity:
+            yield from user.disable("single sign-on identity unbound", " until you unbind and enable it again")
+        if new["expires"] and (not old["expires"] or new["expires"] < old["expires"]):
+            yield user.limit("expires", new["expires"])
+        if old["password_hash"] and new["password_hash"] != old["password_hash"]:
+            yield user.set("password changed" if new["password_hash"] else "password removed",
+                           "remove the old password", password_hash="")
+        had, has = _items(old[CERTIFICATES]), _items(new[CERTIFICATES])
+        if has and (not had or set(had) - set(has)):
+            left = ",".join(one for one in had if one in has)
+            yield user.limit(CERTIFICATES, left) if left else user.revocation(
+                f"{CERTIFICATES} changed to {new[CERTIFICATES]}", "set it if that is right")
+
+    def _keys(self, user: _Holder) -> Iterator[Revocation]:
+        name = user.name
+        if user.old["keys"] != user.new["keys"]:
+            kept = {fingerprint: limits for _, fingerprint, limits in map(parse_key_line, user.new["keys"])}
+            for line, fingerprint, old in map(parse_key_line, user.old["keys"]):
+                remove = UserKeyRemove(name, fingerprint, ACTOR)
+                if (new := kept.get(fingerprint)) is None:
+                    yield user.revocation(f"SSH key {fingerprint} removed", "remove it", remove)
+                    continue
+                sources = old.sources or new.sources
+                expires_ms = min(filter(None, (old.expires_ms, new.expires_ms)), default=0)
+                if (sources, expires_ms) != (old.sources, old.expires_ms):
+                    if 0 < expires_ms <= self._now_ms:
+                        yield user.revocation(f"SSH key {fingerprint} expired", "remove it", remove)
+                        continue
+                    limited = with_limits(line, ",".join(sources) or None, expires_ms or None)
+                    yield user.revocation(f"SSH key {fingerprint} restricted", "restrict it", remove,
+                                          UserKeyAdd(name, limited, ACTOR))
+                if new.sources and new.sources != sources:
+                    yield user.revocation(f"SSH key {fingerprint} restricted to {','.join(new.sources)}",
+                                          "restrict it if that is right")
+        remaining = _api_keys(self._new, name)
+        for (key_id, secret_hash), label in _api_keys(self._old, name).items():
+            if (key_id, secret_hash) not in remaining:
+                yield user.revocation(f"API key {key_id} ({label}) revoked", "revoke it",
+                                      ApiKeyRevoke(name, key_id, ACTOR))
+
+    def _memberships(self, user: _Holder) -> Iterator[Revocation]:
+        """A user who leaves a group keeps its restrictions. A group that only restricts is not left."""
+        for name in user.old["groups"]:
+            if name in user.new["groups"]:
+                continue
+            group, others = self._groups[name].old, [one for one in user.result["groups"] if one != name]
+            restrictions = {field: group[field] for field in (*_RESTRICTIONS, CERTIFICATE_REQUIRED) if group[field]}
+            if restrictions and not (group["grants"] or group["links"]):
+                continue
+            kept = {field: value for field, value in restrictions.items() if value not in (
+                user.result[field], *(self._groups[one].result[field] for one in others if one in user.new["groups"]))}
+            change = f"no longer in the group {name}"
+            if any(user.result[field] for field in kept):
+                yield from user.disable(change, ", because leaving the group would lift its restrictions")
+                continue
+            user.result |= kept | {"groups": others}
+            yield user.revocation(change, "leave it" + f", but keep its {', '.join(kept)}" * bool(kept),
+                                  arranged("set", USER, user.name, kept | {"groups": others}))
+
+    def _remaining_access(self, user: _Holder) -> Iterator[Revocation]:
+        """Checks the combined effect of the user's settings and those of the groups."""
+        name, groups = user.name, {name: self._groups[name].result for name in user.result["groups"]}
+        protocols = allowed_protocols([user.result, *groups.values()], self._default_protocols)
+        limit = set(self._old.protocols_of(name)) & set(self._new.protocols_of(name))
+        if (left := [protocol for protocol in protocols if protocol in limit]) != protocols:
+            change = f"may not use {', '.join(protocol for protocol in protocols if protocol not in limit)}"
+            if left:
+                yield user.set(change, f"allow only {','.join(left)}", protocols=",".join(left))
+            else:
+                yield from user.disable(change)
+        old, new = (Grants(fields["grants"], {group: state.groups[group]["grants"] for group in fields["groups"]})
+                    for state, fields in ((self._old, user.old), (self._new, user.new)))
+        if old != new:
+            result = Grants(user.result["grants"], {group: fields["grants"] for group, fields in groups.items()})
+            for grant in corrections(name, old, new, result):
+                yield user.revocation(f"access to the folder {grant['folder']} restricted",
+                                      f"add the grant {grant_text(grant)}", arranged("grant", USER, name, grant))
+
+
+def _items(value: str | list[str]) -> list[str]:
+    return value if isinstance(value, list) else [item.strip() for item in value.split(",") if item]
+
+
+def _fewer_protocols(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the protocols that both lists allow, or () if those are all that `old` allows."""
+    had = [protocol for protocol in PROTOCOLS if is_allowed(protocol, [old])]
+    left = [protocol for protocol in had if is_allowed(protocol, [new])]
+    return () if left == had else tuple(left)
+
+
+def _api_keys(state: SavedState, user: str) -> dict[tuple[int, str], str]:
+    rows = state.rows("SELECT id, secret_hash, k.name FROM api_keys k JOIN users u USING (uid) WHERE u.name = ? "
+                      "ORDER BY id", user, level=WEB_ACCESS)
+    return {(key_id, secret_hash): name for key_id, secret_hash, name in rows}

@@ -1,0 +1,152 @@
+"""Finds the revocations that do not belong to one user: administrators, tokens, trusted authorities, links and bans.
+
+The rules of accounts.py apply. An administrator is only disabled, which can be undone, because a keeper is bound to the
+password (core/retention/keepers.py).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+from raftmft.core import commands as c
+from raftmft.core.command import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
+from raftmft.core.identity import brute_force
+from raftmft.core.identity.access.fields import DIRECTORY, OPTION
+from raftmft.core.options import FTP_CAS_KEY
+from raftmft.core.retention.keepers import TOKEN
+from raftmft.server.offline.comparison.accounts import arranged
+from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, SavedState
+from raftmft.text import certificate_lists
+
+_LOWER_ROLES = {"admin": ("operator", "viewer", "manager"), "operator": ("viewer", "manager")}
+"""Neither of the roles viewer and manager includes the other."""
+
+
+def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+    """Yields what `new` has withdrawn from the restored state `old`. Anything that has expired anyway is omitted."""
+    yield from _admins(old, new, now_ms)
+    yield from _tokens(old, new)
+    yield from _sign_ins(old, new, now_ms)
+    yield from _providers(old, new)
+    yield from _certificate_authorities(old, new)
+    yield from _links(old, new, now_ms)
+    yield from _bans(old, new, now_ms)
+
+
+def _keepers(state: SavedState) -> set[str]:
+    """Returns the keepers, if anything is protected."""
+    return {name for name, in state.rows("SELECT name FROM keepers WHERE EXISTS (SELECT 1 FROM policies WHERE holds OR "
+                                         "write_once_s)", level=AUTOMATION)}
+
+
+def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+    columns = "name, role, enabled, subject, password_hash, invitation"
+    later = {row[0]: row[1:] for row in new.rows(f"SELECT {columns} FROM admins", level=ADMIN_PANEL)}
+    keepers = _keepers(old)
+    for name, role, _, subject, password_hash, invitation, invited_until_ms in old.rows(
+            f"SELECT {columns}, invited_until_ms FROM admins WHERE enabled ORDER BY name", level=ADMIN_PANEL):
+        new_role, is_enabled, new_subject, new_hash, new_invitation = later.get(name, (role, False, None, "", None))
+        disable, change = c.AdminSet(name, enabled=False, actor=ACTOR), ""
+        if new_subject != subject:
+            change = "removed"
+        elif not is_enabled:
+            change = "disabled"
+        elif password_hash and new_hash != password_hash:
+            change = "password and second factor reset"
+        elif new_role in _LOWER_ROLES.get(role, ()):
+            yield Revocation("admin", name, f"role lowered to {new_role}", "lower it",
+                             (c.AdminSet(name, new_role, actor=ACTOR),))
+        elif new_role != role and role not in _LOWER_ROLES.get(new_role, ()):
+            change = f"role changed to {new_role}"
+        if change:
+            yield Revocation("admin", name, change, "disable the account" + ", which is a keeper" * (name in keepers),
+                             (disable,))
+        elif invitation and invitation != new_invitation and invited_until_ms > now_ms:
+            yield Revocation("admin", name, "invitation used or replaced", "cancel it",
+                             (disable, c.AdminSet(name, enabled=True, actor=ACTOR)))
+
+
+def _tokens(old: SavedState, new: SavedState) -> Iterator[Revocation]:
+    query = "SELECT token_hash, name FROM admin_tokens ORDER BY name"
+    later, keepers = new.by_key(query), _keepers(old)
+    for name in (name for token_hash, name in old.rows(query) if token_hash not in later):
+        if TOKEN + name in keepers:  # Without it, there may never be two keepers again who can release a hold.
+            yield Revocation("admin token", name, "revoked", "it is a keeper, so name other keepers, then revoke it")
+        else:
+            yield Revocation("admin token", name, "revoked", "revoke it", (c.AdminTokenRemove(name, ACTOR),))
+
+
+def _sign_ins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+    for kind, level, tables, end, sign_out in (
+            ("admin", ADMIN_PANEL, "sign_ins", "until_ms", c.AdminSignOut),
+            ("user", WEB_ACCESS, "user_sign_ins JOIN users USING (uid)", "idle_until_ms", c.UserSignOut)):
+        query = f"SELECT ticket, name FROM {tables}"
+        later = new.by_key(query, level=level)
+        for ticket, name in old.rows(f"{query} WHERE {end} > ? ORDER BY name", now_ms, level=level):
+            if ticket not in later:
+                yield Revocation(kind, name, "signed out of a browser", "end the sign-in", (sign_out(ticket),))
+
+
+def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
+    columns = "issuer, client_id, sealed_secret, scope, claim"
+    query = f"SELECT {columns}, grants FROM provider"
+    later = {(row[0], row[4]): json.loads(row[5]) for row in new.rows(query, level=ADMIN_PANEL)}
+    for issuer, client_id, secret, scope, claim, text in old.rows(query, level=ADMIN_PANEL):
+        had = json.loads(text)
+        left = tuple((value, role) for value, role in had if any(
+            other == value and (new_role == role or role in _LOWER_ROLES.get(new_role, ()))
+            for other, new_role in later.get((issuer, claim), ())))
+        if (issuer, claim) not in later:
+            yield Revocation("admin provider", issuer, "removed or replaced", "remove it",
+                             (c.ProviderSet(actor=ACTOR),))
+        elif len(left) < len(had):
+            lost = ", ".join(f"{value}={role}" for value, role in had if (value, role) not in left)
+            yield Revocation("admin provider", issuer, f"{lost} withdrawn", "withdraw it",
+                             (c.ProviderSet(issuer, client_id, secret, scope, claim, left, ACTOR),))
+    query = "SELECT issuer, claim FROM user_provider"
+    for issuer, _ in set(old.rows(query, level=WEB_ACCESS)) - set(new.rows(query, level=WEB_ACCESS)):
+        yield Revocation("user provider", issuer, "removed or replaced", "remove it", (c.UserProviderSet(actor=ACTOR),))
+    for name in old.catalog.names(DIRECTORY):
+        had, has = (state.catalog.terms(DIRECTORY, name) for state in (old, new))
+        if not new.catalog.has(DIRECTORY, name):
+            yield Revocation("LDAP directory", name, "removed", "remove it", (arranged("remove", DIRECTORY, name, {}),))
+        elif changed := sorted(key for key in had.keys() | has.keys() if had.get(key) != has.get(key)):
+            yield Revocation("LDAP directory", name, f"{', '.join(changed)} changed", "review its settings")
+
+
+def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revocation]:
+    query = "SELECT fingerprint, name FROM user_cas ORDER BY name"
+    trusted, later = old.by_key(query), new.by_key(query)
+    for fingerprint, name in trusted.items():
+        if fingerprint not in later:
+            yield Revocation("user CA", name, "removed", "remove it", (c.UserCaRemove(name, ACTOR),))
+    query = "SELECT authority, what FROM revoked_proofs"
+    for fingerprint, what in sorted(set(new.rows(query)) - set(old.rows(query))):
+        if fingerprint in trusted and fingerprint in later:
+            yield Revocation("user CA", trusted[fingerprint], f"certificates with {what} revoked", "revoke them",
+                             (c.UserCaRevoke(trusted[fingerprint], what, actor=ACTOR),))
+    had, has = old.options.get(FTP_CAS_KEY), new.options.get(FTP_CAS_KEY)
+    if removed := [certificate_lists.fingerprint_of(one) for one in had if one not in has]:
+        left = certificate_lists.render(tuple(one for one in had if one in has))
+        yield Revocation(OPTION, FTP_CAS_KEY, f"{', '.join(removed)} removed", "stop trusting it",
+                         (c.ConfigSet(FTP_CAS_KEY, left, ACTOR),))
+
+
+def _links(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+    is_usable = "(max_downloads = 0 OR downloads < max_downloads)"
+    later = new.by_key(f"SELECT token_hash, {is_usable} FROM share_links", level=WEB_ACCESS)
+    for link, token_hash, owner in old.rows(
+            f"SELECT id, token_hash, name FROM share_links JOIN users USING (uid) WHERE {is_usable} AND expires_ms > ? "
+            "ORDER BY id", now_ms, level=WEB_ACCESS):
+        if not later.get(token_hash):
+            yield Revocation("link", f"{link} of {owner}", "used up" if token_hash in later else "revoked", "revoke it",
+                             (c.ShareLinkRevoke(link, actor=ACTOR),))
+
+
+def _bans(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+    earlier = old.by_key("SELECT network, until_ms FROM bans")
+    for network, until_ms, reason in new.rows("SELECT network, until_ms, reason FROM bans WHERE actor <> ? AND "
+                                              "(until_ms = 0 OR until_ms > ?) ORDER BY 1", brute_force.ACTOR, now_ms):
+        if network not in earlier or (earlier[network] and not 0 < until_ms <= earlier[network]):
+            yield Revocation("network", network, "banned", "ban it", (c.BanAdd(network, until_ms, reason, ACTOR),))

@@ -1,0 +1,173 @@
+"""Collects the differences between a restored state and the lost cluster, as far as the backup shows them."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from raftmft.core import levels
+from raftmft.core.commands import AdminDid, Command
+from raftmft.core.machine.state_machine import discard, open_reader
+from raftmft.core.state import Refuse
+from raftmft.errors import ConfigError, ProgramTooOld, RaftmftError
+from raftmft.node.config.impact import some_of
+from raftmft.node.host.settings import Settings
+from raftmft.repository.history import continues, history_of
+from raftmft.repository.repository import Repository
+from raftmft.repository.snapshots import (
+    Snapshot,
+    load_state,
+    matching_id,
+    rank_of,
+    read_snapshot,
+    read_snapshots,
+    snapshot_ids,
+    time_of,
+)
+from raftmft.server.offline.comparison import authorities, reach
+from raftmft.server.offline.comparison.accounts import AccountComparison
+from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, SavedState
+from raftmft.text.display import clipped, counted
+
+MAX_TRIED_STATES = 20
+MAX_REMEMBERED = 20
+"""The number of revocations that the preview of `raftmft resume` lists."""
+_UNUSABLE = (RaftmftError, Refuse, sqlite3.DatabaseError, ValueError, LookupError, TypeError, AttributeError)
+"""A newer state is not verified, and may contain anything."""
+
+
+@dataclass(slots=True)
+class Differences:
+    """How a restored cluster differs from the lost one. `clients` and `logins` are sentences.
+
+    `newer` counts the snapshots after the restored one. `compared` is the one that `revocations` come from, or "".
+    """
+
+    clients: list[str] = field(default_factory=list)
+    logins: list[str] = field(default_factory=list)
+    newer: int = 0
+    compared: str = ""
+    revocations: list[Revocation] = field(default_factory=list)
+
+    @property
+    def applicable(self) -> int:
+        """The number of revocations that need no manual step."""
+        return sum(bool(revocation.commands) for revocation in self.revocations)
+
+    def commands(self, apply: bool) -> list[Command]:
+        """Returns the commands that audit the administrator's decision, and carry it out."""
+        if not self.revocations:
+            return []
+        share = f"{self.applicable * apply} of {counted(len(self.revocations), 'revocation')}"
+        record = AdminDid(f"restore applies {share} from snapshot {self.compared}", ACTOR)
+        return [record, *(command for revocation in self.revocations if apply for command in revocation.commands)]
+
+    def remembered(self, apply: bool) -> tuple[str, ...]:
+        """Returns the sentences for the preview of `raftmft resume`."""
+        left = [f"Not revoked: {one}." for one in self.revocations if not (apply and one.commands)]
+        if len(left) > MAX_REMEMBERED:
+            left[MAX_REMEMBERED:] = [f"Not revoked: {len(left) - MAX_REMEMBERED} more."]
+        return (*self.clients, *self.logins, *left)
+
+
+def of_file(state: Path, settings: Settings, *, has_new_host_key: bool) -> Differences:
+    """Describes the restore of a backup file whose state is unpacked at `state`."""
+    with _opened(state) as restored:
+        clients = reach.differences(restored, restored, {}, settings, has_new_host_key=has_new_host_key)
+        return Differences(list(clients), [_unknown_changes("this backup")])
+
+
+def of_snapshot(repository: Repository, snapshot: Snapshot, state: Path, settings: Settings,
+                progress: Callable[[str], None], compare_with: str | None = None) -> Differences:
+    """Describes the restore of a snapshot whose state is at `state`.
+
+    It is compared with the snapshot `compare_with`, or else with the newest readable one that continues it. Raises
+    RaftmftError or OSError.
+    """
+    ids = snapshot_ids(repository)
+    later = [name for name in ids if time_of(name) >= time_of(snapshot.id) and name != snapshot.id]
+    found = [one for one in read_snapshots(repository, later) if rank_of(*one) > rank_of(snapshot.id, snapshot)]
+    found.sort(key=lambda one: rank_of(*one), reverse=True)
+    if compare_with is not None:
+        named = read_snapshot(repository, matching_id(repository, ids, compare_with))
+        candidates: list[tuple[str, Snapshot | RaftmftError]] = [(named.id, named)]
+    else:
+        candidates = [(name, one) for name, one in found if not isinstance(one, Snapshot) or continues(one, snapshot)]
+    result, history, unreadable = None, history_of(snapshot), []
+    with _opened(state) as restored:
+        for name, newer in candidates[:MAX_TRIED_STATES]:
+            progress(f"comparing with snapshot {name}")
+            try:
+                if not isinstance(newer, Snapshot):
+                    raise newer
+                result, history = _compared(repository, newer, restored, state, settings), history_of(newer)
+                break
+            except _UNUSABLE as error:
+                repository.check_identity()
+                unreadable.append(f"{name} ({clipped(str(error).partition(';')[0])})")
+        if result is None and compare_with is not None:
+            raise ConfigError(f"snapshot {unreadable[0]} cannot be read; give --revocations-from another one")
+        if result is None:
+            result = Differences(list(reach.differences(restored, restored, snapshot.host, settings)))
+    result.newer = len(found)
+    if unreadable:
+        others = f" and {counted(len(unreadable) - 1, 'other')}" * (len(unreadable) > 1)
+        instead = f"{result.compared} was compared instead" if result.compared else "no revocations are known"
+        result.logins.append(f"The newer snapshot {unreadable[0]}{others} cannot be read, so {instead}.")
+    unrelated = [name for name, one in found if isinstance(one, Snapshot) and history.divergence(one)]
+    if unrelated and compare_with is None:
+        result.logins.append(f"{counted(len(unrelated), 'newer snapshot')} of another history may show further "
+                             f"revocations. To compare the newest, restore with --revocations-from {unrelated[0]}.")
+    result.logins.append(_unknown_changes(f"snapshot {result.compared or snapshot.id}"))
+    return result
+
+
+def _compared(repository: Repository, newer: Snapshot, restored: SavedState, state: Path,
+              settings: Settings) -> Differences:
+    if newer.info.level > levels.CURRENT.newest:
+        raise ProgramTooOld(levels.too_old(newer.info.level, levels.CURRENT.newest))
+    copy = state.with_name("newer.db")
+    now_ms = max(time.time_ns() // 1_000_000, restored.state.now_ms)
+    try:
+        shutil.copyfile(state, copy)  # Only the blocks that differ are then downloaded.
+        load_state(repository, newer, copy)
+        with _opened(copy) as lost:
+            accounts = AccountComparison(restored, lost, now_ms)
+            revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms)]
+            return Differences(list(reach.differences(restored, lost, newer.host, settings)),
+                               list(_locked_out(restored, lost, accounts)), 0, newer.id, revocations)
+    finally:
+        discard(str(copy))
+
+
+def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountComparison) -> Iterator[str]:
+    def admins(state: SavedState) -> set[str]:
+        return {*state.by_key("SELECT name, 1 FROM admins", level=levels.ADMIN_PANEL),
+                *state.by_key("SELECT 'token:' || name, 1 FROM admin_tokens")}
+
+    def users(state: SavedState) -> set[str]:
+        return {name for name, fields in state.users.items() if fields["enabled"]}
+
+    if names := users(lost) - users(restored):
+        yield f"Users who were added or enabled after this snapshot cannot log in: {some_of(names)}."
+    if names := admins(lost) - admins(restored):
+        yield f"Administrators and tokens that were added after this snapshot do not exist: {some_of(names)}."
+    if names := set(accounts.newer_credentials()):
+        yield f"The newer passwords, keys or second factors of these users do not work: {some_of(names)}."
+
+
+def _unknown_changes(what: str) -> str:
+    return (f"Changes after {what} are not known. Users who were removed or disabled since then can log in again, and "
+            "old passwords and revoked keys, tokens and links work again. Repeat those revocations before clients can "
+            "connect.")
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[SavedState]:
+    with closing(open_reader(str(path))) as reader:
+        yield SavedState(reader)

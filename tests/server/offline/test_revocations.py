@@ -1,0 +1,210 @@
+"""The revocations of a newer state take away what it has withdrawn, and never give or delete anything."""
+
+from __future__ import annotations
+
+import random
+from contextlib import closing
+from itertools import product
+
+import pytest
+
+from raftmft.core import commands as c
+from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.credentials.public_keys import parse_key
+from raftmft.core.levels import LEVELS
+from raftmft.server.offline.comparison import authorities
+from raftmft.server.offline.comparison.accounts import AccountComparison
+from raftmft.server.offline.comparison.saved_state import Revocation, SavedState
+from tests.support import tiers
+from tests.support.core.machine_world import HOUR_MS, World, key_line, path
+
+
+class Site(World):
+    def change(self, verb: str, kind: str, name: str, **fields: object) -> None:
+        self.ok(c.Arrange(encode([Change(verb, kind, name, fields)])))
+
+    def shown(self, name: str, kind: str = "user") -> dict:
+        return self.machine.catalog.show(kind, name)
+
+    def revocations(self, newer: World) -> list[Revocation]:
+        old, new = SavedState(self.machine._db), SavedState(newer.machine._db)
+        return [*AccountComparison(old, new, self.now_ms).revocations(),
+                *authorities.revocations(old, new, self.now_ms)]
+
+    def revoke(self, newer: World) -> list[str]:
+        """Applies the revocations, and returns the manual steps."""
+        found = self.revocations(newer)
+        for revocation in found:
+            for command in revocation.commands:
+                self.ok(command)
+        assert not [one for one in self.revocations(newer) if one.commands]
+        return [f"{one.kind} {one.name}" for one in found if not one.commands]
+
+
+@pytest.fixture
+def old() -> Site:
+    site = Site(":memory:")
+    site.rise()
+    return site
+
+
+def grant(rights: str = "all", below: str = "/", folder: str = "f", at: str = "/in") -> dict[str, str]:
+    return {"folder": folder, "at": at, "path": below, "rights": rights}
+
+
+def test_removed_users_are_disabled_and_keep_their_files(old: Site) -> None:
+    for name in ("removed", "replaced", "disabled", "expired", "unchanged"):
+        old.user(name)
+    old.put(old.login("removed"), "file")
+    new = old.copied(":memory:")
+    for name in ("removed", "replaced"):
+        new.ok(c.UserRemove(name))
+    new.user("replaced")
+    new.user("intruder")
+    new.ok(c.UserSet("disabled", enabled=False))
+    new.change("set", "user", "expired", expires="2020-01-01T00:00:00Z")
+    old.revoke(new)
+    assert [user.name for user in old.machine.users.list() if user.enabled] == ["expired", "unchanged"]
+    assert old.shown("expired")["expires"] == "2020-01-01T00:00:00Z" and old.shown("intruder") is None
+    assert old.machine.users.get("removed").files == 1
+
+
+def test_old_credentials_are_withdrawn_and_new_ones_are_not_imported(old: Site) -> None:
+    old.user("ann", password_hash="old", keys=tuple(key_line(number) for number in range(4)))
+    api_keys = [old.ok(c.ApiKeyAdd("ann", f"key {number}", str(number) * 64))["id"] for number in range(2)]
+    old.user("bob")
+    old.ok(c.UserTotp("bob", b"old seed"))
+    new = old.copied(":memory:")
+    new.change("set", "user", "ann", password_hash="new", keys=[
+        key_line(1), f'from="192.0.2.0/24" {key_line(2)}', f'expiry-time="20200101Z" {key_line(3)}', key_line(9)])
+    new.ok(c.ApiKeyRevoke("ann", api_keys[0]))
+    new.ok(c.ApiKeyAdd("ann", "key 0", "9" * 64))
+    new.ok(c.UserTotp("bob", b"new seed"))
+    assert AccountComparison(SavedState(old.machine._db), SavedState(new.machine._db), 0).newer_credentials() == [
+        "ann", "bob"]
+    old.revoke(new)
+    assert old.shown("ann")["enabled"] and old.shown("ann")["password_hash"] == ""
+    assert {key.fingerprint: key.sources for key in old.machine.users.keys("ann")} == {
+        parse_key(key_line(1))[1]: (), parse_key(key_line(2))[1]: ("192.0.2.0/24",)}
+    assert [key.id for key in old.machine.api_keys.of_user("ann")] == api_keys[1:]
+    assert not old.shown("bob")["enabled"] and old.machine.totp.get("bob").sealed == b"old seed"
+
+
+def test_restrictions_are_added_but_never_lifted(old: Site) -> None:
+    old.change("add", "folder", "f")
+    old.change("add", "group", "partners", networks="192.0.2.0/24", grants=[grant()], protocols="sftp,https")
+    old.change("add", "group", "office", networks="10.0.0.0/8")
+    old.change("add", "user", "ann", groups=["partners", "office"], links="share,request")
+    old.change("add", "user", "bob", groups=["partners"], networks="192.0.2.7")
+    old.change("add", "user", "eve", networks="192.0.2.7", protocols="all", read_only=True)
+    new = old.copied(":memory:")
+    new.change("set", "user", "ann", groups=[], links="request", protocols="all", read_only=True)
+    new.change("set", "user", "bob", groups=[])
+    new.change("set", "user", "eve", networks="0.0.0.0/0", protocols="https", read_only=False)
+    assert old.revoke(new) == ["user eve"]
+    ann, eve = old.shown("ann"), old.shown("eve")
+    assert (ann["groups"], ann["networks"], ann["links"], ann["read_only"]) == (
+        ["office"], "192.0.2.0/24", "request", True)
+    assert old.machine.profiles.protocols("ann") == ["sftp"]
+    assert not old.shown("bob")["enabled"]
+    assert (eve["networks"], eve["protocols"], eve["read_only"]) == ("192.0.2.7", "https", True)
+
+
+def test_a_withdrawn_grant_is_removed_and_others_stay(old: Site) -> None:
+    old.change("add", "folder", "f")
+    old.change("add", "user", "ann", grants=[grant(at="/a"), grant(at="/b"), grant("read-only", at="/c")])
+    new = old.copied(":memory:")
+    new.change("set", "user", "ann", grants=[grant("read-only", at="/b"), grant("none", "/secret", at="/b"),
+                                             grant(at="/c"), grant(at="/d")])
+    old.revoke(new)
+    assert old.shown("ann")["grants"] == [grant("read-only", at="/b"), grant("none", "/secret", at="/b"),
+                                          grant("read-only", at="/c")]
+
+
+def test_no_combination_of_grants_leaves_a_right_that_either_state_denies(old: Site) -> None:
+    places = list(product(("/in", "/in/a"), ("/", "/a", "/a/b")))
+
+    def shuffle(site: Site, rng: random.Random, share: float) -> None:
+        for kind, name in (("group", "g"), ("group", "h"), ("user", "ann")):
+            if rng.random() < share:
+                folder = rng.choice("ffe")
+                site.change("set", kind, name, grants=[
+                    grant(rng.choice(("all", "none", "read-only", "drop-box")), below, folder, at)
+                    for at, below in rng.sample(places, rng.randrange(4))])
+        site.change("set", "user", "ann", groups=[name for name in "gh" if rng.random() < 0.7])
+
+    def rights(site: Site) -> set[tuple]:
+        rules = {text: site.machine.profiles.of("ann").view.rule(path(text))
+                 for text in ("in", "in/a", "in/a/a", "in/a/b", "in/a/a/b")}
+        return {(text, rule.mount.folder, rule.mount.at, bit) for text, rule in rules.items() for bit in range(8)
+                if rule.mount.folder and rule.rights >> bit & 1}
+
+    for kind, name in (("folder", "e"), ("folder", "f"), ("group", "g"), ("group", "h"), ("user", "ann")):
+        old.change("add", kind, name)
+    new = old.copied(":memory:")
+    for seed in range(tiers.scaled(60, 3000)):
+        for site in (old, new):
+            shuffle(site, random.Random(seed), 1)
+        shuffle(new, random.Random(-seed - 1), 0.5)
+        allowed = rights(old) & rights(new)
+        for command in (command for one in old.revocations(new) for command in one.commands):
+            old.ok(command)
+        assert rights(old) <= allowed, seed
+
+
+def test_administrators_tokens_authorities_links_and_bans(old: Site) -> None:
+    for name in ("removed", "lowered", "raised", "reset", "invited"):
+        old.ok(c.AdminAdd(name, "operator"))
+    old.ok(c.AdminInvite("invited", "first", HOUR_MS))
+    old.machine._db.execute("UPDATE admins SET password_hash = 'hash' WHERE name = 'reset'")
+    for number, name in enumerate(("revoked", "kept")):
+        old.ok(c.AdminTokenAdd(name, "admin", str(number) * 64))
+        old.ok(c.UserCaAdd(name, key_line(number)))
+    old.ok(c.ProviderSet("https://idp", "id", b"old", "", "groups", (("a", "admin"), ("b", "viewer"))))
+    old.ok(c.UserProviderSet("https://idp", "id", b"old", "", "name"))
+    old.change("add", "user", "ann", links="share", protocols="all")
+    session = old.login()
+    old.put(session, "file")
+    links = [old.ok(c.ShareLinkCreate(session, "share", path("file"), token, old.now_ms + HOUR_MS))["id"]
+             for token in "ab"]
+    new = old.copied(":memory:")
+    for command in (c.AdminRemove("removed"), c.AdminSet("lowered", "viewer"), c.AdminSet("raised", "admin"),
+                    c.AdminInvite("reset", "second", HOUR_MS, resets=True), c.AdminInvite("invited", "third", HOUR_MS),
+                    c.AdminTokenRemove("revoked"), c.AdminTokenAdd("revoked", "admin", "9" * 64),
+                    c.UserCaRemove("revoked"), c.UserCaRevoke("kept", "serial 7"), c.ShareLinkRevoke(links[0]),
+                    c.ProviderSet("https://idp", "id", b"new", "", "groups", (("b", "viewer"), ("c", "admin"))),
+                    c.UserProviderSet("https://other", "id", b"new", "", "name"), c.BanAdd("198.51.100.0/24")):
+        new.ok(command)
+    old.revoke(new)
+    rows = SavedState(old.machine._db).rows
+    assert rows("SELECT name, role, enabled, password_hash, invitation FROM admins ORDER BY name") == [
+        ("invited", "operator", 1, "", None), ("lowered", "viewer", 1, "", None), ("raised", "operator", 1, "", None),
+        ("removed", "operator", 0, "", None), ("reset", "operator", 0, "hash", None)]
+    assert rows("SELECT name FROM admin_tokens") == rows("SELECT name FROM user_cas") == [("kept",)]
+    assert rows("SELECT what FROM revoked_proofs") == [("serial 7",)]
+    assert rows("SELECT sealed_secret, grants FROM provider") == [(b"old", '[["b", "viewer"]]')]
+    assert rows("SELECT * FROM user_provider") == [] and rows("SELECT id FROM share_links") == [(links[1],)]
+    assert rows("SELECT network FROM bans") == [("198.51.100.0/24",)]
+
+
+def test_the_token_of_a_keeper_is_left_to_the_administrator(old: Site) -> None:
+    for number, name in enumerate(("one", "two")):
+        old.ok(c.AdminTokenAdd(name, "admin", str(number) * 64))
+    old.ok(c.KeepersSet(("token:one", "token:two")))
+    old.user()
+    old.ok(c.HoldAdd("case", "/ann", "a court order"))
+    new = old.copied(":memory:")
+    new.ok(c.AdminTokenRemove("one"))
+    assert old.revoke(new) == ["admin token one"]
+
+
+@pytest.mark.parametrize("level", [1, 3, 4, 9, LEVELS[-2].number])
+def test_an_upgrade_between_the_states_is_no_revocation(level: int) -> None:
+    old = Site(":memory:")
+    if level > 1:
+        old.rise(level)
+    old.user(password_hash="hash", keys=(key_line(),))
+    with closing(old.machine._db):
+        new = old.copied(":memory:")
+        new.rise()
+        assert old.revocations(new) == [] == new.revocations(old)
