@@ -88,6 +88,8 @@ async def test_a_process_is_not_reused_after_a_file_or_its_death_or_with_other_c
 
     await polls(replace(sftp_partner.endpoint, password="another"))
     assert len(polls.forked) == 4, "the third process has other credentials"
+    await polls(replace(sftp_partner.endpoint, allows_legacy_algorithms=True))
+    assert len(polls.forked) == 5, "no process allows these algorithms"
     assert len(polls.interpreters) == 1
 
 
