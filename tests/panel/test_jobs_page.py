@@ -41,6 +41,16 @@ def test_a_job_is_tried_and_run_and_its_page_follows_the_run(page, ann, cluster,
     expect(row(page, MARKUP)).to_have_count(0)
     assert "Its next run is at" in do(page, "Edit: statements", {"Schedule": "0 6 1 1 *"})
     picture(page, "job")
+    do(page, "Edit: statements", {"Marker file": "READY"})
+    cluster.run("job", "run", "statements")
+    sftp_partner.remove(f"out/{MARKUP}")
+    assert cluster.run("job", "run", "statements", check=False).returncode == 1
+    expect(page.get_by_role("alert")).to_contain_text("1 file left the partner's server")
+    page.get_by_role("link", name="Show lost files").click()
+    expect(row(page, MARKUP)).to_contain_text("lost")
+    do(page, "Acknowledge: statements")
+    expect(page.get_by_role("alert")).to_have_count(0)
+
     do(page, "Edit: statements", {"Remote directory": "missing"})
     do(page, "Run now: statements")
     expect(page.get_by_role("alert")).to_contain_text("The last run failed")

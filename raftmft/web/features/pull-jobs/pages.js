@@ -23,8 +23,7 @@ const MAX_PROBLEMS = 5;
 const toneOf = ({ state }) => TONES[state];
 const pathOf = (name) => `/jobs/${encodeURIComponent(name)}`;
 const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.broken(name, line)));
-const fileBadge = (state) => (state === "removed" ? tonedBadge("good", WORDS.removed, state)
-  : state === "ready" ? tonedBadge("", state, state) : badge(state));
+const fileBadge = (state) => (state === "removed" ? tonedBadge("good", WORDS.removed, state) : badge(state));
 const runAction = (job, role) => (job.running ? "jobCancel" : (job.enabled || role === "admin") && "jobRun");
 
 /** Returns a function that updates a job from `answer` with the live status, once that is the newer of the two. */
