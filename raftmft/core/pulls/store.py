@@ -12,7 +12,7 @@ from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
 from raftmft.core.pulls import jobs, runs
-from raftmft.core.pulls.files import ACKNOWLEDGED, EXISTING, HELD, LOST, READ, REMOVED, TAKEN, FileRecord
+from raftmft.core.pulls.files import ACKNOWLEDGED, EXISTING, HELD, LOST, READ, READY, REMOVED, TAKEN, WAITING, FileRecord
 from raftmft.core.pulls.jobs import Job, no_job
 from raftmft.core.pulls.runs import Assignment, Run
 from raftmft.core.settings import Settings
@@ -181,6 +181,11 @@ class PullStore:
         """Returns whether the job has the record of a file at this path that may still be on the server."""
         return bool(self.rows(f"SELECT 1 FROM {AT_PATH} AND state NOT IN {(REMOVED, LOST, ACKNOWLEDGED)} LIMIT 1",
                               job, path))
+
+    def waiting_since(self, job: int, path: bytes) -> int | None:
+        """Returns since when the job has waited for any version of a remote path, or for its inspection."""
+        rows = self.rows(f"SELECT min(time_ms) FROM {AT_PATH} AND state IN {(WAITING, READY, HELD)}", job, path)
+        return rows[0][0] if rows else None
 
     def last_version(self, job: int, path: bytes) -> FileRecord | None:
         """Returns the record of the latest version of a remote path that the job has read or was told to skip."""

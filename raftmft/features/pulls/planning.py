@@ -8,18 +8,7 @@ from typing import NamedTuple
 from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
-from raftmft.core.pulls.files import (
-    EXISTING,
-    FAILED,
-    HELD,
-    READY,
-    REFUSED,
-    SKIPPED,
-    TAKEN,
-    WAITING,
-    FileRecord,
-    RemoteFile,
-)
+from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
 from raftmft.core.pulls.records import MAX_PAUSE_MS
 from raftmft.core.state import Refuse
@@ -115,8 +104,8 @@ class Planner:
         """Turns the decision to wait into a problem if the file has waited for too long."""
         if decision.action != Action.WAIT or not (limit_s := self._settings.max_wait_s):
             return decision
-        record = self._store.file(self._job.id, decision.file.key(self._settings.connection))
-        if record is None or record.state not in (WAITING, READY, HELD) or now_ms() - record.time_ms < 1000 * limit_s:
+        since_ms = self._store.waiting_since(self._job.id, decision.file.path)
+        if since_ms is None or now_ms() - since_ms < 1000 * limit_s:
             return decision
         return Decision(decision.file, Action.PROBLEM, f"it has waited for more than {duration_text(limit_s)}, because "
                         f"{decision.reason}; fix that, exclude it with --names, or raise --max-wait")

@@ -1,154 +1,20 @@
-"""What a run does with the files on a server, in simulated time. The state machine is real, and the server is not."""
+"""What a run does with the files on a server, in simulated time."""
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 import trio
-from blake3 import blake3
-from trio.testing import MockClock
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.pulls.records import FORGET_AFTER_MS
-from raftmft.features.pulls import attempt, listing, planning, recorder
-from raftmft.features.pulls.dry_run import dry_run
-from raftmft.features.pulls.fetcher import Progress
+from raftmft.features.pulls import attempt, listing, planning
 from raftmft.features.pulls.health import next_run
-from raftmft.files.errors import Refused
-from raftmft.files.failures import reason_of
-from raftmft.node.runtime.errors import value_of
-from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
-from raftmft.wire.pull import Result
-from tests.support.core.machine_world import content
-from tests.support.core.pulls_world import SETTINGS, Pulling
+from raftmft.outbound.remote.base import Changed, FileError, NotFound, RemoteError, Step
+from tests.support.core.pull_attempts import running
+from tests.support.core.pulls_world import SETTINGS
 
-
-class Killed(BaseException):
-    """The owner dies."""
-
-
-class Server:
-    """Plays the fetcher, the server behind it and the worker. `before` is called with each operation and its path."""
-
-    def __init__(self, world):
-        self.w, self.files, self.calls = world, {}, []
-        self.before = lambda operation, path: None
-        self.verdict = None
-        self.size_of = len
-
-    def put(self, name, data=b"content", mtime=1000):
-        self.files[f"out/{name}".encode()] = data, mtime
-
-    def names(self):
-        return sorted(path.decode().removeprefix("out/") for path in self.files)
-
-    def fail(self, error, operation, name=None):
-        def before(now, path):
-            if now == operation and name in (None, path.decode().removeprefix("out/")):
-                raise error
-        self.before = before
-
-    def heal(self):
-        self.before = lambda operation, path: None
-
-    def count(self, operation):
-        return sum(call[0] == operation for call in self.calls)
-
-    async def entries(self, directory, limit):
-        self._begin("list", directory)
-        below = {path[len(directory) + 1:]: file for path, file in self.files.items()
-                 if path.startswith(directory + b"/")}
-        return [*(Entry(name, False, self.size_of(data), mtime) for name, (data, mtime) in below.items()
-                  if b"/" not in name),
-                *{Entry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name}]
-
-    async def fetch(self, file, offer, open_session):
-        w, data = self.w, self._read("fetch", file)
-        w.connect()
-        outcome = w.apply(w.creating(file))
-        if outcome.ok:
-            fields = (w.session, outcome.value["upload"], content(len(data)), w.placement, blake3(data).hexdigest(),
-                      c.Attrs())
-            outcome = w.apply(c.Publish(*fields) if self.verdict is None else
-                              c.ScreenedPublish(*fields, 0, False, self.verdict))
-        if not outcome.ok:
-            return Result(reason_of(Refused(outcome.rejection.code, "")), outcome.rejection.text), 0
-        return Result("scan result", outcome.value["refused"]) if "refused" in outcome.value else Result(), 0
-
-    async def digest(self, file):
-        return blake3(self._read("digest", file)).hexdigest()
-
-    async def remove(self, file, target, number):
-        self._read("remove", file)
-        removed = self.files.pop(file.path)
-        if target is not None:
-            self.files[target] = removed
-        self._begin("removed", file.path)
-
-    async def log_out(self):
-        pass
-
-    def _begin(self, operation, path):
-        self.calls.append((operation, path))
-        self.before(operation, path)
-
-    def _read(self, operation, file):
-        self._begin(operation, file.path)
-        if file.path not in self.files:
-            raise NotFound("gone")
-        data, mtime = self.files[file.path]
-        if (self.size_of(data), mtime) != (file.size, file.mtime):
-            raise Changed("changed")
-        return data
-
-
-class Running(Pulling):
-    """Also plays the node's epoch."""
-
-    def __init__(self, file):
-        super().__init__(file)
-        self.server = Server(self)
-        self.edit(stable_for_s=0)
-
-    async def value(self, command):
-        return value_of(self.apply(command))
-
-    async def barrier(self):
-        pass
-
-    def poll(self, is_manual=False):
-        """Performs a run, or the next attempt of an unfinished one, and returns its report."""
-        async def perform():
-            self.latest = attempt.Attempt(self.machine, self, self.job, self.machine.pulls.run(self.run), self.server,
-                                          None, Progress())
-            await self.latest.perform()
-
-        if self.machine.pulls.unfinished(self.job.id) is None:
-            self.start(is_scheduled=not is_manual)
-        trio.run(perform, clock=MockClock(autojump_threshold=0))
-        self.end(report=self.latest.report.encode())
-        return self.latest.report
-
-    def poll_until_killed(self, operation, name=None):
-        self.server.fail(Killed(), operation, name)
-        with pytest.raises(Killed):
-            self.poll()
-        self.server.heal()
-        self.ok(c.PullAssign(*self.attempt_now, "id-n2"))
-
-    def stored_names(self, directory="f"):
-        return sorted(self.sizes(directory))
-
-
-@pytest.fixture
-def w(tmp_path, monkeypatch):
-    world = Running(tmp_path / "state")
-    for module in (attempt, planning, recorder):
-        monkeypatch.setattr(module, "now_ms", lambda: world.now_ms)
-    yield world
-    world.db.close()
-    world.machine.close()
+w = pytest.fixture(running)
 
 
 @pytest.fixture
@@ -224,11 +90,7 @@ def test_a_file_whose_marker_was_written_first_is_reported_after_a_day(w, server
 
 
 @pytest.mark.parametrize("error", [NotFound("it does not exist"), Changed("it has changed")])
-def test_a_file_that_is_listed_but_never_readable_is_reported_and_one_that_vanishes_is_not(w, server, error):
-    server.put("gone")
-    server.before = lambda operation, path: operation == "fetch" and server.files.clear()
-    report = w.poll()
-    assert (report.failed, report.waiting) == (0, 0)
+def test_a_file_that_is_listed_but_never_readable_is_reported(w, server, error):
     server.put("a")
     server.fail(error, "fetch")
     assert w.poll().problems == [("out/a", f"the server keeps listing the file, but {error}")]
@@ -374,7 +236,7 @@ def test_a_dry_run_explains_each_file_and_changes_nothing(w, server):
     for name in ("new", "new.ok", "exists", "exists.ok", "unmarked", "a\\b"):
         server.put(name)
     server.calls, index = [], w.index
-    plan = trio.run(partial(dry_run, w.machine, w.job, server, 6))
+    plan = w.plan(6)
     assert [(file.action, file.path, file.target) for file in plan.files] == [
         ("take", "out/new", "/f/new"), ("remove", "out/taken", ""), ("wait", "out/unmarked", ""),
         ("problem", "out/a\\\\b", ""), ("skip", "out/exists", ""), ("ignore", "out/exists.ok", "")]

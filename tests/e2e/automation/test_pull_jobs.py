@@ -120,7 +120,7 @@ def test_a_run_outlasts_refusals_a_changed_file_and_a_lost_connection(lone, tmp_
         jobs.run("user", "set", "demo", "--upload-rate", "1M", "--quota", "10M", "--networks", "10.0.0.0/8")
         jobs.add("in", partner, after="delete")
         plan = jobs.call("POST", "jobs/in/dry-run")
-        assert (plan["counts"]["take"], plan["counts"]["problem"]) == (3, 1)
+        assert (plan["counts"]["take"], plan["counts"]["problem"]) == (2, 2)
 
         jobs.start("in")
         wait_for("a checkpoint", jobs.checkpoints)

@@ -1,0 +1,111 @@
+"""A file whose time or path changes is neither delivered twice nor missed, in simulated time."""
+
+import json
+import os
+
+import pytest
+import trio
+
+from raftmft.core import commands as c
+from raftmft.errors import RaftmftError
+from tests.support.core.pull_attempts import running
+
+w = pytest.fixture(running)
+
+
+def shift(w, seconds):
+    w.server.files = {path: (data, mtime + seconds) for path, (data, mtime) in w.server.files.items()}
+
+
+@pytest.mark.parametrize("stable_for_s", [0, 30])
+@pytest.mark.parametrize("change", ["time", "spelling", "connection", "move", "everything"])
+def test_only_the_content_decides_whether_a_file_that_looks_different_is_new(w, change, stable_for_s):
+    w.edit(recursive=True, stable_for_s=stable_for_s)
+    w.server.put("same", b"1")
+    w.server.put("rewritten", b"2")
+    w.poll()
+    w.server.put("rewritten", b"3")
+    if change in ("time", "everything"):
+        shift(w, 12_345)
+    if change in ("spelling", "everything"):
+        w.edit(source="/home/out")
+    if change in ("connection", "everything"):
+        w.ok(c.ConnectionSet("new", json.dumps({"url": "sftp://u@bank.example"})))
+        w.edit(connection="new")
+    if change == "move":
+        w.server.files = {path.replace(b"/", b"/old/"): file for path, file in w.server.files.items()}
+        w.ok(c.Mkdir(w.ann, (b"f", b"old"), None))
+    report, fetched = w.poll(), w.server.count("fetch")
+    assert (report.unchanged, report.lost, report.failed, w.job.taken_files) == (1, 0, 0, 3)
+    assert (w.poll().unchanged, w.server.count("fetch")) == (0, fetched)
+
+
+def test_content_that_returns_after_another_version_or_after_a_removal_is_a_new_delivery(w):
+    for mtime, data in enumerate((b"open", b"shut", b"open")):
+        w.server.put("status", data, mtime)
+        w.poll()
+    assert w.job.taken_files == 3
+    w.edit(after="delete")
+    w.poll_until_killed("removed")
+    w.poll()
+    w.server.put("status", b"open", 10)
+    w.poll()
+    assert w.job.taken_files == 4
+
+
+@pytest.mark.parametrize(("is_mailbox", "if_unchanged"), [(True, "skip"), (False, "take")])
+def test_the_same_content_is_delivered_again_from_a_mailbox_or_on_request(w, is_mailbox, if_unchanged):
+    w.edit(if_unchanged=if_unchanged)
+    w.server.is_mailbox = is_mailbox
+    for day in range(2):
+        w.server.put("no transactions", mtime=86_400 * day)
+        w.poll()
+    assert w.job.taken_files == 2
+
+
+def test_shifted_files_are_recognized_although_their_copies_fill_the_quota(w):
+    w.server.put("a")
+    w.poll()
+    w.do("set folder f", quota_bytes=7)
+    shift(w, 3600)
+    report = w.poll()
+    assert (report.unchanged, report.failed, w.states()) == (1, 0, [("a", "taken")])
+
+
+@pytest.mark.parametrize("stable_for_s", [0, 30])
+@pytest.mark.parametrize("after", ["keep", "delete"])
+def test_a_server_whose_times_are_always_now_has_each_version_taken_once(w, after, stable_for_s):
+    w.edit(after=after, stable_for_s=stable_for_s)
+    w.server.time_of = lambda mtime: w.now_ms // 1000 + len(w.server.calls) + int(trio.current_time())
+    for version in (1, 2):
+        w.server.put("a", os.urandom(7))
+        for _ in range(3):
+            report = w.poll()
+        assert (w.job.taken_files, report.failed, report.waiting) == (version, 0, 0)
+    assert "lost" not in dict(map(reversed, w.states()))
+
+
+def test_a_file_without_a_time_that_is_generated_for_each_download_is_taken_once(w):
+    w.server.before = lambda operation, path: w.server.put("a", os.urandom(7), None)
+    for _ in range(3):
+        w.poll()
+    assert (w.job.taken_files, w.server.count("digest")) == (1, 4)
+
+
+def test_existing_files_are_skipped_through_a_shift_of_their_times_until_they_change(w):
+    now_s = w.now_ms // 1000
+    w.edit(after="delete")
+    for name, mtime in (("old", 1000), ("hourly", now_s), ("wanted", 1000)):
+        w.server.put(name, mtime=mtime)
+    w.server.max_entries = 2
+    with pytest.raises(RaftmftError, match="incomplete"):
+        w.skip_existing()
+    w.server.max_entries = 9
+    assert (w.skip_existing(), w.skip_existing()) == (3, 0)
+    w.server.put("new")
+    w.ok(c.PullForget("in", b"out/wanted"))
+    assert (w.poll().skipped, w.stored_names()) == (2, ["new", "wanted"])
+    shift(w, 3600)
+    w.edit(source="/home/out")
+    w.poll()
+    assert (w.stored_names(), w.server.names()) == (["hourly", "new", "wanted"], ["old"])
