@@ -282,6 +282,13 @@ groups:
         annotations:
           summary: "The pull job {{ $labels.pull_job }} cannot take, delete or move some remote files"
           runbook: docs/operations/runbook.md#raftmftjobfilesfailed
+      - alert: RaftmftJobFilesLost
+        expr: max by (job, pull_job) (raftmft_pull_job_lost_files) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Files of the pull job {{ $labels.pull_job }} have left the partner's server without being stored"
+          runbook: docs/operations/runbook.md#raftmftjobfileslost
       - alert: RaftmftBackupFailed
         expr: max by (job, target) (raftmft_backup_failing) > 0
         for: 15m

@@ -393,6 +393,15 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftJobFilesFailed",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftJobFilesLost
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_pull_job_lost_files{job="raftmft-ill",pull_job="bank"}', values: 1x200}
+      - {series: 'raftmft_pull_job_lost_files{job="raftmft-well",pull_job="bank"}', values: 1x2 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftJobFilesLost",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftBackupFailed
     interval: 1m
     input_series:
