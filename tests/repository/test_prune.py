@@ -39,6 +39,7 @@ from tests.support.repository.memory import (
 
 DAY = 24
 EVERYTHING = blobs(range(60))
+_HISTORY: dict[str, bytes] = {}
 
 
 def kept_hours(hours: list[int], keep: Keep, not_good: tuple[int, ...] = (), now: int = 10**5) -> list[int]:
@@ -120,11 +121,12 @@ def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, in
 
 def history(folder: Path) -> MemoryStorage:
     """Keeping the last two snapshots leaves packs that are unused, mostly unused, and fully used."""
-    storage = new_storage()
-    with closing(repository_in(storage)) as repository:
-        for hour, numbers in enumerate([range(20), range(20, 40), range(36, 60), range(38, 60)]):
-            back_up(repository, folder, blobs(numbers), hour)
-    return storage
+    if not _HISTORY:
+        with closing(repository_in(storage := new_storage())) as repository:
+            for hour, numbers in enumerate([range(20), range(20, 40), range(36, 60), range(38, 60)]):
+                back_up(repository, folder, blobs(numbers), hour)
+        _HISTORY.update(storage.objects)
+    return MemoryStorage(dict(_HISTORY))
 
 
 def assert_all_restorable(storage: MemoryStorage, folder: Path, expected: list[str]) -> None:

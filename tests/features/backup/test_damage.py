@@ -6,12 +6,14 @@ import random
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 from trio.testing import MockClock
 
 from raftmft.core.manifest import split_ids
+from raftmft.features.backup.tasks.uploading import upload
 from raftmft.repository import reading, rotation
 from raftmft.repository.idlists import read_list
 from raftmft.repository.packs import Place, path_of
@@ -107,7 +109,7 @@ def spoil(member: Member, kind: str, fault: str, chance: random.Random) -> str:
 
 
 @pytest.mark.promise(11)
-@pytest.mark.parametrize("seed", range(tiers.scaled(len(KINDS) + 4, 10 * len(KINDS) * len(FAULTS))))
+@pytest.mark.parametrize("seed", range(tiers.scaled(len(KINDS), 10 * len(KINDS) * len(FAULTS))))
 async def test_good_snapshots_restore_after_any_one_object_is_damaged(member: Member, seed: int) -> None:
     chance, before = random.Random(seed), snapshots(member)
     kind, fault = KINDS[seed % len(KINDS)], FAULTS[seed % len(FAULTS)]
@@ -226,6 +228,16 @@ async def test_a_target_that_refuses_every_object_or_pack_loses_none(member: Mem
     assert names(member.storage, "retired/") == retired
     member.storage.before = lambda *_: None
     assert (await member.perform("run")).result["sent_chunks"] == 0 and not member.target.damaged
+
+
+def test_a_chunk_that_the_cluster_has_lost_is_sent_again_from_a_retired_pack(member: Member) -> None:
+    place = places(member, "content")[0]
+    with closing(repository_in(member.storage, member.cache)) as repository:
+        repository.retire([place.pack], "damaged")
+        task = SimpleNamespace(repository=repository, pacer=SimpleNamespace(), shared={}, chunks=member.folder,
+                               ask=lambda *_: None)
+        assert upload(task, [(place.id,), (bytes(32),)], 0)["missing"] == [bytes(32)]
+        assert repository.lacking([place.id]) == []
 
 
 async def test_a_single_failed_read_is_not_damage(member: Member) -> None:

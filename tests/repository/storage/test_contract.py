@@ -17,7 +17,7 @@ from raftmft.outbound.network import PIECE_BYTES
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
 from raftmft.repository.storage.locations import open_storage
-from tests.support.repository.servers import HOST, Target, directory_target
+from tests.support.repository.servers import HOST, Sshd, Target, directory_target
 
 S3 = pytest.param("s3", marks=pytest.mark.slow)
 SFTP = pytest.param("sftp", marks=pytest.mark.slow)
@@ -63,6 +63,17 @@ def test_listing_and_deleting(storage: Storage) -> None:
     for name, length in (("packs/ab/one", None), ("packs/ab/one", 0), ("never/there", 5)):
         with pytest.raises(ObjectMissing, match=f"{storage}: the object {name} does not exist"):
             storage.get(name, 0, length)
+
+
+@pytest.mark.slow
+def test_a_file_that_an_sftp_server_refuses_is_doubtful_and_unreadable(tmp_path: Path) -> None:
+    with Sshd(tmp_path, "-P read") as server, closing(open_storage(server.target().location)) as storage:
+        for name in ("fine", "locked"):
+            storage.put(name, b"x")
+        next(tmp_path.rglob("locked")).chmod(0)
+        assert len(list(storage.list(""))) == 2 and storage.doubtful == {"locked"}
+        with pytest.raises(base.ObjectUnreadable, match="check the user's rights"):
+            storage.get("locked")
 
 
 def test_a_name_cannot_leave_the_location_and_a_read_is_bounded(storage: Storage,

@@ -28,7 +28,7 @@ from raftmft.repository.snapshots import cluster_key_of, contents_of, load_state
 from raftmft.repository.usage import no_progress
 from tests.support.core.machine_world import World
 from tests.support.core.reference_world import Scenes
-from tests.support.repository.memory import CLUSTER_KEY, MemoryStorage, block_ids, new_storage, repository_in
+from tests.support.repository.memory import CLUSTER_KEY, MemoryStorage, block_ids, names, new_storage, repository_in
 
 ME = "id-n1"
 CHUNKS_PER_PACK = 2
@@ -44,6 +44,7 @@ class Member:
         self.world.rise()
         self.scenes = Scenes(self.world.machine, ME, self.world.ok, self._store)
         self.world.ok(c.BackupTargetSet("t", 0, TargetSettings("memory").encode(), b"", True))
+        del self.storage.objects[names(self.storage, "owners/")[0]]  # that of another cluster
         with closing(repository_in(self.storage)) as repository:
             repository.claim("test", self.world.machine.settings.cluster_id)
         self.checkpoint()

@@ -10,7 +10,7 @@ import shutil
 import sqlite3
 import threading
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -26,9 +26,9 @@ from raftmft.core.state import State
 from raftmft.features.backup.tasks import upkeep
 from raftmft.features.backup.tasks.content_list import ContentList
 from raftmft.features.backup.tasks.task import Task
+from raftmft.features.backup.tasks.uploading import chunk_from_anywhere
 from raftmft.repository.drafts import SnapshotDraft
-from raftmft.repository.errors import BlobUnavailable, ContentLacking, DamageFound
-from raftmft.repository.repository import Repository
+from raftmft.repository.errors import ContentLacking, DamageFound
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo, loss_text
 
 PLAN = "plan"
@@ -68,7 +68,8 @@ class Plan:
 
         def read_index(index_id: bytes) -> Any:
             check_deadline()
-            return task.ask("chunk", index_id) or _stored(task.repository, index_id)
+            # Unless a snapshot lists the chunks that an index chunk names, a prune deletes them.
+            return chunk_from_anywhere(task, index_id)
 
         def add(lacking: list[tuple[bytes, int, bool]]) -> None:
             check_deadline()
@@ -95,14 +96,6 @@ class Plan:
         """Queries the table `lacking`. Any thread may call it."""
         with self._lock:
             return self._db.execute(sql, values).fetchall()
-
-
-def _stored(repository: Repository, index_id: bytes) -> bytes | None:
-    """Reads an index chunk from the target. Unless a snapshot lists the chunks that it names, a prune deletes them."""
-    with suppress(BlobUnavailable):
-        if repository.reader.best_places([index_id]):
-            return repository.read(index_id)
-    return None
 
 
 def begin(task: Task) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 from raftmft.core.manifest import MAX_STORED
 from raftmft.features.backup.tasks.task import Task
+from raftmft.repository.errors import BlobUnavailable
+from raftmft.repository.storage.base import ObjectUnreadable
 from raftmft.store.errors import ChunkCorrupt
 from raftmft.store.format import RECORD_HEADER, Location
 from raftmft.store.reader import SegmentReader
@@ -29,9 +31,10 @@ def upload(task: Task, chunks: list[Any], bytes_per_s: int) -> dict[str, Any]:
         buffer = memoryview(bytearray(RECORD_HEADER + MAX_STORED))
         for chunk_id, *place in chunks:
             try:
-                data = reader.read_into(Location(*place), chunk_id, buffer) if place else task.ask("chunk", chunk_id)
+                data = (reader.read_into(Location(*place), chunk_id, buffer) if place else
+                        chunk_from_anywhere(task, chunk_id))
             except ChunkCorrupt:
-                data = task.ask("chunk", chunk_id)
+                data = chunk_from_anywhere(task, chunk_id)
             if data is None:
                 missing.append(chunk_id)
             else:
@@ -39,3 +42,12 @@ def upload(task: Task, chunks: list[Any], bytes_per_s: int) -> dict[str, Any]:
 
     with closing(SegmentReader(task.chunks)) as reader:
         return {"bytes": task.repository.write_pack(read_all(reader)), "missing": missing}
+
+
+def chunk_from_anywhere(task: Task, chunk_id: bytes) -> bytes | None:
+    """Returns a chunk from the callback "chunk", or else from the target, where a retired pack may still have it."""
+    content: bytes | None = task.ask("chunk", chunk_id)
+    if content is None and task.repository.reader.best_places([chunk_id]):
+        with suppress(BlobUnavailable, ObjectUnreadable):
+            return task.repository.read(chunk_id)
+    return content
