@@ -79,8 +79,8 @@ export const backups = {
     ...notes.map((note) => `Warning: ${sentence(note)}`)],
   restoreStep: ({ action: what, path, problem, permanent }) =>
     (problem ? `${path}: ${problem}` : `${what} ${path}${permanent ? " (what is there cannot be recovered)" : ""}`),
-  passphraseChanged: ({ warnings }) => [
-    "All snapshots now need the new passphrase.", ...warnings.map((warning) => `Warning: ${sentence(warning)}`)],
+  passphraseChanged: ({ warnings }) =>
+    ["All snapshots now need the new passphrase.", ...warnings.map((one) => `Warning: ${sentence(one)}`)].join(" "),
   moreSteps: "Further steps are not shown.",
   restoreStopped: (why) => `The restore has stopped: ${why}. Repeat it to restore the rest.`,
   restoreProblems: (count, first) => `${counted(count, "entry", "entries")} could not be restored. ${first}`,

@@ -40,6 +40,9 @@ def test_a_target_is_added_used_and_removed(page, cluster, tmp_path):
     (target,) = json.loads(cluster.run("backup", "target", "list", "-o", "json").stdout)["targets"]
     assert (target["schedule"], target["keep"]["last"], target["keep"]["daily"]) == ("30 2 29 2 *", 5, 7)
     assert target["verify_every_s"] == 0
+    new = "another passphrase of ours"
+    assert "now need the new passphrase" in do(page, "Change passphrase: nas", {
+        "Current passphrase": PASSPHRASE, "New passphrase": new, "Confirm passphrase": new})
 
     visit(page, "cluster")
     expect(page.locator("dl div", has_text="Last good backup").first).to_contain_text("seconds ago")
