@@ -115,6 +115,9 @@ def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, in
         listed = reports.listing(repository, 10)["snapshots"]
         assert {one["id"]: one["diverged"] for one in listed} == diverged | {own: ""}
         one, in_use, other = diverged
+        repository.storage.objects[f"snapshots/{one}"] = b"unreadable, possibly only for now"
+        with pytest.raises(RepositoryError, match=f"snapshot {one} cannot be read"):
+            pruned()
         assert pruned(forget=[one]).removed == [one]
         assert pruned(forget_diverged=True, protected=[in_use]).removed == [other]
 

@@ -72,7 +72,8 @@ class TargetDrill:
             restored = node.restored
             report |= {"serving_after_s": round(time.monotonic() - began, 1), "snapshot_time": restored["time"],
                        "age_s": max(0, int(now_s - datetime.fromisoformat(restored["time"]).timestamp())),
-                       **{key: restored[key] for key in ("cluster", "snapshot", "files", "file_bytes", "missing_chunks")}}
+                       **{key: restored[key] for key in ("cluster", "snapshot", "files", "file_bytes",
+                                                         "missing_chunks")}}
             if missing := restored["missing_chunks"]:
                 report["reasons"].append(f"the target lacks {counted(missing, 'chunk')} of snapshot "
                                          f"{restored['snapshot']}; run raftmft backup verify, and then a new backup")

@@ -37,8 +37,8 @@ from raftmft.text.display import clipped, counted
 MAX_TRIED_STATES = 20
 MAX_REMEMBERED = 20
 """The number of revocations that the preview of `raftmft resume` lists."""
-_UNUSABLE = (RaftmftError, Refuse, sqlite3.DatabaseError, ValueError, LookupError, TypeError, AttributeError)
-"""A newer state is not verified, and may contain anything."""
+_UNUSABLE = (RaftmftError, OSError, Refuse, sqlite3.DatabaseError, ValueError, LookupError, TypeError, AttributeError)
+"""A newer state is not verified, and may contain anything. A lack of space for it must not stop a restore."""
 
 
 @dataclass(slots=True)
