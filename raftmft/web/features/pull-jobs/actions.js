@@ -38,7 +38,10 @@ export const ACTIONS = {
   jobDryRun: operator("POST /jobs/{name}/dry-run", "job run {name} --dry-run", {
     reword: (plan) => T.pullJobs.plan(plan), result: ["outcome", "remote_files"] }),
   jobCancel: operator("POST /jobs/{name}/cancel", "job cancel {name}"),
-  jobAcknowledge: operator("POST /jobs/{name}/acknowledge", "job acknowledge {name}"),
+  jobAcknowledge: operator("POST /jobs/{name}/acknowledge", "job acknowledge {name}", {
+    fields: [{ name: "lost_file", option: "-- {}", sentAs: "path" }] }),
+  jobSkipExisting: admin("POST /jobs/{name}/skip-existing", "job skip-existing {name}", {
+    confirm: "name", reword: ({ files }) => ({ outcome: T.pullJobs.skipped(files) }), result: ["outcome"] }),
   jobForget: admin("POST /jobs/{name}/forget", "job forget {name}", {
     fields: [needed("remote_file", "-- {}", { sentAs: "path" })] }),
 };

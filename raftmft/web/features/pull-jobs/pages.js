@@ -70,7 +70,7 @@ function Job({ query: { name = "?", state, before } }) {
   const job = answer.value && current(answer.value);
   const show = () => html`
     ${pageActions(buttons([runAction(job, role), "jobDryRun", "jobSet", job.enabled ? "jobDisable" : "jobEnable",
-      "jobRemove"], subjectOf(job), name))}
+      !job.running && "jobSkipExisting", "jobRemove"], subjectOf(job), name))}
     ${problems(job)}
     ${job.state === "failed" && job.last_run.state === "failed" && errorNotice(WORDS.failed(job))}
     ${job.lost_files > 0 && html`<${Lost} job=${job} />`}

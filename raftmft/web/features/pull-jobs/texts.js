@@ -24,7 +24,7 @@ export const TEXTS = {
     if_exists: "If the name exists", last_run: "Last run", last_success: "Last success", run_result: "Result",
     taken_when: "Takes a file", taken_total: "Taken in total", remote_file: "Remote file", remote_files: "Remote files",
     file_detail: "Details", run_member: "Member", max_wait_s: "Report after waiting for",
-    if_unchanged: "If only the time or path changes", skip_existing: "Skip existing files",
+    if_unchanged: "If only the time or path changes", skip_existing: "Skip existing files", lost_file: "Remote file",
   },
   hints: {
     remote_directory: "A relative path begins at the connection's directory, which is the default.",
@@ -39,6 +39,7 @@ export const TEXTS = {
     if_exists: "With rename, both files are kept, and the new one gets a number.",
     max_wait_s: "A file that is still not ready after this time needs attention. Default: 6h.",
     if_unchanged: "With skip, a taken file is not stored again if its content is the same.",
+    lost_file: "Leave it empty to acknowledge all lost files.",
     skip_existing: "The job never takes the files that are on the server now.",
   },
   actions: {
@@ -57,6 +58,8 @@ export const TEXTS = {
       { submit: "Stop the run" }),
     jobAcknowledge: action("Acknowledge", "The status no longer reports the job's lost files. First ask the partner "
       + "to provide them again."),
+    jobSkipExisting: action("Skip existing files", "The job neither takes nor removes the files that are on the server "
+      + "now, until they change."),
     jobForget: action("Forget", "Deletes the job's records of this file. If it is still on the server, the next run "
       + "fetches it as a new upload, which triggers rules again."),
   },
@@ -79,6 +82,7 @@ export const TEXTS = {
     failed: ({ failed_runs: count, last_run }) =>
       `${count > 1 ? `The last ${number(count)} runs` : "The last run"} failed: ${last_run.error}`,
     lost: (count) => `${counted(count, "file")} left the partner's server without being stored.`,
+    skipped: (count) => `The job skips ${counted(count, "file")}.`,
     showLost: "Show lost files",
     otherFailures: (count) => `${counted(count, "other file")} failed too.`,
     newFiles: (count) => `The job has taken ${counted(count, "more file")} since this list was loaded.`,
