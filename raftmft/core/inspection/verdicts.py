@@ -59,6 +59,8 @@ class Inspection:
         """Called with the ID of a pending file before it is published."""
         self.on_refusal: Callable[[int, str], None] = lambda pending, reason: None
         """Called with the ID of a pending file and the reason before it is refused or dropped."""
+        self.may_be_only_copy: Callable[[int], bool] = lambda session: False
+        """Says that a session cannot send a file again. Its file stays pending if the inspection is inconclusive."""
         self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
                                    HeldVerdict: self._judged, HeldDecide: self._decided}
 
@@ -109,14 +111,15 @@ class Inspection:
                           screened.attrs, screened.base, screened.goes_on)
         (principal, upload, case), verdict = self._look(command), screened.verdict
         self._publisher.check(command, principal)
-        if verdict.rule:
+        is_kept = verdict.is_doubt and self.may_be_only_copy(command.session) and self.pending.count() < MAX_PENDING
+        if verdict.rule and not is_kept:
             self._end(upload)
             return self.refuse(principal, case, verdict)
         left = case.without(verdict.passed)
         if not left.rules:
             self.accept(principal, case)
             return self._publish(command)
-        if self._awaited(command, upload, left).rules:
+        if not is_kept and self._awaited(command, upload, left).rules:
             raise uninspected()
         with self._attempt(keep=False):  # a dry run, so that the client learns now if publishing would fail
             self._publisher.write(command, principal, upload)
@@ -124,6 +127,8 @@ class Inspection:
         self._end(upload)
         self._namespace.quota(principal, self._namespace.tree_of(parent)).check(command.manifest.size)
         self.pending.add(principal, (parent, name), upload.mode, command, verdict.passed)
+        if is_kept:
+            self._state.db.execute("UPDATE held SET error = ? WHERE id = ?", (verdict.text, self._state.index))
         self._namespace.fresh.published(principal, self._state.index, name, WRITE)
         undo = self._namespace.fresh.blocks.prepare_undo(principal, upload.opening, (parent, name), 0)
         self._namespace.fresh.blocks.published(principal, upload.opening, (parent, name), self._state.index,

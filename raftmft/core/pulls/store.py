@@ -12,7 +12,18 @@ from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
 from raftmft.core.pulls import jobs, runs
-from raftmft.core.pulls.files import ACKNOWLEDGED, EXISTING, HELD, LOST, READ, READY, REMOVED, TAKEN, WAITING, FileRecord
+from raftmft.core.pulls.files import (
+    ACKNOWLEDGED,
+    EXISTING,
+    HELD,
+    LOST,
+    READ,
+    READY,
+    REMOVED,
+    TAKEN,
+    WAITING,
+    FileRecord,
+)
 from raftmft.core.pulls.jobs import Job, no_job
 from raftmft.core.pulls.runs import Assignment, Run
 from raftmft.core.settings import Settings

@@ -51,6 +51,10 @@ class PullUploads:
         self.handlers: Handlers = {ResumableCreate: self._create, ResumablePut: self._put, Mkdir: self._mkdir,
                                    Publish: self._publish, ScreenedPublish: self._publish}
 
+    def may_be_only_copy(self, session: int) -> bool:
+        """Returns whether a session is a job's, whose server may hand out each file only once."""
+        return self._settings.level >= CONFINED_LINKS and self._job_of(session) is not None
+
     def _job_of(self, session: int) -> Job | None:
         """Returns the job whose session this is, or None for any other session."""
         if self._settings.level < PULL_JOBS or not self._state.cache.may_have_rows["pull_jobs"]:

@@ -27,5 +27,6 @@ class PullsDomain:
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
         inspection.on_release = records.released
         inspection.on_refusal = records.refused
-        self.handlers = combine(self.jobs, records, FileAccounting(context, store, records),
-                                PullUploads(context, fs, inspection.pending, store, records, inner))
+        uploads = PullUploads(context, fs, inspection.pending, store, records, inner)
+        inspection.may_be_only_copy = uploads.may_be_only_copy
+        self.handlers = combine(self.jobs, records, FileAccounting(context, store, records), uploads)

@@ -113,6 +113,9 @@ class Planner:
     def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
         """Returns the decision that follows from a file's record, or None if the file is to be taken."""
         if record.state == HELD:
+            if (pending := self._machine.inspection.pending.get(record.number)) is not None and pending.error:
+                return Decision(file, Action.PROBLEM, f"it is stored, but stays pending: {pending.error}; see raftmft "
+                                                      "inspection list")
             return Decision(file, Action.WAIT, AWAITS_INSPECTION)
         if record.state == REFUSED:
             return Decision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")

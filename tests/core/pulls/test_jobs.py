@@ -185,8 +185,8 @@ def test_only_a_file_that_has_passed_its_inspection_counts_as_taken(w):
     w.take(doubtful, verdict=Verdict((), "r", "no answer", True))
     assert [w.record(file).state for file in (good, bad, dropped, refused)] == ["taken", *["refused"] * 3]
     assert "a virus" in w.record(bad).detail and w.record(dropped).detail == "the file was dropped by root"
-    assert w.record(doubtful) is None
-    assert (w.job.taken_files, w.machine.pulls.run(w.run).taken, w.machine.pulls.run(w.run).taken_bytes) == (1, 1, 10)
+    assert w.record(doubtful).state == "held"
+    assert (w.job.taken_files, w.machine.pulls.run(w.run).taken, w.machine.pulls.run(w.run).taken_bytes) == (1, 2, 20)
 
 
 def test_a_note_never_changes_whether_a_file_is_stored_and_doubles_its_pause(w):
