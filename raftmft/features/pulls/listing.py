@@ -16,6 +16,7 @@ from raftmft.core.pulls.jobs import JobSettings, joined
 from raftmft.features.pulls.fetcher import Fetcher
 from raftmft.features.pulls.selection import Selection
 from raftmft.outbound.remote.base import Entry, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.checks import SPECIAL_FILE
 
 MAX_ENTRIES = 100_000
 MAX_DEPTH = 32
@@ -76,8 +77,9 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
             if entry.is_directory and (reason := selection.reason_not_to_enter(path)):
                 listing.ignored.append((path, reason))
             elif problem := _problem(entry, path, depth):
-                if selection.wants(entry.name, is_directory=entry.is_directory):
-                    listing.problems.append((text_of(path), problem))
+                if problem != SPECIAL_FILE and selection.wants(entry.name, is_directory=entry.is_directory):
+                    advice = "; to ignore it, exclude it with --names" if entry.left_out else ""
+                    listing.problems.append((text_of(path), problem + advice))
                 else:
                     listing.ignored.append((path, problem))
             elif entry.is_directory:
