@@ -63,11 +63,19 @@ MAX_INSPECTION_WAIT_S, INSPECTION_POLL_S = 60.0, 0.1
 EDIT_POLL_S = 1.0
 MAX_RECHECKED_FILES, MAX_RECHECKED_BYTES = 20, 64 << 20
 """Limits the kept files without a time that a run reads again, because nothing else would show a rewrite."""
+MAX_WASTED_FILES = 2
+"""After this many downloads that were not stored, a listing checks whether they have used up the files."""
+LOSING = ("files were lost when they were downloaded, so the job opens no others; fix the cause that raftmft job files "
+          "shows, and then run raftmft job acknowledge")
 _T = TypeVar("_T")
 
 
 class UserProblem(RaftmftError):
     """The job's user was removed or disabled, or has expired, or the target leads to another location."""
+
+
+class KeepsLosing(RaftmftError):
+    """The server hands out files only once, and each further download would probably lose one."""
 
 
 class Attempt:
@@ -85,13 +93,15 @@ class Attempt:
         self._first_seen_s: dict[bytes, float] = {}
         self._held: list[RemoteFile] = []
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
-        self._has_worked = self._has_moving_times = False
+        self._has_worked = self._has_moving_times = self._has_checked_waste = False
         self._broken_files = 0
         self.report, self.has_unsettled = Report(), False
 
     async def perform(self) -> None:
         """Does the work of the run. Raises RaftmftError or JobEdited."""
         self._check_user()
+        if self._job.error == LOSING and not self._run.is_manual and self._store.lost_files(self._job.id):
+            raise KeepsLosing(LOSING)
         waits = extra_listings = 0
         for number in range(1, MAX_LISTINGS + 1):
             listing, removed = await self._list(), self._removal.count
@@ -172,7 +182,10 @@ class Attempt:
         await self._record_waiting([*others, *ready[MAX_FILES:]])
         await self._recorder.recognize([(one.renews, one.file) for one in others if one.renews is not None])
         await self._recorder.reconcile(listing, survey)
-        self.report.lost += sum(map(len, survey.lost.values()))
+        lost = {record.key for records in survey.lost.values() for record in records}
+        self.report.lost += len(lost)
+        if ready and len(lost & self._taker.wasted) >= MAX_WASTED_FILES:
+            raise KeepsLosing(LOSING)
 
         async for decision in sliced(others):
             if decision.must_settle:
@@ -183,6 +196,10 @@ class Attempt:
             self._progress.files_left = len(ready) - position
             if position and not position % MAX_FILES:
                 await self._record_ready(ready[position : position + MAX_FILES])
+            if len(self._taker.wasted) >= MAX_WASTED_FILES and not self._has_checked_waste:
+                self._has_checked_waste = True
+                await self._removal.record()
+                return await self._work_through(await self._list(), rechecks=rechecks)
             await self._handle(decision, listing)
         self._progress.files_left = 0
         if rechecks and self._planner.is_accounting:

@@ -22,7 +22,7 @@ from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied, RaftmftError
 from raftmft.features.base import Node
 from raftmft.features.connections.endpoints import endpoint_of, refusal
-from raftmft.features.pulls.attempt import Attempt, UserProblem
+from raftmft.features.pulls.attempt import Attempt, KeepsLosing, UserProblem
 from raftmft.features.pulls.fetcher import Fetcher, Progress
 from raftmft.features.pulls.idle import IdleProcesses
 from raftmft.features.pulls.listing import Listing
@@ -148,7 +148,8 @@ class _AssignedRun:
         text = "" if error is None else str(error) or type(error).__name__
         if text and text != self._job.error:
             log.error("job %s failed: %s", self._job.name, text, extra=fields(index=self._run.id))
-        is_lasting = isinstance(error, UserProblem) or (isinstance(error, RemoteError) and error.step in _LASTING)
+        is_lasting = isinstance(error, UserProblem | KeepsLosing) or (
+            isinstance(error, RemoteError) and error.step in _LASTING)
         return PullEnd(self._run.id, self._run.attempt, text, self._attempt.report.encode(),
                        wants_retry=self._attempt.has_unsettled if error is None else not is_lasting)
 

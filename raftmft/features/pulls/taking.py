@@ -34,9 +34,12 @@ class Taker:
         self._open_session, self._check_user = open_session, check_user
         self._elusive: set[bytes] = set()
         """The keys of the listed files that were gone or different when this attempt tried to read them."""
+        self._tried: set[bytes] = set()
         self._has_proven_times = False
         self.unopened: set[bytes] = set()
         """The keys of the ready files that no attempt has opened."""
+        self.wasted: set[bytes] = set()
+        """The keys of the files that this attempt has opened, and then failed to store."""
         self.unchanged = 0
         """The number of files that were recognized by their content."""
         self.may_have_lost = False
@@ -89,6 +92,8 @@ class Taker:
         try:
             fetched = await self._fetcher.fetch(file, offer, self._open_session, list(earlier), times)
         except (NotFound, Changed) as error:
+            if isinstance(error, NotFound) and key in self._tried:
+                self.wasted.add(key)
             if key in self._elusive and times != Times.UNPROVEN:  # listed unchanged, so waiting would hide it forever
                 await self.fail(file, f"the server keeps listing the file, but {error}")
                 return True
@@ -100,6 +105,8 @@ class Taker:
         except FileError as error:
             await self.fail(file, str(error))
             return True
+        finally:
+            self._tried.add(key)
         self.may_have_lost = may_have_lost or (fetched.was_opened and bool(fetched.reason))
         if not fetched.was_opened:
             fetched = await self._compared_instead(file, earlier) or fetched
@@ -137,4 +144,6 @@ class Taker:
         if fetched.reason == "exists" and self._settings.if_exists == SKIP and not fetched.was_opened:
             await self._recorder.note(file, SKIPPED, EXISTS)
         elif (record := self._recorder.record_of(file)) is None or record.state not in READ:
+            if fetched.was_opened:
+                self.wasted.add(file.key(self._settings.connection))
             await self.fail(file, fetched.text, SHORT_PAUSE_MS if fetched.reason in _PASSING else LONG_PAUSE_MS)

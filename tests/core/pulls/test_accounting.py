@@ -7,7 +7,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.records import FORGET_AFTER_MS, MAX_FILES
-from raftmft.features.pulls import survey
+from raftmft.features.pulls import attempt, survey
 from raftmft.features.pulls.health import summary_of
 from raftmft.features.pulls.recorder import JobEdited
 from raftmft.outbound.remote.base import Entry, RemoteError, Step
@@ -34,6 +34,42 @@ def test_a_mailbox_file_is_lost_if_its_transfer_is_cut_or_its_node_dies(w, after
     w.server.put("whole")
     assert w.poll().lost == 1
     assert w.states() == [("cut", "lost"), ("killed", "lost"), ("whole", "removed")]
+
+
+@pytest.mark.parametrize("cause", ["cuts", "quota"])
+def test_a_job_that_keeps_losing_files_leaves_the_others_in_the_mailbox(w, cause):
+    w.server.is_mailbox, w.server.size_of = True, lambda data: 0
+    for name in "vwxyz":
+        w.server.put(name)
+    w.server.fail(CUT, "opened") if cause == "cuts" else w.do("set folder f", quota_bytes=5)
+    for _ in range(2):
+        with pytest.raises(attempt.KeepsLosing) as stop:
+            w.poll()
+        w.end(str(stop.value))
+    assert w.server.names() == list("xyz")
+    w.server.heal()
+    w.do("set folder f", quota_bytes=0)
+    w.ok(c.PullAcknowledge("in", b"", w.index))
+    w.poll()
+    assert w.stored_names() == list("xyz")
+
+
+def test_downloads_that_are_refused_do_not_stop_a_job_whose_server_keeps_them(w):
+    w.do("set folder f", quota_bytes=5)
+    w.server.size_of = lambda data: 0
+    for name in "vwxy":
+        w.server.put(name)
+    w.server.put("z", b"fits")
+    assert (w.poll().failed, w.stored_names()) == (4, ["z"])
+
+
+def test_a_file_whose_inspection_is_inconclusive_stays_pending(w):
+    passed = w.rule(on=("inspect",))
+    w.server.is_mailbox, w.server.verdict = True, Verdict((), "r", "the scanner is down", is_doubt=True)
+    w.server.put("a")
+    assert (w.poll().lost, w.stored_names(), w.states()) == (0, [], [("a", "held")])
+    w.ok(c.HeldVerdict(w.machine.pulls.files(w.job.id)[0].number, passed))
+    assert w.stored_names() == ["a"]
 
 
 def test_a_lost_file_needs_attention_until_it_is_acknowledged(w):

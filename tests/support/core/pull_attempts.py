@@ -19,7 +19,6 @@ from raftmft.outbound.remote.base import Changed, Entry, NotFound
 from tests.support.core.machine_world import content
 from tests.support.core.pulls_world import Pulling
 
-
 HOME = b"/home/"
 
 
