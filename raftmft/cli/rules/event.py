@@ -63,7 +63,9 @@ def show(client: Client, output: str, number: int) -> None:
     """
     value = client.get(f"/api/v1/events/{number}")
     exit_if_json(output, value)
-    print_terms({**value, **value["facts"], "owner": value["member"]}, ("facts", "date", "stem", "name", "history"))
+    facts = value["facts"]
+    omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
+    print_terms({**value, **facts, "owner": value["member"]}, omitted)
     if history := value.get("history"):  # an older node does not report it
         click.echo()
         print_table(("time", "step", "attempt", "action", "state", "answer"), [

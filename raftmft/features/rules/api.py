@@ -218,7 +218,8 @@ class RulesApi:
         """Returns the facts of a file after a step has placed it at the path `file`."""
         moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
         return {**facts, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
-                "before": facts["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"]}
+                "before": facts["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"],
+                "sent_name": facts["sent_name"] if moved["name"] == facts["name"] else moved["name"]}
 
     async def _known(self, call: Call) -> Rule:
         await self._epoch.barrier()

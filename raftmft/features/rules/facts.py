@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.rules.registry import Facts
+from raftmft.core.rules.registry import SENT_AS, Facts
 from raftmft.features.rules.actions.base import PLACEHOLDERS
 
 
@@ -15,4 +15,5 @@ def placeholder_values(machine: Machine, rule: str, facts: Facts) -> Facts:
     member = machine.members.get(facts.get("member", ""))
     return {name: facts.get(name, "") for name in PLACEHOLDERS} | {
         "rule": rule, "time": time, "date": time[:10], "member": member.name if member else "",
-        "stem": facts["name"].rpartition(".")[0] or facts["name"]}
+        "stem": facts["name"].rpartition(".")[0] or facts["name"],
+        "sent_name": min(facts.get(SENT_AS) or [facts["name"]], key=len)}

@@ -51,6 +51,7 @@ PLACEHOLDER_HELP = {
     "digest": "The BLAKE3 hash of the file, if it is known",
     "detail": "A one-line description, for events without a file",
     "protocol": "The protocol of the client: sftp, https or ftps, or pull for a pull job",
+    "sent_name": "The name that the sender used, before the server added a number to it",
 }
 _OPTION = {"name": str, "label": str, "help": str, "control": str, "required": bool, "default": str, "secret": bool,
            "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool,

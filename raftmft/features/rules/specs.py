@@ -45,6 +45,7 @@ _SEALED_AS = "secrets of an action"
 _LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES, FILE_MISSED: EXPECTED_FILES,
                      FILE_LATE: EXPECTED_FILES,
                      LINK_USED: WEB_ACCESS}
+_SENT_NAME_PLACEHOLDER = re.compile(r"\{\{\s*sent_name\s*\}\}")
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
 """A member that knows only feature level 5 could not run an action that has one of these."""
@@ -117,6 +118,8 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the action report: {not_yet(EXPECTED_FILES, level)}")
     if level < WEB_ACCESS and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
         raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
+    if level < CONFINED_LINKS and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
+        raise ValueError(f"the placeholder sent_name: {not_yet(CONFINED_LINKS, level)}")
     if level < PULL_JOBS and "connection" in action.given:
         raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
     if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):

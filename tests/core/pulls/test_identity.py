@@ -8,6 +8,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
+from raftmft.features.rules.facts import placeholder_values
 from tests.support.core.pull_attempts import running
 
 w = pytest.fixture(running)
@@ -109,3 +110,14 @@ def test_existing_files_are_skipped_through_a_shift_of_their_times_until_they_ch
     w.edit(source="/home/out")
     w.poll()
     assert (w.stored_names(), w.server.names()) == (["hourly", "new", "wanted"], ["old"])
+
+
+def test_the_actions_of_a_rule_get_the_name_that_the_partner_used(w):
+    w.rule(names="orders.csv")
+    for day in range(2):
+        w.server.put("orders.csv", b"%d" % day, mtime=day)
+        w.poll()
+    values = [placeholder_values(w.machine, "r", json.loads(facts))
+              for facts, in w.machine.pulls.rows("SELECT facts FROM events ORDER BY id")]
+    assert [(one["name"], one["sent_name"]) for one in values] == [
+        ("orders.csv", "orders.csv"), ("orders (2).csv", "orders.csv")]

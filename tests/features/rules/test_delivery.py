@@ -74,6 +74,7 @@ async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
     assert "needs feature level 6" in (await w.api.refused("POST", RULES, body))[1]
     for newer in ({"protocols": "https", "actions": ["delete"]}, {"actions": ["move to={{protocol}}/"]}):
         assert "needs feature level 11" in (await w.api.refused("POST", RULES, body | newer))[1]
+    assert "level 13" in (await w.api.refused("POST", RULES, body | {"actions": ["move to=a/{{sent_name}}"]}))[1]
 
 
 @pytest.mark.parametrize(("actions", "inputs"), [

@@ -19,7 +19,7 @@ from raftmft.text.display import clipped
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
-                "name", "stem", "before", "size", "digest", "detail", "protocol")
+                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name")
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""

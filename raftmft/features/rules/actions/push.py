@@ -46,7 +46,7 @@ def _target(template: str, facts: Facts) -> bytes:
     another user's home.
     """
     names = {name: re.sub(r"[/\\]", "_", str(value)) for name, value in facts.items()}
-    names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem")}
+    names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem", "sent_name")}
     path = bytes_of(fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_"))
     steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # On Windows, a backslash is a separator.
     if not steps or {b".", b".."} & set(steps):
