@@ -259,7 +259,9 @@ class Scenario:
         assert opens == [offer.opens for offer in self._known], "the dry run has opened a file"
 
     def _check_end(self, folder: Path) -> None:
-        left = [self._describe(offer) for offer in self._left_behind()]
+        # With a wrong size, other content under the same metadata is reported: it may be generated for each download.
+        left = [self._describe(offer) for offer in self._left_behind()
+                if self._habits.sizes == Sizes.EXACT or not self._known[offer].is_disguised]
         assert not left, f"all faults have ended, but these are not delivered: {left}"
         stored = sorted((_stem(name), content) for name, content in self._job.download(folder).items())
         expected = sorted((_stem(offer.name), offer.content) for offer, known in self._known.items() if known.is_stored)
