@@ -4,7 +4,7 @@ A seed chooses a server with permanent habits. In each round, the administrator 
 begin or end, and the job runs once. In the last round, all faults have ended. Nothing changes during a run except by
 the run's own requests, so a seed always gives the same history.
 
-The history avoids what no client can decide. A kept file is not rewritten if the listing would stay the same, and the
+The history avoids what no client can decide. A kept file is not rewritten with its size and a real time unchanged, and the
 same content is a new delivery only after the job itself has removed the file.
 """
 
@@ -21,8 +21,11 @@ from blake3 import blake3
 from tests.support.cluster.polled_outbox import Document, PolledOutbox, name_of, polled
 from tests.support.cluster.pull_jobs import Jobs
 from tests.support.partners.outbox import DIRECTORY, Fate, Habits, Mailbox, Offer, Outbox, Removals, Sizes, Times
+from tests.support.partners.outbox_servers import SERVERS
 
 ROUNDS = 4
+PERMANENT_HABITS = (tuple(SERVERS), tuple(Times), (*Mailbox, Mailbox.OFF), (*Sizes, Sizes.EXACT, Sizes.EXACT))
+"""The lengths are coprime, so any 7 consecutive seeds have each habit, and any 420 have each combination."""
 LENGTHS = (0, 40, 40, 3000, 3000, 20_000, 70_000, 300_000)
 """Files above 64 KiB are stored as resumable uploads, and the others in one log entry."""
 SPELLINGS = ("out", DIRECTORY, "./out/")
@@ -53,14 +56,15 @@ class Scenario:
     def __init__(self, seed: int) -> None:
         self.seed, self.story = seed, []
         self._random = choose = random.Random(seed)
-        self._server = choose.choice(("sftp", "sftp", "ftps", "ftps without MLSD"))
-        self._habits = Habits(mailbox=self._often(Mailbox.OFF), spends_on_open=choose.random() < 0.5,
-                              sizes=self._often(Sizes.EXACT), times=self._often(Times.EXACT))
+        self._server, times, mailbox, sizes = (options[seed % len(options)] for options in PERMANENT_HABITS)
+        self._habits = Habits(mailbox=mailbox, spends_on_open=choose.random() < 0.5, sizes=sizes, times=times,
+                              answers_per_s=choose.choice((1, 4, 1024)))
         self._outbox = Outbox(self._habits)
         self._settings = {"from": "out", "names": "*", "stable_for_s": choose.choice((0, 0, 1)), **choose.choice(AFTER)}
         self._known: dict[Offer, Knowledge] = {}
         self._quota_bytes = 0
-        self._has_moving_times = self._habits.times == Times.NOW
+        self._has_times = times in (Times.EXACT, Times.ROUNDED)
+        self._has_moving_times = times == Times.NOW
 
     def play(self, jobs: Jobs, folder: Path) -> None:
         """Raises AssertionError at the first violation."""
@@ -73,9 +77,6 @@ class Scenario:
             self._end_faults()
             self._poll()
             self._check_end(folder / self._job.name)
-
-    def _often(self, usual):
-        return usual if self._random.random() < 0.3 else self._random.choice(list(type(usual)))
 
     # --- between polls ---------------------------------------------------------------------------
     def _act(self, *, is_first: bool) -> None:
@@ -107,7 +108,8 @@ class Scenario:
 
     def _change_after(self) -> None:
         fields = self._random.choice(AFTER)
-        if fields["after"] != "keep" or not any(self._known[one].is_disguised for one in self._left_behind()):
+        is_hiding = self._has_times and any(self._known[one].is_disguised for one in self._left_behind())
+        if fields["after"] != "keep" or not is_hiding:
             self._edit(fields)
 
     def _acknowledge(self) -> None:
@@ -135,9 +137,8 @@ class Scenario:
         length = len(earlier.content) + self._random.choice((0, 0, 8))
         mtime = earlier.mtime if self._random.random() < 0.5 else None
         content = self._random.randbytes(length)
-        is_removed = all(one.fate == Fate.REMOVED for one in self._known if one.name == earlier.name)
         candidate = Offer(earlier.name, content, mtime or 0)
-        if self._settings["after"] != "keep" or is_removed or not self._lookalikes(candidate, with_time=True):
+        if self._settings["after"] != "keep" or not self._has_times or not self._lookalikes(candidate, with_time=True):
             self._offer(earlier.name, content, mtime)
 
     def _repeat_delivery(self) -> None:
@@ -229,7 +230,8 @@ class Scenario:
         if free_bytes is not None and not known.resembles_earlier:
             assert listed_bytes <= free_bytes, f"{what} was opened, but its listed size exceeds the quota"
         had_space = free_bytes is None or (listed_bytes >= len(offer.content) and not known.resembles_earlier)
-        if offer.fate != Fate.AVAILABLE and had_space and not offer.was_cut:
+        # Comparing a disguised file uses it up. That is only reported.
+        if offer.fate != Fate.AVAILABLE and had_space and not offer.was_cut and not known.is_disguised:
             assert known.is_stored, f"the only copy of {what} was read and discarded"
 
     def _check_reported(self, offer: Offer, job: Document, lost: list[str]) -> None:
@@ -241,6 +243,10 @@ class Scenario:
         is_replaced = offer not in self._latest()
         if offer.fate == Fate.WITHDRAWN and (not known.was_wanted or is_replaced or known.is_disguised):
             return  # The job has never seen it, or cannot tell it from another version of the file.
+        if is_replaced and any(offer in self._lookalikes(one, with_time=True) for one in self._latest()):
+            return  # Its successor looks like the same file, sent again.
+        if known.is_disguised and offer.was_cut and offer.fate == Fate.AVAILABLE and self._settings["after"] == "keep":
+            return  # The next run compares it again.
         assert job["state"] != "ok", f"{what} is not stored, but the job is ok"
         if run["error"] or self._outbox.was_truncated:
             return
@@ -287,10 +293,10 @@ class Scenario:
 
     def _lookalikes(self, offer: Offer, *, with_time: bool) -> list[Offer]:
         """Returns the earlier files that a listing does not distinguish from this one, unless the job removed them."""
-        size_of, has_times = self._outbox.size_of, self._habits.times in (Times.EXACT, Times.ROUNDED)
+        size_of = self._outbox.size_of
         return [one for one in self._known
                 if one.name == offer.name and one.fate != Fate.REMOVED and size_of(one) == size_of(offer)
-                and not (with_time and has_times and one.mtime != offer.mtime)]
+                and not (with_time and self._has_times and one.mtime != offer.mtime)]
 
     def _has_repetition(self, offer: Offer) -> bool:
         later = self._outbox.offers[self._outbox.offers.index(offer) + 1:]

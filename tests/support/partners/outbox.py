@@ -39,6 +39,7 @@ class Times(StrEnum):
     ROUNDED = "rounded"
     """Listings show whole minutes, and requests about one file show seconds."""
     NOW = "now"
+    """So that a test can be repeated, the clock advances by a second with each listing and `answers_per_s` answers."""
     ABSENT = "absent"
 
 
@@ -70,6 +71,7 @@ class Habits:
     spends_on_open: bool = False
     sizes: Sizes = Sizes.EXACT
     times: Times = Times.EXACT
+    answers_per_s: int = 1
     shift_s: int = 0
     removals: Removals = Removals.WORK
     max_listed: int | None = None
@@ -126,6 +128,7 @@ class Outbox:
         """Whether the latest listing was."""
         self._current: dict[str, Offer] = {}
         self._has_archive = False
+        self._clock_s = float(int(time.time()))
         self._archived: dict[str, Offer] = {}
 
     # --- for tests -------------------------------------------------------------------------------
@@ -158,9 +161,11 @@ class Outbox:
                 Sizes.ABSENT: None}[self.habits.sizes]
 
     def mtime_of(self, offer: Offer, *, in_listing: bool = False) -> int | None:
+        if not in_listing:
+            self._clock_s += 1 / self.habits.answers_per_s
         mtime = offer.mtime + self.habits.shift_s
         return {Times.EXACT: mtime, Times.ROUNDED: mtime - mtime % 60 if in_listing else mtime,
-                Times.NOW: int(time.time()), Times.ABSENT: None}[self.habits.times]
+                Times.NOW: int(self._clock_s), Times.ABSENT: None}[self.habits.times]
 
     def is_directory(self, path: str) -> bool:
         return absolute(path) in ("/", HOME, DIRECTORY, *[ARCHIVE] * self._has_archive)
@@ -176,6 +181,7 @@ class Outbox:
             raise _not_found()
         if absolute(path) != DIRECTORY:
             return dict(self._archived) if absolute(path) == ARCHIVE else {}, False
+        self._clock_s += 1
         visible = self.visible()
         listed = visible[:self.habits.max_listed]
         for offer in listed:

@@ -191,7 +191,7 @@ class _FtpsFiles:
     def _long_line(self, name: str, offer: Offer) -> str:
         if offer.is_link:
             return f"lrwxrwxrwx 1 owner group {len(LINK_TARGET):8} Jan  1  1970 {name} -> {LINK_TARGET}"
-        day = time.strftime("%b %d  %Y", time.gmtime(self._outbox.mtime_of(offer) or 0))
+        day = time.strftime("%b %d  %Y", time.gmtime(self._outbox.mtime_of(offer, in_listing=True) or 0))
         return f"-rw-r--r-- 1 owner group {self._outbox.size_of(offer) or 0:8} {day} {name}"
 
 
