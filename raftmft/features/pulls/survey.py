@@ -26,7 +26,7 @@ from raftmft.core.pulls.files import (
     Mark,
     RemoteFile,
 )
-from raftmft.core.pulls.jobs import KEEP, Job
+from raftmft.core.pulls.jobs import KEEP, Job, below
 from raftmft.core.pulls.records import FORGET_AFTER_MS
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.listing import SLICE, Listing, sliced
@@ -110,7 +110,7 @@ class Surveyor:
                 marks[Mark.DROPPED].append(record.key)
             elif record.missing_ms:
                 marks[Mark.SEEN].append(record.key)
-        elif record.path not in self._by_path and not self._listing.covers(record.path):
+        elif self._may_be_hidden(record):
             return
         elif is_outstanding:
             if reason := self._reason_for_loss(record):
@@ -122,13 +122,22 @@ class Surveyor:
         else:
             self._age(record)
 
+    def _may_be_hidden(self, record: FileRecord) -> bool:
+        """Returns whether a file may be in a part that the listing lacks, also under another spelling of its path."""
+        listing = self._listing
+        if record.path in self._by_path:
+            return False
+        if below(self._job.settings.source_path, record.path) is not None:
+            return not listing.covers(record.path)
+        return (listing.is_cut or bool(listing.unlisted)) and _name_of(record) not in self._names
+
     def _reason_for_loss(self, record: FileRecord) -> str:
         """Returns "" if an outstanding file that is not listed has only changed, or no longer concerns the job."""
         if (successor := self._by_path.get(record.path)) is not None:
             return "" if record.state == WAITING or has_same_metadata(record, successor) else REPLACED
         if self._selection.selects(record.path):
             return GONE
-        return EDITED if record.state == READY and _name_of(record) not in self._names else ""
+        return EDITED if record.state != WAITING and _name_of(record) not in self._names else ""
 
     def _age(self, record: FileRecord) -> None:
         if record.state == REFUSED and self._is_accounting and not record.missing_ms and (
@@ -163,7 +172,7 @@ class Surveyor:
             if not record.missing_ms and not self._selection.selects(record.path):
                 elsewhere[_name_of(record), None].append(record)
         async for key, file in sliced(self._listing.files.items()):
-            if key in self._known or not self._selection.selects(file.path):
+            if key in self._known:  # an ignored file keeps its predecessors, because the patterns may change
                 continue
             found = [at_path[file.path]] if file.path in at_path else []
             for mtime in {file.mtime, None}:

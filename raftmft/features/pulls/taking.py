@@ -117,7 +117,8 @@ class Taker:
             await self._recorder.recognize([(earlier[fetched.same_as], file)])
             self.unchanged += 1
         self._has_proven_times |= times == Times.UNPROVEN and fetched.is_verified
-        if fetched.has_vanished:
+        # Not every mailbox says that a file is gone. Without a time, its successor would have the same key.
+        if fetched.has_vanished or (file.mtime is None and not file.etag and self._settings.after == KEEP):
             self._removal.vanished.add(key)
         if fetched.is_verified and self._settings.after != KEEP:
             self._removal.was_read(key)
