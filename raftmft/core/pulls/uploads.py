@@ -77,7 +77,10 @@ class PullUploads:
         if row is not None and (row.parent != resolved.parent or not _has_version(decoded(spec.metadata))):
             self._records.abandon(job, [spec.key], "the file cannot be resumed, and is fetched again")
         elif row is not None:
-            self._resumables.touch(row, name=resolved.name, metadata=spec.metadata)
+            # The listed size admits a resumed upload too, because the quota may have been filled since it began.
+            is_admitted_again = self._settings.level >= CONFINED_LINKS and (spec.length or 0) > row.size
+            self._resumables.touch(row, name=resolved.name, metadata=spec.metadata,
+                                   length=spec.length if is_admitted_again else row.length)
         value = self._inner[ResumableCreate](replace(command, spec=spec))
         if self._settings.level >= CONFINED_LINKS and (row := self._resumables.get(owner, spec.key)) is not None:
             self._resumables.touch(row, length=None)

@@ -18,7 +18,6 @@ from raftmft.core.pulls.files import (
     LOST,
     OUTSTANDING,
     READ,
-    READY,
     REFUSED,
     TAKEN,
     WAITING,

@@ -59,6 +59,9 @@ def test_a_former_owner_stores_nothing_and_the_next_one_resumes(w):
     assert [w.refused(command) for command in late] == [Code.NO_SESSION] * 2 + [Code.CONFLICT] * 3
 
     w.connect()
+    w.do("set folder f", quota_bytes=9)
+    assert w.refused(w.creating(A)) == Code.QUOTA, "the rest of the file must fit before it is opened again"
+    w.do("set folder f", quota_bytes=0)
     assert w.ok(w.creating(A._replace(mtime=2)))["offset"] == 0
     resumed = w.ok(w.creating(A))
     assert resumed["offset"] == 4
