@@ -4,8 +4,8 @@ A seed chooses a server with permanent habits. In each round, the administrator 
 begin or end, and the job runs once. In the last round, all faults have ended. Nothing changes during a run except by
 the run's own requests, so a seed always gives the same history.
 
-The history avoids what no client can decide. A kept file is not rewritten with its size and a real time unchanged, and the
-same content is a new delivery only after the job itself has removed the file.
+The history avoids what no client can decide. A kept file is not rewritten with its size and a real time unchanged, and
+the same content is a new delivery only after the job itself has removed the file.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ class Knowledge:
     is_disguised: bool = False
     """That file's listed time was no different either."""
     is_stored: bool = False
+    was_interrupted: bool = False
     was_wanted: bool = False
     """A run has listed the file, and the job's patterns have matched it ever since."""
     may_be_lost: bool = False
@@ -230,8 +231,10 @@ class Scenario:
         if free_bytes is not None and not known.resembles_earlier:
             assert listed_bytes <= free_bytes, f"{what} was opened, but its listed size exceeds the quota"
         had_space = free_bytes is None or (listed_bytes >= len(offer.content) and not known.resembles_earlier)
-        # Comparing a disguised file uses it up. That is only reported.
-        if offer.fate != Fate.AVAILABLE and had_space and not offer.was_cut and not known.is_disguised:
+        # A disguised file is first compared, and a resumed one with a wrong size is read again from its start.
+        needs_two_readings = known.is_disguised or (known.was_interrupted and listed_bytes != len(offer.content))
+        known.was_interrupted |= offer.was_cut
+        if offer.fate != Fate.AVAILABLE and had_space and not offer.was_cut and not needs_two_readings:
             assert known.is_stored, f"the only copy of {what} was read and discarded"
 
     def _check_reported(self, offer: Offer, job: Document, lost: list[str]) -> None:

@@ -1,0 +1,150 @@
+"""Whatever a partner's server does, each file that it offers is stored once and identical, is still there, or is
+reported. A real node polls servers with combinations of habits (tests/support/cluster/pull_scenarios.py).
+
+RAFTMFT_PULL_SEEDS=7:8 repeats the seed 7, and RAFTMFT_PULL_SEEDS=100:300 tries further ones.
+"""
+
+import os
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.support.cluster.harness import wait_for
+from tests.support.cluster.polled_outbox import name_of, polled
+from tests.support.cluster.pull_jobs import Jobs
+from tests.support.cluster.pull_scenarios import Scenario
+from tests.support.partners.outbox import DIRECTORY, Fate, Habits, Mailbox, Outbox, Removals, Sizes, Times
+from tests.support.tiers import scaled
+
+pytestmark = [pytest.mark.slow, pytest.mark.timings({"features.pulls.attempt.RECONNECT_PAUSES_S": (0.01, 0.01),
+                                                     "features.pulls.calls.TICK_S": 0.01})]
+SEEDS = range(*map(int, os.environ.get("RAFTMFT_PULL_SEEDS", scaled("0:7", "0:420")).split(":")))
+CONCURRENT_SEEDS = 8
+
+
+@pytest.fixture(scope="module")
+def jobs(module_clusters):
+    return Jobs(module_clusters(1))
+
+
+def test_a_lost_file_needs_attention_until_it_is_acknowledged(jobs):
+    def attention():
+        return [entry for entry in jobs.cluster.status()["attention"] if "mailbox" in str(entry)]
+
+    outbox = Outbox(Habits(mailbox=Mailbox.GONE, spends_on_open=True))
+    outbox.put("day1.xml", os.urandom(3000)).cuts = [1000]
+    with polled(jobs, "mailbox", outbox) as job:
+        assert job.poll()["state"] != "ok"
+        outbox.put("day2.xml", b"the next day")
+        assert job.poll()["state"] != "ok"
+        assert (job.names_in_state("lost"), job.stored()) == (["day1.xml"], ["day2.xml"])
+        assert "lost" in str(wait_for("an entry in the status", attention))
+
+        jobs.run("job", "acknowledge", "mailbox")
+        assert job.call("GET")["state"] == "ok"
+        wait_for("the end of the entry", lambda: not attention())
+        assert "acknowledge" in str(jobs.call("GET", "audit?kind=admin&newest=true&limit=1")["records"])
+
+
+def test_a_file_is_not_opened_while_the_user_cannot_store_it(jobs):
+    outbox = Outbox(Habits(mailbox=Mailbox.GONE, spends_on_open=True))
+    files = {"small.xml": os.urandom(3000), "large.xml": os.urandom(100_000)}
+    offers = [outbox.put(name, content) for name, content in files.items()]
+    with polled(jobs, "limits", outbox) as job:
+        for limit, value, no_limit in (("quota_bytes", 999, 0), ("max_upload_bytes", 999, 0), ("names", "*.csv", "*")):
+            jobs.call("PATCH", "users/limits", {limit: value})
+            assert sorted(map(name_of, job.poll()["last_run"]["failures"])) == sorted(files), limit
+            assert [offer.fate for offer in offers] == [Fate.AVAILABLE] * 2, limit
+            jobs.call("PATCH", "users/limits", {limit: no_limit})
+        assert (job.poll()["state"], job.stored()) == ("ok", list(files))
+
+
+def test_a_job_can_begin_by_skipping_what_is_there(jobs):
+    outbox = Outbox()
+    old = outbox.put("old.csv", b"last year")
+    with polled(jobs, "skipping", outbox, after="delete", skip_existing=True) as job:
+        outbox.put("new.csv", b"today")
+        assert (job.poll()["state"], job.stored()) == ("ok", ["new.csv"])
+        assert (old.fate, old.opens) == (Fate.AVAILABLE, 0)
+
+
+def test_shifted_times_and_another_spelling_cause_no_second_copy(jobs):
+    outbox = Outbox()
+    outbox.put("kept.csv", b"the same")
+    outbox.put("rewritten.csv", b"version 1")
+    with polled(jobs, "shifting", outbox) as job:
+        job.poll()
+        outbox.habits.shift_s = 3600
+        outbox.put("rewritten.csv", b"version 2")
+        job.poll()
+        job.call("PATCH", body={"from": DIRECTORY})
+        assert (job.poll()["state"], job.stored()) == ("ok", ["kept.csv", "rewritten.csv", "rewritten (2).csv"])
+
+
+def test_files_are_accounted_for_although_the_spelling_changes_while_they_are_hidden(jobs):
+    outbox = Outbox(Habits(removals=Removals.REFUSED))
+    for name in ("a excluded.xml", "b truncated.csv"):
+        outbox.put(name, name.encode())
+    refused = outbox.put("c withdrawn.csv", bytes(3000))
+    with polled(jobs, "hiding", outbox, "ftps", after="delete") as job:
+        job.set_quota(1000)
+        job.poll()
+        outbox.withdraw(refused)
+        outbox.habits.max_listed = 1
+        job.call("PATCH", body={"from": DIRECTORY, "names": "*.csv"})
+        job.poll()
+        outbox.habits = Habits()
+        job.call("PATCH", body={"names": "*"})
+        job.poll()
+        assert (job.stored(), job.names_in_state("lost")) == (["a excluded.xml", "b truncated.csv"], [refused.name])
+
+
+def test_a_mailbox_without_times_can_use_one_name_for_all_files(jobs):
+    outbox = Outbox(Habits(mailbox=Mailbox.FAILING, sizes=Sizes.ZERO, times=Times.ABSENT))
+    with polled(jobs, "daily", outbox) as job:
+        for content in (b"Monday", b"Tuesday"):
+            outbox.put("day.csv", content)
+            assert job.poll()["state"] == "ok"
+        assert job.stored() == ["day.csv", "day (2).csv"]
+
+
+def test_a_rule_matches_the_name_that_the_partner_used(jobs):
+    outbox = Outbox()
+    with polled(jobs, "renaming", outbox, after="delete") as job:
+        jobs.call("POST", "rules", {"name": "orders", "on": ["upload"], "users": ["renaming"], "names": "orders.csv",
+                                    "actions": ["copy to=/demo/orders/"]})
+        for content in (b"Monday", b"Tuesday"):
+            outbox.put("orders.csv", content)
+            job.poll()
+        assert job.stored() == ["orders.csv", "orders (2).csv"]
+        wait_for("an event for each file", lambda: jobs.call("GET", "rules/orders")["done"] == 2)
+
+
+def test_harmless_habits_do_not_keep_a_file_from_being_taken(jobs):
+    def take(number, server, habits):
+        outbox = Outbox(habits)
+        offer = outbox.put("day.csv", os.urandom(5000))
+        with polled(jobs, f"habits{number}", outbox, server, after="move", move_to="done", stable_for_s=1) as job:
+            assert (job.poll()["state"], job.stored(), offer.fate) == ("ok", ["day.csv"], Fate.REMOVED), habits
+
+    servers = [("sftp", Habits(sizes=Sizes.TOO_LARGE)), ("sftp", Habits(times=Times.ROUNDED)),
+               ("sftp", Habits(times=Times.NOW)), ("ftps without MLSD", Habits(sizes=Sizes.ABSENT, times=Times.ABSENT))]
+    with ThreadPoolExecutor(len(servers)) as pool:
+        for result in [pool.submit(take, number, *server) for number, server in enumerate(servers)]:
+            result.result()
+
+
+def test_each_offered_file_is_stored_once_or_is_still_there_or_is_reported(jobs, tmp_path):
+    def violation(seed):
+        scenario = Scenario(seed)
+        try:
+            return scenario.play(jobs, tmp_path)
+        except Exception as error:
+            print(f"\nRAFTMFT_PULL_SEEDS={seed}:{seed + 1}", *scenario.story, traceback.format_exc(-1), sep="\n  ")
+            return f"seed {seed}: {error}"
+
+    with ThreadPoolExecutor(CONCURRENT_SEEDS) as pool:
+        violations = list(filter(None, pool.map(violation, SEEDS)))
+    assert not violations, "\n".join(violations)
+    assert not [log.name for log in jobs.cluster.folder.glob("*.log") if "Traceback" in log.read_text()]
