@@ -75,7 +75,8 @@ class Surveyor:
         self._is_accounting = is_accounting
         self._survey = Survey()
         self._by_path: dict[bytes, RemoteFile] = {}
-        self._names: set[bytes] = set()
+        self._names: dict[bytes, RemoteFile | None] = {}
+        """The listed files by their names in lower case, or None where several have a name."""
         self._known: set[bytes] = set()
         """The keys of the listed files that are not to be fetched."""
         self._unlisted: list[FileRecord] = []
@@ -85,7 +86,8 @@ class Surveyor:
         """Returns the survey."""
         async for file in sliced(self._listing.files.values()):
             self._by_path[file.path] = file
-            self._names.add(file.name.lower())
+            name = file.name.lower()
+            self._names[name] = None if name in self._names else file
         after = b""
         while records := self._store.unremoved(self._job.id, after, SLICE):
             for record in records:
@@ -121,18 +123,25 @@ class Surveyor:
         else:
             self._age(record)
 
+    def _is_outside(self, record: FileRecord) -> bool:
+        """Returns whether a record is from a directory that the job listed before it was changed."""
+        return below(self._job.settings.source_path, record.path) is None
+
     def _may_be_hidden(self, record: FileRecord) -> bool:
         """Returns whether a file may be in a part that the listing lacks, also under another spelling of its path."""
         listing = self._listing
         if record.path in self._by_path:
             return False
-        if below(self._job.settings.source_path, record.path) is not None:
+        if not self._is_outside(record):
             return not listing.covers(record.path)
         return (listing.is_cut or bool(listing.unlisted)) and _name_of(record) not in self._names
 
     def _reason_for_loss(self, record: FileRecord) -> str:
         """Returns "" if an outstanding file that is not listed has only changed, or no longer concerns the job."""
-        if (successor := self._by_path.get(record.path)) is not None:
+        successor = self._by_path.get(record.path)
+        if successor is None and self._is_outside(record):
+            successor = self._names.get(_name_of(record))
+        if successor is not None:
             return "" if record.state == WAITING or has_same_metadata(record, successor) else REPLACED
         if self._selection.selects(record.path):
             return GONE

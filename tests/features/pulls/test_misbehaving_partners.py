@@ -86,18 +86,20 @@ def test_files_are_accounted_for_although_the_spelling_changes_while_they_are_hi
     outbox = Outbox(Habits(removals=Removals.REFUSED))
     for name in ("a excluded.xml", "b truncated.csv"):
         outbox.put(name, name.encode())
-    refused = outbox.put("c withdrawn.csv", bytes(3000))
+    refused = [outbox.put(name, bytes(3000)) for name in ("c withdrawn.csv", "d replaced.csv")]
     with polled(jobs, "hiding", outbox, "ftps", after="delete") as job:
         job.set_quota(1000)
         job.poll()
-        outbox.withdraw(refused)
+        outbox.withdraw(refused[0])
+        outbox.put(refused[1].name, b"another file")
         outbox.habits.max_listed = 1
         job.call("PATCH", body={"from": DIRECTORY, "names": "*.csv"})
         job.poll()
         outbox.habits = Habits()
         job.call("PATCH", body={"names": "*"})
         job.poll()
-        assert (job.stored(), job.names_in_state("lost")) == (["a excluded.xml", "b truncated.csv"], [refused.name])
+        assert job.stored() == ["a excluded.xml", "b truncated.csv", "d replaced.csv"]
+        assert job.names_in_state("lost") == [offer.name for offer in refused]
 
 
 def test_a_mailbox_without_times_can_use_one_name_for_all_files(jobs):
