@@ -163,17 +163,20 @@ class Calls:
             self._remote.delete(file.path, _entry_of(file))
         else:
             self._move(file, target, number)
-        # A server that only pretends would otherwise have the file taken again in every run.
-        if self._is_still_there(file):
-            raise FileError(f"the server has confirmed the removal of {text_of(file.path)}, but still has the file")
+        self._confirm_removal(file)
 
-    def _is_still_there(self, file: RemoteFile) -> bool:
+    def _confirm_removal(self, file: RemoteFile) -> None:
+        """A server that only pretends would otherwise have the file taken again in every run."""
         with suppress(FileError):
             if self._remote.stat(file.path) is None:
-                return False
+                return
         left = listed_entry(self._remote, file.path)
-        return left is not None and (left.size, left.etag) == (file.size, file.etag) and (
-            file.mtime in (None, left.mtime))
+        if left is None or (left.size, left.etag) != (file.size, file.etag):
+            return
+        if file.mtime in (None, left.mtime):
+            raise FileError(f"the server has confirmed the removal of {text_of(file.path)}, but still has the file")
+        if not file.etag:  # the time may always be the current one, so only the content can show a new file
+            raise checks.changed(file.path)
 
     def _move(self, file: RemoteFile, target: bytes, number: int) -> None:
         if self._remote.stat(target) is not None:

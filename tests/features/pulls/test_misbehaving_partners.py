@@ -111,6 +111,14 @@ def test_a_mailbox_without_times_can_use_one_name_for_all_files(jobs):
         assert job.stored() == ["day.csv", "day (2).csv"]
 
 
+def test_a_time_that_is_always_now_does_not_hide_a_pretended_deletion(jobs):
+    outbox = Outbox(Habits(times=Times.NOW, answers_per_s=1024, removals=Removals.PRETENDED))
+    outbox.put("day.csv", b"content")
+    with polled(jobs, "pretending", outbox, "ftps", after="delete") as job:
+        assert "still has the file" in str(job.poll()["last_run"]["failures"])
+        assert job.stored() == ["day.csv"]
+
+
 def test_a_rule_matches_the_name_that_the_partner_used(jobs):
     outbox = Outbox()
     with polled(jobs, "renaming", outbox, after="delete") as job:
