@@ -64,8 +64,8 @@ export const BACKUPS = {
   backupVerify: operator("POST /backup-targets/{name}/verify", "backup verify {name}", {
     fields: [field("read_percent", "--read-data {}%", whole)], ...backupJob }),
   backupPrune: admin("POST /backup-targets/{name}/prune", "backup prune {name}", {
-    fields: folded(field("forget", "--forget {}", list)), trial: { dry_run: true }, confirm: "name", ...backupJob,
-    result: ["outcome", "removed"] }),
+    fields: folded(field("forget", "--forget {}", list), field("forget_diverged", "--forget-diverged", flag)),
+    trial: { dry_run: true }, confirm: "name", ...backupJob, result: ["outcome", "removed"] }),
   backupCancel: admin("POST /backup-targets/{name}/cancel", "backup cancel {name}"),
   userRestore: recreate("user", "user restore {name}", field("enable", "--enable", flag)),
   folderRestore: recreate("folder", "file restore /:{name} --all"),
