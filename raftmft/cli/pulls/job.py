@@ -59,8 +59,9 @@ _options = combined(
 def job() -> None:
     """Fetch files from partners' servers on a schedule.
 
-    A pull job takes each remote file exactly once, and stores it as an upload of a user. Only then does it delete or
-    move the remote file, if you ask for that. Add the server first, with 'raftmft connection add'.
+    A pull job takes each remote file exactly once, or reports why it could not. It stores the file as an upload of a
+    user, and only then deletes or moves the remote file, if you ask for that. Add the server first, with
+    'raftmft connection add'.
     """
 
 
