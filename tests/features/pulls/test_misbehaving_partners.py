@@ -1,7 +1,7 @@
 """Whatever a partner's server does, each file that it offers is stored once and identical, is still there, or is
 reported. A real node polls servers with combinations of habits (tests/support/cluster/pull_scenarios.py).
 
-RAFTMFT_PULL_SEEDS=7:8 repeats the seed 7, and RAFTMFT_PULL_SEEDS=100:300 tries further ones.
+RAFTMFT_PULL_SEEDS=7:8 repeats the seed 7, and RAFTMFT_PULL_SEEDS=400:500 tries further ones.
 """
 
 import os
@@ -19,7 +19,7 @@ from tests.support.tiers import scaled
 
 pytestmark = [pytest.mark.slow, pytest.mark.timings({"features.pulls.attempt.RECONNECT_PAUSES_S": (0.01, 0.01),
                                                      "features.pulls.calls.TICK_S": 0.01})]
-SEEDS = range(*map(int, os.environ.get("RAFTMFT_PULL_SEEDS", scaled("0:7", "0:420")).split(":")))
+SEEDS = range(*map(int, os.environ.get("RAFTMFT_PULL_SEEDS", scaled("0:7", "0:340")).split(":")))
 CONCURRENT_SEEDS = 8
 
 

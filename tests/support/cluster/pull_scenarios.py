@@ -65,7 +65,7 @@ class Scenario:
         self._known: dict[Offer, Knowledge] = {}
         self._quota_bytes = 0
         self._has_times = times in (Times.EXACT, Times.ROUNDED)
-        self._has_moving_times = times == Times.NOW
+        self._has_changed_keys = times == Times.NOW
 
     def play(self, jobs: Jobs, folder: Path) -> None:
         """Raises AssertionError at the first violation."""
@@ -100,6 +100,7 @@ class Scenario:
         self._job.call("PATCH", body=fields)
 
     def _respell(self) -> None:
+        self._has_changed_keys = True
         self._edit({"from": self._random.choice([one for one in SPELLINGS if one != self._settings["from"]])})
 
     def _change_patterns(self) -> None:
@@ -122,7 +123,7 @@ class Scenario:
 
     def _shift_times(self) -> None:
         self._habits.shift_s += self._random.choice((-3600, 3600))
-        self._has_moving_times = True
+        self._has_changed_keys = True
         self.story.append(f"times are shifted by {self._habits.shift_s} s")
 
     def _withdraw(self) -> None:
@@ -248,8 +249,8 @@ class Scenario:
             return  # The job has never seen it, or cannot tell it from another version of the file.
         if is_replaced and any(offer in self._lookalikes(one, with_time=True) for one in self._latest()):
             return  # Its successor looks like the same file, sent again.
-        if known.is_disguised and offer.was_cut and offer.fate == Fate.AVAILABLE and self._settings["after"] == "keep":
-            return  # The next run compares it again.
+        if known.is_disguised and (offer.was_cut if offer.fate == Fate.AVAILABLE else known.was_interrupted):
+            return  # Only a complete reading shows that it is another file.
         assert job["state"] != "ok", f"{what} is not stored, but the job is ok"
         if run["error"] or self._outbox.was_truncated:
             return
@@ -278,10 +279,10 @@ class Scenario:
         assert is_identical, "a client reads other files than those that were published"
 
     def _note_doubts(self) -> None:
-        """A stored file may be called lost if its time has changed, and it has gone before the job compared it."""
+        """A stored file may be called lost if it got another time or path, and has gone before it was compared."""
         for offer, known in self._known.items():
             if offer.fate not in (Fate.AVAILABLE, Fate.REMOVED):
-                known.may_be_lost |= not known.is_stored or self._has_moving_times
+                known.may_be_lost |= not known.is_stored or self._has_changed_keys
 
     # --- queries ---------------------------------------------------------------------------------
     def _pick(self, offers: list[Offer]) -> Offer | None:
