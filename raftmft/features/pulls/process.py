@@ -152,7 +152,7 @@ class Calls:
     def digest(self, fields: list[Any]) -> str:
         """Returns the BLAKE3 of a file."""
         first = self._hashed(file := RemoteFile(*fields), Reading())
-        if first.is_touched and self._hashed(file, Reading()).digest != first.digest:
+        if first.is_touched and (second := self._read_again(file)) and second.digest != first.digest:
             raise checks.changed(file.path)
         return first.digest
 
@@ -226,12 +226,8 @@ class Calls:
         is_in_doubt = times == Times.UNPROVEN or (first.is_touched and times == Times.REAL)
         if not is_in_doubt and first.length >= file.size:
             return True
-        has_moved, second = times != Times.UNPROVEN or self._has_moving_time(file), Reading()
-        try:
-            self._hashed(file, second)
-        except FileError as error:
-            if second.length or isinstance(error, Changed):
-                raise
+        has_moved = times != Times.UNPROVEN or self._has_moving_time(file)
+        if (second := self._read_again(file)) is None:
             return False
         if times == Times.UNPROVEN and (not has_moved or second.digest != first.digest):
             raise checks.changed(file.path)  # the time is real, and the file is still being written
@@ -241,6 +237,16 @@ class Calls:
             raise whole_files.WrongLength(f"the server sent {first.length} bytes of {checks.shown(file.path)}, and "
                                           f"then {second.length}; check the network and the server's log")
         return True
+
+    def _read_again(self, file: RemoteFile) -> Reading | None:
+        """Returns None if the server does not send the file twice."""
+        second = Reading()
+        try:
+            return self._hashed(file, second)
+        except FileError as error:
+            if second.length or isinstance(error, Changed):
+                raise
+            return None
 
     def _has_moving_time(self, file: RemoteFile) -> bool:
         with suppress(FileError):
