@@ -78,6 +78,11 @@ class RemoteFile(NamedTuple):
         """The last name of the path."""
         return self.path.rpartition(b"/")[2]
 
+    @property
+    def has_time(self) -> bool:
+        """Whether the time can show a change. Servers that keep no times list 1970-01-01, in some time zone."""
+        return self.mtime is not None and abs(self.mtime) > 86_400
+
     def key(self, connection: str) -> bytes:
         """Returns the file's key."""
         identity = b"%b\0%b\0%d\0%a\0%a" % (connection.encode(), self.path, self.size, self.mtime, self.etag)

@@ -203,7 +203,7 @@ class Attempt:
             await self._handle(decision, listing)
         self._progress.files_left = 0
         if rechecks and self._planner.is_accounting:
-            await self._recheck([file for file in done if file.mtime is None and not file.etag])
+            await self._recheck([file for file in done if not file.has_time and not file.etag])
 
     async def _record_ready(self, decisions: list[Decision]) -> None:
         """Records the next files before any of them is opened."""

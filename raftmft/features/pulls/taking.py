@@ -118,7 +118,7 @@ class Taker:
             self.unchanged += 1
         self._has_proven_times |= times == Times.UNPROVEN and fetched.is_verified
         # Not every mailbox says that a file is gone. Without a time, its successor would have the same key.
-        if fetched.has_vanished or (file.mtime is None and not file.etag and self._settings.after == KEEP):
+        if fetched.has_vanished or (not file.has_time and not file.etag and self._settings.after == KEEP):
             self._removal.vanished.add(key)
         if fetched.is_verified and self._settings.after != KEEP:
             self._removal.was_read(key)
@@ -129,7 +129,7 @@ class Taker:
 
         Reading a new file here could use up its only copy, so its size and time must already suggest a known one.
         """
-        if any(has_same_metadata(record, file) and file.mtime is not None for record in earlier.values()):
+        if any(has_same_metadata(record, file) and file.has_time for record in earlier.values()):
             with suppress(FileError):
                 if (digest := await self._fetcher.digest(file)) in earlier:
                     return Fetched("", "", is_verified=True, same_as=digest)

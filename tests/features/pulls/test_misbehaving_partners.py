@@ -111,6 +111,15 @@ def test_a_mailbox_without_times_can_use_one_name_for_all_files(jobs):
         assert job.stored() == ["day.csv", "day (2).csv"]
 
 
+def test_a_kept_file_that_is_always_dated_1970_is_compared_to_find_a_rewrite(jobs):
+    outbox = Outbox(Habits(sizes=Sizes.ZERO))
+    with polled(jobs, "undated", outbox) as job:
+        for content in (b"Monday", b"Tuesday", b"Tuesday"):
+            outbox.put("day.csv", content).mtime = 0
+            assert job.poll()["state"] == "ok"
+        assert job.stored() == ["day.csv", "day (2).csv"]
+
+
 def test_a_time_that_is_always_now_does_not_hide_a_pretended_deletion(jobs):
     outbox = Outbox(Habits(times=Times.NOW, answers_per_s=1024, removals=Removals.PRETENDED))
     outbox.put("day.csv", b"content")
