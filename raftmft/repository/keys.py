@@ -131,7 +131,8 @@ def unlock(storage: Storage, passphrase: str) -> RepositoryKeys:
 
 def check_id(storage: Storage, keys: RepositoryKeys) -> None:
     """Raises NoRepository or ObjectDamaged unless an intact config has this id. configs.py also authenticates it."""
-    if keys.id not in map(id_in, _intact_configs(storage)):
+    advice = ". If the repository is lost, remove the backup target and add it again"
+    if keys.id not in map(id_in, _intact_configs(storage, advice)):
         raise NoRepository(f"{storage} contains a different repository than the expected one ({keys.id}); check the "
                            "location, or remove the backup target and add it again")
 
@@ -180,11 +181,15 @@ def read_config(storage: Storage, name: str) -> bytes | None:
         return b""
 
 
-def _intact_configs(storage: Storage) -> list[bytes]:
-    """Returns the distinct configs that pass their checksum, or raises the reason why there is none."""
+def _intact_configs(storage: Storage, if_empty: str = "") -> list[bytes]:
+    """Returns the distinct configs that pass their checksum, or raises the reason why there is none.
+
+    `if_empty` is appended to the error for a location without any config.
+    """
     found = [config for name in CONFIGS if (config := read_config(storage, name)) is not None]
     if not found:
-        raise NoRepository(f"{storage} contains no backup repository; check the location, and that it is mounted")
+        raise NoRepository(f"{storage} contains no backup repository; check the location, and that it is mounted"
+                           + if_empty)
     if intact := list(filter(id_in, found)):
         return list(dict.fromkeys(intact))
     versions = {HEADER.unpack_from(config)[1] for config in found

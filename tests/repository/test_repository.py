@@ -110,6 +110,8 @@ def test_a_wrong_location_or_passphrase_gives_one_line() -> None:
         keys.unlock(new_storage(), "another passphrase")
     with pytest.raises(NoRepository, match="contains no backup repository"):
         keys.unlock(MemoryStorage(), PASSPHRASE)
+    with pytest.raises(NoRepository, match="is mounted. If the repository is lost, remove the backup target and add"):
+        keys.check_id(MemoryStorage(), keys.unlock(new_storage(), PASSPHRASE))
     with pytest.raises(NoRepository, match="not that of a raftmft backup repository"):
         keys.unlock(MemoryStorage({"config": b"of another program"}), PASSPHRASE)
     with pytest.raises(ObjectDamaged, match="both damaged"):
