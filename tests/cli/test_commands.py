@@ -181,6 +181,8 @@ def test_wrong_types_and_values_get_one_line_and_exit_code_2(called: Called) -> 
 def test_a_command_for_a_node_says_which_it_needs(called: Called, tmp_path: Path) -> None:
     (passphrase := tmp_path / "pass").touch(0o600)
     passphrase.write_text("correct horse battery\n")
+    (new_passphrase := tmp_path / "new").touch(0o600)
+    new_passphrase.write_text("another horse battery\n")
     for words, command in LEAVES.items():
         names = {param.name for param in command.params}
         if "admin" not in names or "data_dir" not in names:
@@ -192,6 +194,8 @@ def test_a_command_for_a_node_says_which_it_needs(called: Called, tmp_path: Path
             arguments = ["x", __file__][-len(arguments):]
         if words == ("backup", "target", "add"):
             required = ["--passphrase-file", str(passphrase)]
+        if words == ("backup", "target", "passphrase"):
+            required = ["--passphrase-file", str(passphrase), "--new-passphrase-file", str(new_passphrase)]
         done = called(*words, *required, *arguments)
         code = 1 if words == ("backup", "verify") else 2  # its argument may also be a file that does not exist
         assert done.returncode == code and "--data-dir" in one_line(done), (words, done)
