@@ -163,6 +163,9 @@ class Attempt:
             self.report.add_problem(path, reason)
         await self._removal.record_vanished(listing)
         survey = await self._planner.survey(listing)
+        for record in survey.held:
+            if problem := self._planner.inspection_problem(record):
+                self.report.add_problem(text_of(record.path), problem)
         decisions = [decision async for key in sliced(listing.files)
                      if (decision := self._planner.decide(listing, key)).action != Action.IGNORE]
         self.report.listed = len(decisions)

@@ -113,9 +113,8 @@ class Planner:
     def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
         """Returns the decision that follows from a file's record, or None if the file is to be taken."""
         if record.state == HELD:
-            if (pending := self._machine.inspection.pending.get(record.number)) is not None and pending.error:
-                return Decision(file, Action.PROBLEM, f"it is stored, but stays pending: {pending.error}; see raftmft "
-                                                      "inspection list")
+            if problem := self.inspection_problem(record):
+                return Decision(file, Action.PROBLEM, problem)
             return Decision(file, Action.WAIT, AWAITS_INSPECTION)
         if record.state == REFUSED:
             return Decision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")
@@ -130,6 +129,12 @@ class Planner:
         return self._needed_by_others(file, record) or Decision(
             file, Action.REMOVE, BEFORE_RESTORE if self.is_from_backup(record) else
             f"it has been taken, and is {self.removal} on the server if its content is the same")
+
+    def inspection_problem(self, record: FileRecord) -> str:
+        """Returns why a held file cannot be decided or published, or "" if its inspection has not failed."""
+        if (pending := self._machine.inspection.pending.get(record.number)) is None or not pending.error:
+            return ""
+        return f"it is stored, but stays pending: {pending.error}; see raftmft inspection list"
 
     @property
     def removal(self) -> str:

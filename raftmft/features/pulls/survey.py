@@ -46,11 +46,13 @@ class Survey:
     """`marks` and `lost` are the changes to the records, and `lost` is by reason.
 
     `predecessors` has, by the key of a listed file, the records of files that are no longer listed and may be that one.
+    `held` are the files that await inspection, and are no longer listed.
     """
 
     marks: dict[Mark, list[bytes]] = field(default_factory=lambda: defaultdict(list))
     lost: dict[str, list[FileRecord]] = field(default_factory=lambda: defaultdict(list))
     predecessors: dict[bytes, list[FileRecord]] = field(default_factory=dict)
+    held: list[FileRecord] = field(default_factory=list)
 
 
 def has_same_metadata(record: FileRecord, file: RemoteFile) -> bool:
@@ -148,13 +150,16 @@ class Surveyor:
         return EDITED if record.state != WAITING and _name_of(record) not in self._names else ""
 
     def _age(self, record: FileRecord) -> None:
+        if record.state == HELD:
+            self._survey.held.append(record)
+            return
         if record.state == REFUSED and self._is_accounting and not record.missing_ms and (
                 record.path not in self._by_path and self._selection.selects(record.path)):
             self._survey.lost[GONE].append(record)
             return
         # An empty directory may be a volume that is not mounted, unless the job itself empties it.
         may_be_removed = record.state == TAKEN and self._job.settings.after != KEEP and not record.detail
-        if record.state == HELD or not (self._listing.files or record.state == FAILED or may_be_removed):
+        if not (self._listing.files or record.state == FAILED or may_be_removed):
             return
         if not record.missing_ms:
             self._survey.marks[Mark.MISSING].append(record.key)

@@ -67,7 +67,8 @@ def test_a_file_whose_inspection_is_inconclusive_stays_pending(w):
     passed = w.rule(on=("inspect",))
     w.server.is_mailbox, w.server.verdict = True, Verdict((), "r", "the scanner is down", is_doubt=True)
     w.server.put("a")
-    assert (w.poll().lost, w.stored_names(), w.states()) == (0, [], [("a", "held")])
+    report = w.poll()
+    assert (report.lost, report.failed, w.stored_names(), w.states()) == (0, 1, [], [("a", "held")])
     w.ok(c.HeldVerdict(w.machine.pulls.files(w.job.id)[0].number, passed))
     assert w.stored_names() == ["a"]
 
