@@ -41,6 +41,8 @@ READ = (TAKEN, HELD, REFUSED)
 OUTSTANDING = (WAITING, READY, FAILED)
 """The states of a file that the job still has to store."""
 MAX_MTIME = 1 << 62
+ZONE_STEP_S, MAX_ZONE_SHIFT_S = 900, 26 * 3600
+"""Any two time zones differ by a multiple of the first, and by at most the second."""
 
 
 class Mark(StrEnum):
@@ -80,8 +82,8 @@ class RemoteFile(NamedTuple):
 
     @property
     def has_time(self) -> bool:
-        """Whether the time can show a change. Servers that keep no times list 1970-01-01, in some time zone."""
-        return self.mtime is not None and abs(self.mtime) > 86_400
+        """Whether the time can show a change. Servers that keep no times list 0, shifted by their time zone."""
+        return self.mtime is not None and (abs(self.mtime) > MAX_ZONE_SHIFT_S or self.mtime % ZONE_STEP_S != 0)
 
     def key(self, connection: str) -> bytes:
         """Returns the file's key."""

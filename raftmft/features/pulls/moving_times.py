@@ -12,7 +12,7 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.core.pulls.files import RemoteFile
+from raftmft.core.pulls.files import MAX_ZONE_SHIFT_S, RemoteFile
 from raftmft.core.pulls.jobs import Job, joined
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.calls import TICK_S
@@ -22,9 +22,6 @@ from raftmft.features.pulls.selection import Selection
 from raftmft.node.host.clock import now_ms
 from raftmft.outbound.remote.base import FileError
 
-MAX_CLOCK_ERROR_S = 26 * 3600
-"""How far a server's idea of the current time may be from ours. It covers any two time zones."""
-
 
 async def list_job(fetcher: Fetcher, store: PullStore, job: Job, selection: Selection, *,
                    is_suspected: bool = False) -> Listing:
@@ -33,7 +30,7 @@ async def list_job(fetcher: Fetcher, store: PullStore, job: Job, selection: Sele
     """
     listing, now_s = await list_source(fetcher, job.settings, selection), now_ms() // 1000
     recent = {file.path: (key, file) async for key, file in sliced(listing.files.items())
-              if file.mtime is not None and abs(file.mtime - now_s) <= MAX_CLOCK_ERROR_S and not file.etag}
+              if file.mtime is not None and abs(file.mtime - now_s) <= MAX_ZONE_SHIFT_S and not file.etag}
     directories = {posixpath.dirname(path) async for path, (key, _) in sliced(recent.items())
                    if is_suspected or (store.has_live_version(job.id, path) and store.file(job.id, key) is None)}
     if directories:

@@ -16,11 +16,13 @@ from raftmft.core.pulls.files import (
     FAILED,
     HELD,
     LOST,
+    MAX_ZONE_SHIFT_S,
     OUTSTANDING,
     READ,
     REFUSED,
     TAKEN,
     WAITING,
+    ZONE_STEP_S,
     FileRecord,
     Mark,
     RemoteFile,
@@ -37,7 +39,6 @@ REPLACED = "another file has replaced it on the server before it was stored"
 EDITED = "the job was changed before it was stored, and no longer lists it; check whether it is still on the server"
 MAX_PREDECESSORS = 100
 """Limits the records with other paths that a file is compared with."""
-ZONE_STEP_S, MAX_ZONE_SHIFT_S = 900, 26 * 3600
 _KNOWN = (*READ, EXISTING)
 
 
