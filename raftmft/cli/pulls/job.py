@@ -154,15 +154,15 @@ def show(client: Client, output: str, name: str) -> None:
         "user": one["user"], "to": one["to"] + (one["location"] and f" ({one['location']})"),
         "schedule": one["schedule"] or "none", "takes_a_file": _readiness(one),
         "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
-        "if_exists": one["if_exists"], "if_unchanged": one["if_unchanged"],
-        "max_wait": duration_text(one["max_wait_s"]) if one["max_wait_s"] else "none",
+        "if_exists": one["if_exists"], "if_unchanged": one.get("if_unchanged", "take"),  # as an older node does
+        "max_wait": duration_text(one["max_wait_s"]) if one.get("max_wait_s") else "none",
         "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
         "last_run": last and f"{second(last['began'])}, {last['state']}: {last['text']}",
         "last_success": second(one["last_success"]), "next_run": second(one["next_run"]),
         "taken_in_total": f"{counted(one['files'], 'file')}, {size_text(one['bytes'])}"})
     if last:
         print_failures(last)
-    if one["lost_files"]:
+    if one.get("lost_files"):
         click.echo(f"lost: {job_runs.loss_text(name, one['lost_files'])}")
     print_problems("job", "cannot run", one)
 

@@ -122,7 +122,7 @@ def _report(output: str, name: str, run: Run) -> None:
     if run["error"]:
         verb = "was cancelled" if run["state"] == "cancelled" else "failed"
         raise RaftmftError(one_line(f"run {run['id']} {verb}: {run['text']}"))
-    if run["lost"]:
+    if run.get("lost"):  # an older node does not report it
         raise RaftmftError(loss_text(name, run["lost"]))
     if run["failed"]:
         raise RaftmftError(f"{counted(run['failed'], 'file')} failed; fix the cause, and run the job again")
