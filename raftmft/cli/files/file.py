@@ -143,9 +143,9 @@ def trash(client: Client, output: str, path: str) -> None:
     print_list(output, _all(client, "trash", "version", path=as_text(path)), _KEPT_COLUMNS)
 
 
-@file.command(epilog="Example: raftmft file drop 4711")
+@file.command(cls=PreviewedCommand, epilog="Example: raftmft file drop 4711")
 @click.argument("version", type=click.IntRange(min=1))
-def drop(client: Client, output: str, version: int) -> None:
+def drop(client: Client, output: str, preview: Preview, version: int) -> None:
     """Give up a lost version, or a lost file in the trash.
 
     VERSION is a number from 'raftmft file list --damaged'. The command is refused if any member has or may have the
@@ -154,6 +154,7 @@ def drop(client: Client, output: str, version: int) -> None:
     A backup may still have the content, until its snapshots are pruned. To get it from there first, run 'raftmft backup
     extract' with --versions and --trash.
     """
+    preview.confirm("file drop", f"Give up version {version}?", version=version)
     dropped = client.call("DELETE", f"/api/v1/versions/{version}")
     say(output, dropped, f"the lost version {version} of {dropped['path']} is dropped")
 

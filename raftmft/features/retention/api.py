@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
@@ -14,8 +15,9 @@ from raftmft.core.retention.trash import ORDERS
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.retention.reuse import checked_restore
 from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.chunks.presence import ContentLost, Presence
+from raftmft.node.config.impact import SHAPE, Amount, Impact
 from raftmft.node.config.view import StateView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -72,6 +74,9 @@ class RetentionApi:
                       {"versions": [KEPT]}, query=_PAGE),
             Operation("DELETE", f"{V1}/versions/{{version}}", "Give up a version or trash entry whose content is lost",
                       self._drop, {"path": str}, where=(Field("version", "whole", "the version"),)),
+            Operation("GET", f"{V1}/impact/file-drop",
+                      "Preview the effects of `raftmft file drop`, without changing anything", self._preview_drop,
+                      SHAPE, ADMIN, query=(Field("version", "whole", "the version", required=True),)),
             Operation("GET", f"{V1}/trash", "List the files in the trash at and below a path",
                       partial(self._kept, "trash"), {"trash": [KEPT]}, query=_PAGE),
             Operation("POST", f"{V1}/file/restore", "Restore a former version, or a file from the trash",
@@ -90,14 +95,23 @@ class RetentionApi:
         return await self._epoch.value(await checked_restore(self._machine, self._presence, command))
 
     async def _drop(self, call: Call) -> Any:
-        await self._epoch.barrier()
         version = call.path["version"]
+        return await self._epoch.value(c.KeptDrop(version, await self._lost_content(version), call.actor))
+
+    async def _preview_drop(self, call: Call) -> Any:
+        impact = Impact(warnings=["If a backup has its content, a later prune deletes that too."])
+        impact.lose("versions", Amount(1, (await self._lost_content(call.query["version"])).size), "Gives up")
+        return impact.document()
+
+    async def _lost_content(self, version: int) -> Manifest:
+        """Raises Rejected unless the version is kept, and no member has its content."""
+        await self._epoch.barrier()
         if (content := self._retention.trash_store.content_of(version)) is None:
             raise Rejected(Code.NOT_FOUND, no_version(version))
         try:
             await self._presence.require(content, f"version {version}")
         except ContentLost:
-            return await self._epoch.value(c.KeptDrop(version, content, call.actor))
+            return content
         raise Rejected(Code.CONFLICT, f"version {version} is not lost, so only its retention policy removes it; see "
                                       "raftmft file list --damaged")
 

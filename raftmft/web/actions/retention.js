@@ -33,7 +33,7 @@ export const RETENTION = {
     fields: [needed("name"), place, field("reason", "--reason {}")] }),
   holdRelease: admin("DELETE /holds/{name}", "hold release {name}", { confirm: "name", ...byKeepers,
     impact: "hold-release?name" }),
-  versionDrop: admin("DELETE /versions/{version}", "file drop {version}"),
+  versionDrop: admin("DELETE /versions/{version}", "file drop {version}", { impact: "file-drop?version" }),
   fileRestore: operator("POST /file/restore", "file restore {path}", {
     fields: [place, field("version", "--version {}", whole), field("to", "--to {}"),
       field("overwrite", "--overwrite", flag)], impact: "file-restore?path&to&overwrite" }),

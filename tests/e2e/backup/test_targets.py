@@ -148,6 +148,7 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     version = re.search(r"/demo/lost \(kept version (\d+)", result["warnings"][0])[1]
     assert backups.extracted() == {"secret-name": data, "lost": replacement}
     assert f"raftmft file drop {version}".encode() in lone.run("check", "sync", check=False).stdout
+    assert b"Gives up 1 former version" in lone.run("file", "drop", version, "--dry-run").stdout
     lone.run("file", "drop", version)
     backups.put("lost", 20)
     (intact,) = json.loads(lone.run("file", "versions", "/demo/lost", "-o", "json").stdout)
