@@ -79,6 +79,9 @@ spec:
             - {name: RAFTMFT_SET_HTTPS_CERTIFICATE, value: /run/raftmft-https/tls.crt}
             - {name: RAFTMFT_SET_HTTPS_KEY, value: /run/raftmft-https/tls.key}
             {{- end }}
+            {{- include "raftmft.panelEnv" . | trim | nindent 12 }}
+            {{- include "raftmft.autoscalingEnv" . | trim | nindent 12 }}
+            {{- include "raftmft.recoveryEnv" . | trim | nindent 12 }}
           ports:
             - {name: sftp, containerPort: 2222}
             - {name: peer, containerPort: 7400}
@@ -118,6 +121,7 @@ spec:
             {{- if $hasCertificate }}
             - {name: https, mountPath: /run/raftmft-https, readOnly: true}
             {{- end }}
+            {{- include "raftmft.recoveryMounts" . | trim | nindent 12 }}
       volumes:
         {{- if $hasCertificate }}
         - {name: https, secret: {secretName: {{ quote $https.certificateSecret }}, defaultMode: 288}}
@@ -127,6 +131,7 @@ spec:
           secret:
             secretName: {{ required "joinSecret is required: pass --set joinSecret=NAME; see docs/getting-started/containers.md" .Values.joinSecret | quote }}
             defaultMode: 288  # 0440
+        {{- include "raftmft.recoveryVolumes" . | trim | nindent 8 }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
