@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts.packaging import deb
 from tests.support.cluster.released import RELEASED_0_2, is_in_history
 
 CHECKOUT = Path(__file__).parents[2]
@@ -55,6 +56,7 @@ class Host:
             (self.root / path).mkdir(parents=True)
         for name, text in {"systemctl": SYSTEMCTL, "getent": "#!/bin/sh\n", "raftmft": "#!/bin/sh\n"}.items():
             write_program(folder / "bin" / name, text)
+        write_program(self.root / "usr/bin/raftmft", "#!/bin/sh\n")
         self._env = {"PATH": f"{folder}/bin:/usr/sbin:/usr/bin:/sbin:/bin", "UNITS": str(self.units)}
 
     def dpkg(self, *words: object) -> subprocess.CompletedProcess[str]:
@@ -69,7 +71,7 @@ class Host:
             if name == "preinst":
                 text = "#!/bin/sh\n"
             elif commit == CURRENT:
-                text = (CHECKOUT / "deploy/debian" / name).read_text()
+                text = deb.maintainer_script(name)
             else:
                 text = subprocess.check_output(["git", "show", f"{commit}:deploy/debian/{name}"], cwd=CHECKOUT).decode()
             text = re.sub(r"(?<= )(?=/(run|var|etc|usr)/)", str(self.root), text)
@@ -151,3 +153,26 @@ def test_an_aborted_removal_restarts_both_units_and_a_reinstallation_starts_none
     (host.root / "refuse").unlink()
     assert host.dpkg("--remove", "raftmft").returncode == 0 and host.running() == {}
     assert host.install(2).returncode == 0 and host.running() == {}
+
+
+@pytest.mark.parametrize(("path", "text", "is_reported"), [
+    (f"etc/systemd/system/{NODE}", "ExecStart=/opt/raftmft/bin/raftmft node\n", True),
+    (f"etc/systemd/system/{NODE}", "ExecStart=/usr/lib/raftmft/bin/raftmft node --data-dir /srv\n", False),
+    ("usr/local/bin/raftmft", "#!/bin/sh\n", True)])
+def test_another_installation_that_overrides_the_package_is_reported(host: Host, path: str, text: str,
+                                                                     is_reported: bool) -> None:
+    write_program(host.root / path, text)
+    done = host.install(1)
+    assert done.returncode == 0
+    assert (f"overrides this package with {host.root / path};" in done.stderr) == is_reported
+    assert ("to finish the setup" in done.stdout) != is_reported
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_a_purge_disables_the_service_unless_another_installation_has_taken_over(host: Host, has_moved: bool) -> None:
+    host.install(1)
+    write_program(link := host.root / "etc/systemd/system/multi-user.target.wants" / NODE, "")
+    if has_moved:
+        write_program(host.root / "etc/systemd/system" / NODE, "ExecStart=/usr/local/lib/raftmft/current/bin/raftmft\n")
+    assert host.dpkg("--purge", "raftmft").returncode == 0
+    assert link.exists() == has_moved and (host.root / "var/lib/raftmft").exists()
