@@ -2,32 +2,26 @@
 
 from __future__ import annotations
 
-import os
 import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.outbound import https
-from raftmft.text.addresses import address_text
+from raftmft.outbound.kubernetes import AccessDenied, KubernetesApi
 
-REQUEST_TIMEOUT_S = 10.0
 REFRESH_INTERVAL_S = 5.0
-
-
-class AccessDenied(RaftmftError):
-    """The API server rejected the service account. Uninstalling causes this, because it deletes account and role."""
 
 
 class StatefulSet:
     """The StatefulSet of this pod. Raises ConfigError outside Kubernetes."""
 
     def __init__(self, account: Path, name: str) -> None:
-        if not (host := os.environ.get("KUBERNETES_SERVICE_HOST")):
-            raise ConfigError("this is not a Kubernetes pod; elsewhere, remove a member with raftmft member remove")
-        self._server = address_text(host, int(os.environ.get("KUBERNETES_SERVICE_PORT", "443")))
-        self._account, self._name = account, name
+        try:
+            self._api = KubernetesApi(account)
+        except ConfigError as error:
+            raise ConfigError(f"{error}; elsewhere, remove a member with raftmft member remove") from None
+        self._name = name
         self._asked_at = float("-inf")
         self.replicas: int | None = None
         """The most recent answer, or None if there has been none. 0 if the StatefulSet has been deleted."""
@@ -59,20 +53,11 @@ class StatefulSet:
     def _get(self, subresource: str, section: str) -> dict[str, Any] | None:
         """Returns one top-level section of the resource, or None if the StatefulSet does not exist."""
         try:
-            namespace, token = ((self._account / name).read_text().strip() for name in ("namespace", "token"))
-            with https.new_session() as session:
-                session.trust_env = False  # the token must not go through a proxy
-                answer = session.get(
-                    f"https://{self._server}/apis/apps/v1/namespaces/{namespace}/statefulsets/{self._name}"
-                    + subresource, headers={"Authorization": f"Bearer {token}"},
-                    verify=str(self._account / "ca.crt"), timeout=REQUEST_TIMEOUT_S)
-            if answer.status_code == 404:
-                return None
-            if answer.status_code in (401, 403):
-                raise AccessDenied(self._failure(f"HTTP {answer.status_code}"))
-            answer.raise_for_status()
-            return dict(answer.json()[section])
-        except (OSError, ValueError, KeyError, TypeError) as error:
+            resource = self._api.request("GET", self._api.stateful_set_path(self._name) + subresource)
+            return None if resource is None else dict(resource[section])
+        except AccessDenied as error:
+            raise AccessDenied(self._failure(error)) from None
+        except (RaftmftError, ValueError, KeyError, TypeError) as error:
             raise RaftmftError(self._failure(error)) from None
 
     def _failure(self, cause: object) -> str:
