@@ -14,3 +14,14 @@ reset it to 1, and a fixed number would override the autoscaler. `lookup` return
 {{/* Returns the container's variables for autoscaling, as YAML list items. */}}
 {{- define "raftmft.autoscalingEnv" -}}
 {{- end }}
+
+{{/* Returns the StatefulSet's field `replicas`, or nothing if it is omitted. */}}
+{{- define "raftmft.replicasField" -}}
+{{- if not (and .Values.autoscaling.enabled .Values.autoscaling.omitReplicas) }}
+replicas: {{ include "raftmft.replicas" . }}
+{{- end }}
+{{- end }}
+
+{{/* Returns the StatefulSet's annotations for autoscaling, as YAML. */}}
+{{- define "raftmft.autoscalingAnnotations" -}}
+{{- end }}
