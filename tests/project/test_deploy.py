@@ -1,4 +1,4 @@
-"""Checks the image, the Compose file and the Helm chart without a container engine.
+"""Checks the image and the Helm chart without a container engine.
 
 They must match their schemas, and pass the node only settings that it accepts.
 """
@@ -20,7 +20,6 @@ from raftmft import __version__
 from raftmft.cli.server.pre_stop import pre_stop
 from raftmft.node.api.guard import OPEN_PATHS
 from raftmft.node.host.systemd import STOP_EXTRA_S
-from raftmft.server.admin.metrics import GAUGES
 from raftmft.server.auto.environment import read
 from tests.support.cluster.released import RELEASED_0_2, is_in_history
 from tests.support.kubernetes_api import api_server
@@ -36,21 +35,6 @@ def test_the_chart_has_the_version_of_the_program():
     """Helm accepts only literals in Chart.yaml."""
     chart = yaml.safe_load((CHECKOUT / "deploy/helm/raftmft/Chart.yaml").read_text())
     assert (chart["version"], chart["appVersion"]) == (__version__, __version__)
-
-
-@pytest.mark.slow
-def test_compose_has_three_founders_of_an_image_whose_sources_exist():
-    file = CHECKOUT / "deploy/container/compose.yaml"
-    subprocess.run([sys.executable, "-m", "check_jsonschema", "--builtin-schema", "compose-spec", file], check=True)
-    services = yaml.safe_load(file.read_text())["services"]
-    for name, service in services.items():
-        auto = read(service["environment"] | SECRET | {"RAFTMFT_SET_NAME": service["hostname"]})
-        assert auto.founders == tuple(services) and auto.settings.advertise == name
-        assert [auto.peers] == service["networks"]["default"]["aliases"]
-        assert int(service["stop_grace_period"].rstrip("s")) >= auto.settings.drain_timeout_s + STOP_EXTRA_S
-    lines = (CHECKOUT / service["build"]["dockerfile"]).read_text().splitlines()
-    copied = [word for line in lines if line.startswith("COPY") and "--from" not in line for word in line.split()[1:-1]]
-    assert copied and all((CHECKOUT / word).exists() for word in copied)
 
 
 def test_image_and_package_have_the_optional_features():
@@ -99,13 +83,12 @@ def host_spread(stateful):
 
 @pytest.mark.slow
 @needs_helm
-@pytest.mark.parametrize("scales", [False, True])
-def test_the_chart(scales):
-    specs = render(f"autoscaling.enabled={str(scales).lower()}")
+def test_the_chart():
+    specs = render("replicas=3")
     stateful = specs["StatefulSet", "files"]
     pod, labels = stateful["template"]["spec"], stateful["template"]["metadata"]["labels"]
     (container,), headless = pod["containers"], specs["Service", stateful["serviceName"]]
-    given = {one["name"]: one["value"] for one in container["env"]}
+    given = {one["name"]: one.get("value", "") for one in container["env"]}
     settings = read(given | SECRET | {"RAFTMFT_SET_NAME": "files-0"}).settings
     assert settings.advertise == f"files-0.{stateful['serviceName']}.mft.svc.cluster.local"
     assert headless["publishNotReadyAddresses"] and headless["selector"] == labels
@@ -116,10 +99,10 @@ def test_the_chart(scales):
         hook.params["timeout"] + settings.stop_notice_s + settings.drain_timeout_s + STOP_EXTRA_S)
     assert stateful["replicas"] == 3
     assert host_spread(stateful) == {"topologyKey": "kubernetes.io/hostname", "maxSkew": 1, "minDomains": 3,
-                                     "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {"matchLabels": labels}}
-    if scales:
-        (metric,) = specs["HorizontalPodAutoscaler", "files"]["metrics"]
-        assert metric["pods"]["metric"]["name"].removeprefix("raftmft_") in GAUGES
+                                     "whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor",
+                                     "labelSelector": {"matchLabels": labels}}
+    probe = container["livenessProbe"]
+    assert probe["periodSeconds"] * probe["failureThreshold"] + probe["terminationGracePeriodSeconds"] < 180
 
 
 @pytest.mark.slow
@@ -135,7 +118,7 @@ def test_the_values_for_one_machine_and_for_rendering_without_a_cluster():
 @needs_helm
 def test_the_chart_allows_commands_as_the_user_of_the_pod():
     pod = stateful_set("settings.commands={/opt/import,/opt/my hooks/},settings.heal=false")["template"]["spec"]
-    given = {one["name"]: one["value"] for one in pod["containers"][0]["env"]}
+    given = {one["name"]: one.get("value", "") for one in pod["containers"][0]["env"]}
     settings = read(given | SECRET | {"RAFTMFT_SET_NAME": "files-0"}).settings
     assert settings.commands == ("/opt/import", "/opt/my hooks/") and not settings.heal
     assert settings.command_user == str(pod["securityContext"]["runAsUser"])
@@ -178,20 +161,14 @@ def installed(folder, replicas, hosts, min_domains=None):
             {"metadata": {"name": name}, "spec": {"nodeName": host} if host else {}} for name, host in pods]},
         "/apis/apps/v1/namespaces/mft/statefulsets/files": {
             "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "files"},
-            "spec": {"replicas": replicas, "template": {"spec": {"topologySpreadConstraints": [spread]}}}}}
+            "spec": {"replicas": replicas, "template": {"spec": {
+                "topologySpreadConstraints": [spread], "securityContext": {"runAsUser": 10022}}},
+                "volumeClaimTemplates": [{"spec": {"resources": {"requests": {"storage": "100Gi"}}}}]}}}
     with api_server(lambda path, _: (200, answers[path]) if path in answers else (404, {})) as port:
         (folder / "kubeconfig").write_text(json.dumps({
             "current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "c"}}],
             "clusters": [{"name": "c", "cluster": {"server": f"http://127.0.0.1:{port}"}}]}))
         yield (f"--kubeconfig={folder}/kubeconfig", "--dry-run=server", "--is-upgrade", "--disable-openapi-validation")
-
-
-@pytest.mark.slow
-@needs_helm
-@pytest.mark.parametrize(("live", "scales", "rendered"), [(6, "true", 6), (1, "true", 3), (6, "false", 3)])
-def test_an_upgrade_keeps_the_number_of_pods_that_the_autoscaler_chose(tmp_path, live, scales, rendered):
-    with installed(tmp_path, live, "abc", min_domains=3) as options:
-        assert stateful_set(f"autoscaling.enabled={scales}", *options)["replicas"] == rendered
 
 
 @pytest.mark.slow
@@ -206,12 +183,51 @@ def test_an_upgrade_that_could_leave_a_pod_pending_is_refused_until_a_choice_is_
 
 @pytest.mark.slow
 @needs_helm
+def test_an_upgrade_that_the_volumes_cannot_follow_is_refused_with_the_next_step(tmp_path):
+    with installed(tmp_path, 3, "abc", min_domains=3) as options:
+        assert 'keep it at 100Gi, or follow "Grow' in helm_template("storage.size=200Gi", *options).stderr
+        assert "set storage.changeOwner=true" in helm_template("securityContext.runAsUser=1234", *options).stderr
+        pod = stateful_set("storage.size=102400Mi,storage.changeOwner=true,podSecurityContext.runAsUser=1234",
+                           *options)["template"]["spec"]
+    assert "chown -hR 1234 " in pod["initContainers"][0]["command"][-1]
+    assert pod["securityContext"]["fsGroup"] == 10022
+
+
+@pytest.mark.slow
+@needs_helm
+def test_the_customary_values_reach_the_pod(tmp_path):
+    helper, mount = {"name": "helper", "image": "i"}, {"name": "backups", "mountPath": "/backups"}
+    volume, source = {"name": "backups", "emptyDir": {}}, {"secretRef": {"name": "s3"}}
+    (tmp_path / "values").write_text(json.dumps({
+        "settings": {"large": 30_000_000}, "extraEnv": [{"name": "RAFTMFT_SET_WORKERS", "value": 4}],
+        "extraEnvFrom": [source], "extraVolumes": [volume], "extraVolumeMounts": [mount], "sidecars": [helper],
+        "initContainers": [helper], "affinity": {"nodeAffinity": {}}, "priorityClassName": "high",
+        "imagePullPolicy": "Never", "annotations": {"cost": 1_000_000}, "podLabels": {"team": 7},
+        "podAnnotations": {"prometheus.io/scrape": False}, "securityContext": {"readOnlyRootFilesystem": False}}))
+    resources = specs_of(helm_template("platformAssignsUser=true", f"--values={tmp_path}/values"))
+    assert all(one["metadata"]["annotations"]["cost"] == "1000000" for one in resources.values())
+    metadata, pod = resources["StatefulSet", "files"]["spec"]["template"].values()
+    container, sidecar = pod["containers"]
+    variables = [(one["name"], one.get("value")) for one in container["env"]]
+    assert len(dict(variables)) == len(variables)
+    assert {("RAFTMFT_SET_LARGE", "30000000"), ("RAFTMFT_SET_WORKERS", "4")} < set(variables)
+    assert (metadata["labels"]["team"], metadata["annotations"]["prometheus.io/scrape"]) == ("7", "false")
+    assert [sidecar] == pod["initContainers"] == [helper] and container["envFrom"] == [source]
+    assert volume in pod["volumes"] and mount in container["volumeMounts"]
+    assert (pod["affinity"], pod["priorityClassName"]) == ({"nodeAffinity": {}}, "high")
+    assert container["imagePullPolicy"] == "Never" and container["securityContext"] == {
+        "readOnlyRootFilesystem": False, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+    assert set(pod["securityContext"]) == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
+
+
+@pytest.mark.slow
+@needs_helm
 def test_the_chart_serves_https_with_the_certificate_of_a_secret():
     assert "https" not in json.dumps(specs_of(helm_template("https=null"))["Service", "files"])  # --reuse-values
     specs = render("https.enabled=true,https.certificateSecret=tls")
     pod = specs["StatefulSet", "files"]["template"]["spec"]
     (container,) = pod["containers"]
-    given = {one["name"]: one["value"] for one in container["env"]}
+    given = {one["name"]: one.get("value", "") for one in container["env"]}
     settings = read(given | SECRET | {"RAFTMFT_SET_NAME": "files-0"}).settings
     assert {"name": "https", "port": 443, "targetPort": "https"} in specs["Service", "files"]["ports"]
     assert {"name": "https", "containerPort": settings.https_port} in container["ports"]

@@ -1,5 +1,6 @@
 # Required: the image that you built from deploy/container/Containerfile.
 image: ""
+imagePullPolicy: ""
 imagePullSecrets: []
 
 # Required: the name of an existing Secret whose key "secret" contains at least 32 random characters.
@@ -10,10 +11,13 @@ joinSecret: ""
 replicas: 3
 clusterDomain: cluster.local
 
-# The volume of each pod. An empty className selects the default storage class.
+# The volume of each pod. An empty className selects the default storage class. Before you change either of
+# them, read "Grow the volumes" in docs/getting-started/containers.md.
 storage:
   size: 100Gi
   className: ""
+  # Gives existing data to a new runAsUser, with an init container that runs as root. Turn it off again afterward.
+  changeOwner: false
 
 resources:
   requests: {cpu: "1", memory: 1Gi}
@@ -25,11 +29,14 @@ settings:
   stop_notice_s: 10
   log_format: json
   admin_listen: 0.0.0.0
+  # The address of the control panel in invitation links. The default, https://127.0.0.1:7480, is for kubectl
+  # port-forward. Set it if you put the admin port behind your own Service or Ingress.
+  # admin_url: https://panel.example
   # The programs in your image that rules may run. They run as the node's user, and can read its keys and data.
   # commands: [/usr/local/bin/import]
 
 # How long a stopping pod keeps running while the cluster depends on it, and how long a pod that is scaled in may take
-# to copy its content to the others. After this time, the pod stops regardless.
+# to copy its content to the others and to finish its transfers. After this time, the pod stops regardless.
 leaveTimeoutSeconds: 3600
 
 # The Service to which clients connect. `port` is for SFTP.
@@ -37,6 +44,10 @@ service:
   type: LoadBalancer
   port: 22
   annotations: {}
+
+# More DNS names and IP addresses, such as the load balancer's, for the certificates that the cluster issues. The names
+# of the chart's Services and pods are always included.
+certificateNames: []
 
 # The web client, links and the file API. See docs/operations/https.md.
 https:
@@ -69,13 +80,48 @@ minHosts: null
 spreadOverHosts: DoNotSchedule
 nodeSelector: {}
 tolerations: []
+affinity: {}
+priorityClassName: ""
 
-# Scales by the number of SFTP sessions per member. This requires the metric raftmft_sessions in the custom metrics API,
-# for example from Prometheus and its adapter.
+# Each key replaces the chart's default. The pod runs with 10022 as runAsUser, runAsGroup and fsGroup, the container has
+# a read-only root and no capabilities, and both meet the "restricted" Pod Security Standard.
+podSecurityContext: {}
+securityContext: {}
+# Omits the three IDs, for platforms that assign them, such as OpenShift.
+platformAssignsUser: false
+
+# `annotations` are added to all resources except the pods and their volumes.
+annotations: {}
+podAnnotations: {}
+podLabels: {}
+serviceAccount:
+  annotations: {}
+
+# Lists in the format of a pod's spec. extraEnv overrides the chart's own variables. The chart uses the volume names
+# data, tmp, secret and https.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
+
+# The nodes record their cluster's ID in the ConfigMap RELEASE-cluster, which outlives the volumes and the release. It
+# keeps them from creating an empty cluster when all volumes are lost. Turn it off only if pods cannot reach the
+# Kubernetes API.
+clusterRecord: true
+
+# Scales by the number of sessions per member, from `replicas` to maxReplicas. See docs/operations/autoscaling.md.
 autoscaling:
   enabled: false
   maxReplicas: 7
   sessionsPerMember: 200
+  # builtin needs nothing else. hpa creates a HorizontalPodAutoscaler, which needs raftmft_sessions in the custom
+  # metrics API. auto keeps the HorizontalPodAutoscaler of a release that has one, and otherwise selects builtin.
+  controller: auto
+  # For builtin: how long the load must stay high before pods are added, and low before each pod is removed.
+  scaleUpSeconds: 30
+  scaleDownSeconds: 900
   # Omits spec.replicas, for tools that render the chart without access to the Kubernetes cluster. Removing the field
-  # from a running StatefulSet can scale it to 1, so read docs/getting-started/containers.md first.
+  # from a running StatefulSet can scale it to 1, so read docs/operations/autoscaling.md first.
   omitReplicas: false

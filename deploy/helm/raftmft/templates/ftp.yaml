@@ -9,12 +9,13 @@ kind: Service
 metadata:
   name: {{ $.Release.Name }}-{{ $number }}-ftp
   labels: {{ include "raftmft.labels" $ }}
-  annotations: {{ toJson ($.Values.ftp.annotations | default dict) }}
+  annotations: {{ include "raftmft.texts" (list $.Values.annotations $.Values.ftp.annotations) }}
 spec:
   type: {{ $.Values.service.type }}
   {{- if ne $.Values.service.type "ClusterIP" }}
   externalTrafficPolicy: Local  # a data connection is accepted only from the address of its control connection
   {{- end }}
+  publishNotReadyAddresses: true  # a session on a stopping pod still opens data connections
   selector: {statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $number }}}
   ports:
     {{- if $ftp.port }}

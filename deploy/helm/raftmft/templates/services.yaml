@@ -5,6 +5,7 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}-members
   labels: {{ include "raftmft.labels" . }}
+  annotations: {{ include "raftmft.texts" (list .Values.annotations) }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -18,7 +19,7 @@ kind: Service
 metadata:
   name: {{ .Release.Name }}
   labels: {{ include "raftmft.labels" . }}
-  annotations: {{ toJson .Values.service.annotations }}
+  annotations: {{ include "raftmft.texts" (list .Values.annotations .Values.service.annotations) }}
 spec:
   type: {{ .Values.service.type }}
   {{- if ne .Values.service.type "ClusterIP" }}

@@ -1,16 +1,22 @@
 {{- if lt (int .Values.replicas) 3 }}{{ fail "replicas must be 3 or more, because a smaller cluster tolerates no failure" }}{{ end }}
 {{- include "raftmft.checkPlacement" . }}
+{{- include "raftmft.checkVolumes" . }}
 {{- $https := .Values.https | default dict }}
-{{- $ftp := .Values.ftp | default dict }}
-{{- $hasCertificate := and (or $https.enabled $ftp.enabled) $https.certificateSecret }}
+{{- $hasCertificate := include "raftmft.certificateSecret" . }}
+{{- $labels := include "raftmft.labels" . | fromYaml }}
+{{- range keys $labels }}
+{{- if hasKey ($.Values.podLabels | default dict) . }}{{ fail (printf "podLabels must not set %s, which selects the pods" .) }}{{ end }}
+{{- end }}
+{{- $annotations := dict "prometheus.io/scrape" true "prometheus.io/port" 7480 "prometheus.io/scheme" "https" "kubectl.kubernetes.io/default-container" "raftmft" }}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {{ include "raftmft.metadata" . }}
+metadata:
+  name: {{ .Release.Name | quote }}
+  labels: {{ include "raftmft.labels" . }}
+  annotations: {{ include "raftmft.texts" (list .Values.annotations (include "raftmft.autoscalingAnnotations" . | fromYaml)) }}
 spec:
   serviceName: {{ .Release.Name }}-members
-  {{- if not (and .Values.autoscaling.enabled .Values.autoscaling.omitReplicas) }}
-  replicas: {{ include "raftmft.replicas" . }}
-  {{- end }}
+  {{- include "raftmft.replicasField" . | trim | nindent 2 }}
   # Pods must start in parallel, because none is ready until a majority is running. Updates still replace one at a time.
   podManagementPolicy: Parallel
   minReadySeconds: 10
@@ -18,23 +24,19 @@ spec:
     matchLabels: {{ include "raftmft.labels" . }}
   template:
     metadata:
-      labels: {{ include "raftmft.labels" . }}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7480", prometheus.io/scheme: https}
+      labels: {{ include "raftmft.texts" (list $labels .Values.podLabels) }}
+      annotations: {{ include "raftmft.texts" (list $annotations .Values.podAnnotations) }}
     spec:
       serviceAccountName: {{ .Release.Name }}
       enableServiceLinks: false
       # Allows for the preStop hook, draining and shutdown. A pod that is not needed stops when its last session ends.
       terminationGracePeriodSeconds: {{ add .Values.leaveTimeoutSeconds .Values.settings.stop_notice_s .Values.settings.drain_timeout_s 40 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10022
-        runAsGroup: 10022
-        fsGroup: 10022
-        fsGroupChangePolicy: OnRootMismatch  # otherwise every start makes the key files group-readable
-        seccompProfile: {type: RuntimeDefault}
+      securityContext: {{ include "raftmft.podSecurityContext" . }}
+      # Without nodeTaintsPolicy, a control plane counts as a machine with no pod, and no other may get a second one.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
+          nodeTaintsPolicy: Honor
           whenUnsatisfiable: {{ .Values.spreadOverHosts }}
           {{- if eq .Values.spreadOverHosts "DoNotSchedule" }}
           # Without this, the skew is measured only over the machines that exist, so all pods could share a single one.
@@ -44,44 +46,38 @@ spec:
             matchLabels: {{ include "raftmft.labels" . }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
+          nodeTaintsPolicy: Honor
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{ include "raftmft.labels" . }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- if or .Values.storage.changeOwner .Values.initContainers }}
+      initContainers:
+        {{- include "raftmft.changeOwner" . | trim | nindent 8 }}
+        {{- range .Values.initContainers }}
+        - {{ toJson . }}
+        {{- end }}
+      {{- end }}
       containers:
         - name: raftmft
           image: {{ required "image is required: pass --set image=NAME; see docs/getting-started/containers.md" .Values.image | quote }}
+          {{- with .Values.imagePullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
           args: [node, --auto]
           env:
-            - {name: RAFTMFT_PEERS, value: "{{ .Release.Name }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"}
-            - {name: RAFTMFT_CLUSTER_NAME, value: {{ .Release.Name | quote }}}
-            - {name: RAFTMFT_JOIN_SECRET_FILE, value: /run/raftmft/secret}
-            {{- range $key, $value := .Values.settings }}
-            - {name: RAFTMFT_SET_{{ upper $key }}, value: {{ ternary (toJson $value) $value (kindIs "slice" $value) | quote }}}
-            {{- end }}
-            {{- if and .Values.settings.commands (not .Values.settings.command_user) }}
-            - {name: RAFTMFT_SET_COMMAND_USER, value: "10022"}  # same as runAsUser; the node cannot switch users
-            {{- end }}
-            {{- if $https.enabled }}
-            - {name: RAFTMFT_SET_HTTPS_PORT, value: "8443"}
-            {{- end }}
-            {{- if $ftp.enabled }}
-            {{- $settings := include "raftmft.ftp" . | fromYaml }}
-            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: RAFTMFT_SET_FTP_PORT, value: "{{ if $settings.port }}2121{{ else }}0{{ end }}"}
-            - {name: RAFTMFT_SET_FTP_IMPLICIT_PORT, value: "{{ if $settings.implicitPort }}9990{{ else }}0{{ end }}"}
-            - {name: RAFTMFT_SET_FTP_PASSIVE_PORTS, value: "{{ int $settings.low }}-{{ int $settings.high }}"}
-            - {name: RAFTMFT_SET_FTP_ADVERTISE, value: "$(POD_NAME).{{ required "ftp.domain is required with ftp.enabled: pass --set ftp.domain=NAME; see docs/operations/ftps.md" $ftp.domain }}"}
-            {{- end }}
-            {{- if $hasCertificate }}
-            - {name: RAFTMFT_SET_HTTPS_CERTIFICATE, value: /run/raftmft-https/tls.crt}
-            - {name: RAFTMFT_SET_HTTPS_KEY, value: /run/raftmft-https/tls.key}
-            {{- end }}
-            {{- include "raftmft.panelEnv" . | trim | nindent 12 }}
-            {{- include "raftmft.autoscalingEnv" . | trim | nindent 12 }}
-            {{- include "raftmft.recoveryEnv" . | trim | nindent 12 }}
+            {{- include "raftmft.env" . | trim | nindent 12 }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           ports:
             - {name: sftp, containerPort: 2222}
             - {name: peer, containerPort: 7400}
@@ -102,17 +98,16 @@ spec:
             failureThreshold: 2
           livenessProbe:
             httpGet: {path: /healthz, port: admin, scheme: HTTPS}
-            periodSeconds: 20
+            periodSeconds: 10
             timeoutSeconds: 10
-            failureThreshold: 9
+            failureThreshold: 12
+            # A hung node answers neither the preStop hook nor SIGTERM, and would use up the pod's whole grace period.
+            terminationGracePeriodSeconds: 20
           lifecycle:
             preStop:
               exec:
                 command: [raftmft, pre-stop, --timeout, "{{ int .Values.leaveTimeoutSeconds }}"]
-          securityContext:
-            readOnlyRootFilesystem: true
-            allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
+          securityContext: {{ include "raftmft.securityContext" . }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /data}
@@ -122,6 +117,12 @@ spec:
             - {name: https, mountPath: /run/raftmft-https, readOnly: true}
             {{- end }}
             {{- include "raftmft.recoveryMounts" . | trim | nindent 12 }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+        {{- range .Values.sidecars }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
         {{- if $hasCertificate }}
         - {name: https, secret: {secretName: {{ quote $https.certificateSecret }}, defaultMode: 288}}
@@ -132,6 +133,9 @@ spec:
             secretName: {{ required "joinSecret is required: pass --set joinSecret=NAME; see docs/getting-started/containers.md" .Values.joinSecret | quote }}
             defaultMode: 288  # 0440
         {{- include "raftmft.recoveryVolumes" . | trim | nindent 8 }}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
