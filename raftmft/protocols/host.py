@@ -64,6 +64,10 @@ class ClientConnection(Protocol):
         """Ends the connection."""
 
 
+class Pooled:
+    """Marks a ClientConnection that has no socket, but is a session that the requests of many connections share."""
+
+
 class Host(Protocol):
     """Keeps track of connections, and gives them access to files."""
 

@@ -28,7 +28,7 @@ from raftmft.files.write.buffers import WorkerBudget
 from raftmft.files.write.checkpoint import TICK_S, CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Client, ClientConnection, ProtocolTimings
+from raftmft.protocols.host import Client, ClientConnection, Pooled, ProtocolTimings
 from raftmft.wire.worker.logins import ConnectionEnded, EndSession
 from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.uploads import PING_LIMIT_S
@@ -162,6 +162,13 @@ class Connections:
         self._dismiss(list(self._connections))
         sessions = [connection.session for connection in self._sessions.values() if connection.session is not None]
         await self._ends(sessions, max(0.0, deadline - loop.time()))
+
+    def end_idle(self, is_meant: Callable[[Client], bool]) -> int:
+        """Ends those connections of the given clients that are not busy. Returns how many there were, busy or not."""
+        meant = [connection for connection in self._connections
+                 if is_meant(connection.client) and not isinstance(connection, Pooled)]
+        self._dismiss([connection for connection in meant if not connection.is_busy()])
+        return len(meant)
 
     def _dismiss(self, connections: list[ClientConnection]) -> None:
         for connection in connections:

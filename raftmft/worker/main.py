@@ -54,7 +54,7 @@ from raftmft.wire.frames import FrameError
 from raftmft.wire.refusal import refusal
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.chunks import TidySegment
-from raftmft.wire.worker.control import EXIT_DISK_FAILED, Drain, GetRsaCertificate, Hello, Settings
+from raftmft.wire.worker.control import EXIT_DISK_FAILED, Drain, EndIdle, GetRsaCertificate, Hello, Settings
 from raftmft.wire.worker.copies import COPIES, ReadHeldChunk, ReleaseChunk, SendChunk
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import ConnectionEnded, KillConnections, KillSession
@@ -413,6 +413,15 @@ class Worker:
         if "_https" in vars(self):
             self._https.drain()
         await connections.drain(request.timeout_s)
+
+    @handles
+    async def _end_idle(self, connections: Connections, request: EndIdle) -> int:
+        addresses = set(request.addresses)
+
+        def is_meant(client: Client) -> bool:
+            return request.is_for_all or client.address in addresses
+
+        return connections.end_idle(is_meant) + (self._https.end_idle(is_meant) if "_https" in vars(self) else 0)
 
     def _disk_failed(self, text: str) -> None:
         log.critical("%s", text)

@@ -17,7 +17,7 @@ import pytest
 
 from raftmft.files.write.checkpoint import TICK_S
 from raftmft.protocols.ssh.server import IDLE_S
-from raftmft.wire.worker.control import Drain
+from raftmft.wire.worker.control import Drain, EndIdle
 from raftmft.wire.worker.logins import KillSession
 from tests.support import tiers
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, key_of, random_file, wait_for
@@ -130,6 +130,26 @@ def test_drain_lets_an_open_file_be_finished(clocked_node: FakeNode) -> None:
         assert await draining == ("ok", None)
     asyncio.run(main())
     assert clocked_node.content("finished") == data + data
+
+
+def test_a_leaving_member_ends_only_idle_connections(clocked_node: FakeNode) -> None:
+    async def ask(request: EndIdle) -> object:
+        return await asyncio.to_thread(clocked_node.ask, request)
+
+    async def main() -> None:
+        idle, busy = await RawSftp.open(clocked_node), await RawSftp.open(clocked_node)
+        handle = await busy.open_file("slow", PUT)
+        clocked_node.advance(IDLE_S + 1)
+        assert await ask(EndIdle(False, ["192.0.2.1:1"])) == ("ok", 0)
+        assert await ask(EndIdle(True, [])) == ("ok", 2)
+        await asyncio.to_thread(wait_for, "the end of the idle session", lambda: clocked_node.ended)
+        with pytest.raises(CONNECTION_ENDED):
+            await idle.stat("/")
+        assert await ask(EndIdle(True, [])) == ("ok", 1)
+        await busy.write(handle, 0, b"late")
+        await busy.close_handle(handle)
+    asyncio.run(main())
+    assert clocked_node.content("slow") == b"late"
 
 
 def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) -> None:

@@ -39,7 +39,15 @@ class Relays:
         self._workers, self._guard, self._addresses = workers, guard, addresses
         self._count = 0
         self._signers: dict[int, Callable[[], bytes]] = {}
+        self._clients: dict[int, tuple[str, str]] = {}
         self._failures = LimitedLog(log)
+
+    def clients(self) -> dict[str, list[str]]:
+        """Returns the addresses of the relayed clients, by the member that serves them."""
+        found: dict[str, list[str]] = {}
+        for member, address in self._clients.values():
+            found.setdefault(member, []).append(address)
+        return found
 
     async def relay(self, client: socket.socket, address: str, member: str, left_s: Callable[[], float],
                     protocol: str = SFTP, audience: int = 0, ftp: FtpPreface | None = None,
@@ -61,13 +69,14 @@ class Relays:
                 raise ConnectionError("the workers of this node have ended")
             number = self._count = self._count + 1
             worker.relays[number] = trio.Event()
+            self._clients[number] = (member, address)
             if ftp is not None:
                 self._signers[number] = partial(sign, 0, ftp=replace(ftp, worker=their_worker))
             try:
                 await self._run(worker, NewRelay(number, protocol, address, server_host, bool(ftp and ftp.is_proxied)),
                                 client, target)
             finally:
-                del worker.relays[number]
+                del worker.relays[number], self._clients[number]
                 self._signers.pop(number, None)
 
     async def _run(self, worker: Worker, message: NewRelay, client: socket.socket, target: socket.socket) -> None:

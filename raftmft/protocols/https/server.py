@@ -9,6 +9,7 @@ import resource
 import socket
 import ssl
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache, partial
 
@@ -80,6 +81,13 @@ class HttpsServer:
         self._is_draining = True
         for connection in list(self._connections):
             connection.close_when_idle()
+
+    def end_idle(self, is_meant: Callable[[Client], bool]) -> int:
+        """Closes the connections of these clients after their current request, and returns their number."""
+        meant = [connection for connection in self._connections if is_meant(connection.client)]
+        for connection in meant:
+            connection.close_when_idle()
+        return len(meant)
 
     def kill_half_open(self, numbers: list[int]) -> None:
         """Ends those of the given connections that are not serving a request."""

@@ -14,6 +14,7 @@ from raftmft.node.api.operations import Call, Operation
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
+from raftmft.node.members.departure import Departure
 from raftmft.node.members.faults import Faults
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.runtime.epoch import Epoch
@@ -58,7 +59,8 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
     scrubs = Scrubs(me, links, node.scrubber)
     unreferenced = UnreferencedCounter(me, links, machine, node.storage, node.fetcher.read, node.data_dir.seed)
     about = NodeApi(node)
-    members = MembersApi(state, epoch, node.handover, redundancy)
+    members = MembersApi(me, state, epoch, node.handover, redundancy,
+                         Departure(me, links, node.workers, node.relays.clients))
     features = node.features.all()
     operations = [
         *about.operations(),

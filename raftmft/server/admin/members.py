@@ -12,6 +12,7 @@ from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.members.copies import WITNESS, Copies, count_copies
+from raftmft.node.members.departure import Departure
 from raftmft.node.members.handover import COPYING, DEAD, STUCK, Handover
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.runtime.epoch import Epoch
@@ -26,8 +27,10 @@ LEAVING = {"mode": str, "state": str, "sessions": int, "waiting_for": [str],
 class MembersApi:
     """The operations behind `raftmft member`. A path identifies a member by its name or id."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, handover: Handover, redundancy: RedundancyCheck) -> None:
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, handover: Handover, redundancy: RedundancyCheck,
+                 departure: Departure) -> None:
         self._state, self._epoch, self._handover, self._redundancy = state, epoch, handover, redundancy
+        self._me, self._departure = me, departure
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -45,6 +48,9 @@ class MembersApi:
             Operation("GET", f"{one}/stopping",
                       "Show whether the cluster needs a member, and what stopping it would interrupt", self._stopping,
                       {"needed": str, "waiting_for": [str]}, where=name),
+            Operation("POST", f"{one}/end-idle-sessions",
+                      "End the idle connections that a leaving member serves or relays, and count those that remain",
+                      self._end_idle, {"remaining": int}, where=name),
             Operation("POST", f"{one}/lead", "Transfer the leadership to a member", self._lead, {}, where=name,
                       role=OPERATOR, deed="member transfer-leader {name}"),
             Operation("DELETE", one,
@@ -115,6 +121,14 @@ class MembersApi:
 
     async def _stopping(self, call: Call) -> Any:
         return await self._redundancy.obstacles(await self.named(call))
+
+    async def _end_idle(self, call: Call) -> Any:
+        member = await self.named(call)
+        if member.mode != "leaving":
+            raise Rejected(Code.CONFLICT, f"{member.name} is not leaving; to end sessions, see raftmft sessions --help")
+        if member.id != self._me:
+            raise BadRequest(f"only {member.name} knows its connections; send this request to its admin port")
+        return {"remaining": await self._departure.end_idle()}
 
     async def _lead(self, call: Call) -> Any:
         member = await self.named(call)

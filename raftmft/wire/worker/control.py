@@ -98,3 +98,11 @@ class Drain(Request[None]):
     """Asks a worker to take no more connections, checkpoint its uploads and end its sessions within the time."""
 
     timeout_s: float
+
+
+@message("end-idle")
+class EndIdle(Request[int]):
+    """Asks a worker to end idle connections: all, or those from `addresses`. Returns how many of them it still has."""
+
+    is_for_all: bool
+    addresses: list[str]

@@ -30,7 +30,7 @@ def world(tmp_path):
 
 
 def client(world, role):
-    made = Client(MembersApi(world.state, world, None, None).operations(), bearer(role))
+    made = Client(MembersApi("", world.state, world, None, None, None).operations(), bearer(role))
     made.token = "secret"
     return made
 

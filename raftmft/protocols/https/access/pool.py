@@ -23,7 +23,7 @@ from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import IsolatedSession, UserSession
-from raftmft.protocols.host import Client, Host
+from raftmft.protocols.host import Client, Host, Pooled
 from raftmft.protocols.https.access.credentials import Credential
 from raftmft.wire.worker.https_logins import UNAVAILABLE, ConfirmLogin, HttpsLogin, LogInByCredential
 
@@ -40,7 +40,7 @@ MAX_REQUESTS = 128
 MAX_ATTEMPTS = 3
 
 
-class PooledSession:
+class PooledSession(Pooled):
     """A cluster session and its running requests. Implements `ClientConnection` of protocols/host.py."""
 
     def __init__(self, host: Host, client: Client, login: HttpsLogin, leave_pool: Callable[[], object]) -> None:
