@@ -76,18 +76,22 @@ class Terminal:
     """
 
     def __init__(self, folder: Path, environment: Mapping[str, str], *, absent: Mapping[str, str] | None = None,
-                 replaced: Mapping[str, str] | None = None, lasting: Mapping[str, str] | None = None) -> None:
-        self._folder, self._absent, self._replaced = folder, absent or {}, replaced or {}
+                 replaced: Mapping[str, str] | None = None, lasting: Mapping[str, str] | None = None,
+                 timeout_s: float = 300) -> None:
+        self._folder, self._timeout_s = folder, timeout_s
+        self._absent = {} if absent is None else absent
+        self._replaced = {} if replaced is None else replaced
         self._lasting = lasting or {}
         self._state = Path(tempfile.mkdtemp(dir=folder, prefix=".terminal-")) / "state"
         self._environment = {**os.environ, **environment, "STATE": str(self._state)}
         self._running: list[tuple[str, subprocess.Popen[bytes]]] = []
 
-    def run(self, block: Block) -> str:
+    def run(self, block: Block, *, is_quiet: bool = False) -> str:
         """Runs the block and returns its output. Raises AssertionError with the line that failed."""
         begun = time.monotonic()
         printed = self._run(block)
-        print(f"{block}: {time.monotonic() - begun:.1f} s")
+        if not is_quiet:
+            print(f"{block}: {time.monotonic() - begun:.1f} s")
         return printed
 
     def _run(self, block: Block) -> str:
@@ -108,8 +112,8 @@ class Terminal:
         for theirs, ours in self._replaced.items():
             script = script.replace(theirs, ours)
         patient = _STATUS_BEFORE_MORE.sub("until_ok ", script)
-        done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment, timeout=300,
-                              stdin=subprocess.DEVNULL, capture_output=True)
+        done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment,
+                              timeout=self._timeout_s, stdin=subprocess.DEVNULL, capture_output=True)
         is_degraded = done.returncode == 3 and script.splitlines()[-1].startswith("raftmft status")
         assert done.returncode == 0 or is_degraded, (f"{block}: exit code {done.returncode}\n{script}\n"
                                       f"{done.stdout.decode()[-3000:]}{done.stderr.decode()[-3000:]}")
