@@ -49,6 +49,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
              seeds("tests.soaks.pods", 20, "--rounds")),
     "package": ("the .deb is installed, used and upgraded in a clean Debian with systemd (as root)",
                 lambda: repeat(["tests.soaks.package"])),
+    "deploy": ("the manual's commands under real systemd, Compose and Kubernetes, with clients running (as root)",
+               lambda: iter([["tests.soaks.deploy"]])),
     "newest": ("the demo and all tests, in a clone with the newest dependencies that setup.cfg allows",
                lambda: iter([["tests.soaks.newest"]])),
     "table": ("what each session sees of a name, by random operations", seeds("tests.soaks.session_model", 50)),
