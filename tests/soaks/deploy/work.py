@@ -56,7 +56,7 @@ class Work:
             run("micromamba", "create", "-qy", "-p", prefix, "--override-channels", "-c", "conda-forge", *packages,
                 timeout_s=BUILD_LIMIT_S)
 
-        return self._cached(name, packages, create)
+        return self.cached(name, packages, create)
 
     def debian_root(self, suite: str, *packages: str) -> Path:
         """Returns a minimal Debian with these further packages. Change only a `copy_root` of it."""
@@ -69,7 +69,7 @@ class Work:
             for archive in root.glob("var/cache/apt/archives/*.deb"):
                 archive.unlink()
 
-        return self._cached(f"debian-{suite}", packages, create)
+        return self.cached(f"debian-{suite}", packages, create)
 
     def copy_root(self, root: Path, name: str) -> Path:
         """Returns a private copy of a root directory."""
@@ -92,7 +92,7 @@ class Work:
             (source / "Packages").write_text(run("dpkg-scanpackages", ".", cwd=source))
             shutil.rmtree(root)
 
-        return self._cached(f"debs-{suite}", packages, create)
+        return self.cached(f"debs-{suite}", packages, create)
 
     def dist(self, revision: int = 1) -> Path:
         """Returns the output of ./scripts/package. Every run builds it again, unless --dist names it."""
@@ -111,7 +111,8 @@ class Work:
             raise Unavailable(f"{self.dist(revision)} must contain exactly one build; run ./scripts/package again")
         return found[0]
 
-    def _cached(self, name: str, packages: tuple[str, ...], create: Callable[[Path], None]) -> Path:
+    def cached(self, name: str, packages: tuple[str, ...], create: Callable[[Path], None]) -> Path:
+        """Returns a path in the cache, which `create` makes unless it has done so for this name and these packages."""
         path = self.cache / f"{name}-{hashlib.sha256(' '.join(sorted(packages)).encode()).hexdigest()[:8]}"
         with locked(path.with_name(f"{path.name}.lock")):
             if not (complete := path.with_name(f"{path.name}.complete")).exists():
