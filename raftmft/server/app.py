@@ -20,6 +20,7 @@ from raftmft.node.auth.session_policy import enforce_session_policy
 from raftmft.node.chunks.index_keeper import keep_index
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.config.plans import PlanFinisher
+from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.members.faults import Faults
@@ -45,7 +46,8 @@ class Node(Components):
     async def run(self) -> None:
         """Serves until `stop` is set, and returns after a clean shutdown. Raises the error of a failed component."""
         with closing(self.checkpointer):
-            await self._run_components()
+            with HEARTBEAT.from_event_loop(True):
+                await self._run_components()
             self.board.close()
             await trio.to_thread.run_sync(self.storage.close)
             is_whole = self.replica.journal.closed_whole
@@ -61,6 +63,7 @@ class Node(Components):
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(self._abandon_disk_wait)
             nursery.start_soon(report_start, self.serving)
+            nursery.start_soon(HEARTBEAT.run)  # It ends with the components, so a shutdown that hangs is noticed too.
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()

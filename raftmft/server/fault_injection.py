@@ -9,6 +9,7 @@ from functools import partial
 import trio
 
 from raftmft.node.host import filters
+from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.restart import start_again
 from raftmft.node.members import faults
 from raftmft.server.components import Components
@@ -36,7 +37,8 @@ async def _restart(node: Components, seconds: float) -> None:
 
 async def _pause(node: Components, seconds: float) -> None:
     node.workers.signal_all(signal.SIGSTOP)
-    time.sleep(seconds)  # Blocks the whole event loop. Unlike SIGSTOP, it needs no other process to end it.
+    with HEARTBEAT.from_event_loop(False):
+        time.sleep(seconds)  # Blocks the whole event loop. Unlike SIGSTOP, it needs no other process to end it.
     node.workers.signal_all(signal.SIGCONT)
 
 

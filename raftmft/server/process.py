@@ -1,4 +1,4 @@
-"""The process around a node: the lock, the pid file, signals, rejoining after damage, and the exit code."""
+"""The process around a node: the lock, the pid file, signals, the heartbeat, rejoining, and the exit code."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from raftmft import traces
 from raftmft.cluster.discovery import Discovery
 from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError, first_exception
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.first_process import continue_under_init
 from raftmft.node.host.full_disk import FullDiskWait, explained
+from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.logs import LogFile, set_up
 from raftmft.node.host.preflight import keep_capabilities, raise_file_limit
 from raftmft.node.host.restart import start_again
@@ -39,6 +41,7 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     # Workers handle unauthenticated clients, so they must not inherit the secret.
     os.environ.pop(environment.SECRET, None)
     set_up(auto.settings.log_level, auto.settings.log_format, None)
+    _supervise(in_container=True)
     enter(auto, data_dir)
     try:
         return run_node(data_dir_path, drain_timeout_s, auto.discovery)
@@ -54,6 +57,8 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
 
     Raises RaftmftError for a problem that an administrator must fix.
     """
+    if secret is None:  # run_auto has done this.
+        _supervise(in_container=False)
     data_dir = DataDir(data_dir_path)
     data_dir.check_owner()
     settings = load(data_dir.path)
@@ -87,7 +92,13 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     except OSError as error:
         raise explained(error, data_dir.path) from None
     finally:
+        HEARTBEAT.stop()
         _remove_process_files(data_dir)
+
+
+def _supervise(*, in_container: bool) -> None:
+    continue_under_init()
+    HEARTBEAT.start(in_container=in_container)
 
 
 def _remove_process_files(data_dir: DataDir) -> None:

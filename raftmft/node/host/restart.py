@@ -11,6 +11,7 @@ import sys
 from typing import NoReturn
 
 from raftmft.interpreter import python_command
+from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.preflight import pass_on_capabilities
 
 _ENVIRONMENT = dict(os.environ)
@@ -24,7 +25,8 @@ os.execv(sys.argv[2], sys.argv[2:])
 
 
 def start_again(after_s: float) -> NoReturn:
-    """Starts the node again after `after_s` seconds, without closing or syncing anything or notifying anyone."""
+    """Starts the node again after `after_s` seconds, without closing or syncing anything or notifying a member."""
+    HEARTBEAT.suspend(after_s)
     pass_on_capabilities()
     command = python_command("-c", _AWAY, str(after_s), *python_command(*sys.orig_argv[1:]))
     os.execve(command[0], command, _ENVIRONMENT)

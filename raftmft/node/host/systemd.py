@@ -2,7 +2,7 @@
 
 The node reports that it is ready when it serves clients, or after READY_WITHIN_S if it has no quorum. The host's boot
 must not block on other hosts, which may be waiting for this one. A stopping node extends the unit's timeout to cover
-the time that sessions get to finish.
+the time that sessions get to finish. heartbeat.py feeds the watchdog.
 """
 
 from __future__ import annotations
@@ -48,8 +48,28 @@ async def notify_systemd(state: str, within_s: float) -> None:
         return
     try:
         with trio.fail_after(within_s), trio.socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify:
-            await notify.connect("\0" + path[1:] if path.startswith("@") else path)
+            await notify.connect(_address(path))
             await notify.send(state.encode())
     except (OSError, trio.TooSlowError) as error:
         reason = error.strerror or str(error) if isinstance(error, OSError) else "timed out"
         log.warning("could not notify systemd of %s: NOTIFY_SOCKET %s: %s", state.replace("\n", ", "), path, reason)
+
+
+def notify_now(state: str) -> None:
+    """Sends a state without waiting, from any thread. NOTIFY_SOCKET must be set. Raises OSError."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as notify:
+        notify.sendto(state.encode(), _address(os.environ["NOTIFY_SOCKET"]))
+
+
+def take_watchdog_limit_s() -> float:
+    """Returns the unit's WatchdogSec=, or 0 if systemd does not watch this process (sd_watchdog_enabled(3)).
+
+    Removes the variables that say so, because they do not apply to child processes.
+    """
+    limit_us, pid = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", str(os.getpid()))
+    is_watched = bool(os.environ.get("NOTIFY_SOCKET")) and pid == str(os.getpid()) and limit_us.isdecimal()
+    return int(limit_us) / 1e6 if is_watched else 0.0
+
+
+def _address(path: str) -> str:
+    return "\0" + path[1:] if path.startswith("@") else path

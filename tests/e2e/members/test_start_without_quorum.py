@@ -15,6 +15,14 @@ from tests.support import tiers
 from tests.support.cluster.templates import ForkedCluster
 
 READY_WITHIN = "node.host.systemd.READY_WITHIN_S"
+HEARTBEAT = b"WATCHDOG=1"
+
+
+def next_state(systemd: socket.socket) -> bytes:
+    """Returns the next message that is not a heartbeat."""
+    while (message := systemd.recv(1000)) == HEARTBEAT:
+        pass
+    return message
 
 
 def answer_of(address: str) -> bytes:
@@ -37,18 +45,19 @@ def test_a_host_that_boots_alone(cluster: ForkedCluster, tmp_path: Path) -> None
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(90)
         begun = time.monotonic()
-        node = cluster.start_node(one, "--drain-timeout", "300",
-                                  env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify")})
-        assert systemd.recv(1000) == b"READY=1\nSTATUS=Waiting for a majority of the members"
+        node = cluster.start_node(one, "--drain-timeout", "300", env={
+            **os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "2000000"})
+        assert next_state(systemd) == b"READY=1\nSTATUS=Waiting for a majority of the members"
+        assert systemd.recv(1000) == HEARTBEAT, "a node without a quorum is not hung"
         took_s = time.monotonic() - begun
         assert took_s >= cluster.timings.get(READY_WITHIN, READY_WITHIN_S), "an election is waited for"
         tiers.assert_within(took_s, READY_WITHIN_S + 30, "a start without a majority")
         assert b"no quorum" in answer_of(cluster.node(one)["sftp"])
 
         cluster.restart(*others)
-        assert systemd.recv(1000) == b"READY=1\nSTATUS=Serving"
+        assert next_state(systemd) == b"READY=1\nSTATUS=Serving"
         cluster.sftp(one, "ls\n")
 
         os.kill(node.pid, signal.SIGTERM)
-        assert systemd.recv(1000) == f"STOPPING=1\nEXTEND_TIMEOUT_USEC={300 + STOP_EXTRA_S:.0f}000000".encode()
+        assert next_state(systemd) == f"STOPPING=1\nEXTEND_TIMEOUT_USEC={300 + STOP_EXTRA_S:.0f}000000".encode()
         assert node.wait(60) == 0

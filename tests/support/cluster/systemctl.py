@@ -25,7 +25,8 @@ NOTIFY = "\0raftmft-notify"
 OBEYED = {"Type", "User", "ExecStart", "StateDirectory", "StateDirectoryMode", "LogsDirectory", "LogsDirectoryMode",
           "TimeoutStopSec", "Restart", "RestartSec", "RestartPreventExitStatus", "LimitNOFILE", "AmbientCapabilities",
           "CapabilityBoundingSet", "NoNewPrivileges"}
-PASSED_OVER = {"ExecReload", "TimeoutStartSec", "KillMode", "PrivateTmp", "ProtectHome", "ProtectSystem"}
+PASSED_OVER = {"ExecReload", "TimeoutStartSec", "KillMode", "PrivateTmp", "ProtectHome", "ProtectSystem",
+               "WatchdogSec", "WatchdogSignal", "TimeoutAbortSec", "LimitCORE"}
 
 
 def read_unit(name: str) -> configparser.SectionProxy:
