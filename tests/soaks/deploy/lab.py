@@ -23,6 +23,8 @@ from tests.support.manual.fences import CHECKOUT
 HOSTNAME = "lab"
 CGROUPS = Path("/sys/fs/cgroup")
 CONTROLLERS = ("cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blkio", "pids", "name=systemd")
+CPU_SHARES = 4096
+"""With the default of 1024, all clusters of the lab together would get as much CPU time as one other busy process."""
 EMPTY_DIRECTORIES = ("/run", "/dev/shm")
 PRIVATE_DIRECTORIES = ("/var/lib", "/var/log", "/var/cache", "/var/tmp", "/opt")
 PRIVATE_FILES = {
@@ -74,6 +76,8 @@ def run_inside(work: Work, command: Sequence[str], programs: Sequence[Path], *, 
     try:
         for group in groups:
             group.mkdir()
+            if (group / "cpu.shares").exists():
+                (group / "cpu.shares").write_text(str(CPU_SHARES))
             for name in ("cpuset.cpus", "cpuset.mems"):
                 if (group / name).exists():
                     (group / name).write_text((group.parent / name).read_text())
