@@ -11,9 +11,21 @@ _SAFE_PATH_OPTIONS = ("-P", "-I")
 
 
 def python_command(*arguments: str) -> list[str]:
-    """Returns the command line that runs this interpreter with `arguments`, ignoring the current directory."""
+    """Returns the command line that runs this interpreter with `arguments`, ignoring the current directory.
+
+    If this process ignores PYTHONPATH and the user's site directory, as the single file does, so does the new one.
+    """
     is_safe = bool(arguments) and arguments[0] in _SAFE_PATH_OPTIONS
-    return [sys.executable, *([] if is_safe else ["-P"]), *arguments]
+    return [sys.executable, *([] if is_safe else ["-I" if sys.flags.isolated else "-P"]), *arguments]
+
+
+def build_name() -> str | None:
+    """Returns the name of the self-contained build that is running, or None in an installation with pip."""
+    try:
+        with open(os.path.join(sys.prefix, "BUILD"), encoding="ascii") as file:
+            return file.read().strip()
+    except (OSError, ValueError):
+        return None
 
 
 def restrict_search_path() -> None:

@@ -9,6 +9,7 @@ import click
 from raftmft import __version__
 from raftmft.cli.common.output import output_option, say
 from raftmft.core import levels
+from raftmft.interpreter import build_name
 
 
 @click.command(epilog="Example: raftmft version -o json")
@@ -19,5 +20,6 @@ def version(output: str) -> None:
     A cluster enables a feature level once all its members support it.
     """
     level, python = levels.CURRENT.newest, platform.python_version()
-    say(output, {"version": __version__, "feature_level": level, "python": python},
-        f"raftmft {__version__}, feature level {level} (Python {python})")
+    build = build_name()
+    say(output, {"version": __version__, "feature_level": level, "python": python, "build": build},
+        f"raftmft {__version__}, feature level {level} (Python {python}{f', build {build}' if build else ''})")

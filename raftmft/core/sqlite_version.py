@@ -9,7 +9,7 @@ from raftmft.errors import ConfigError
 
 MIN_VERSION = (3, 34)
 """The version of RHEL 9. All SQL must work with it (tests/project/test_oldest_sqlite.py)."""
-UPGRADE_ADVICE = "upgrade the operating system, use a Python with a newer SQLite, or run the container image"
+UPGRADE_ADVICE = "install the single file of raftmft, which has its own SQLite, or use a Python with a newer one"
 
 
 def sqlite_problem() -> str:

@@ -16,8 +16,8 @@ from importlib.metadata import Distribution, distributions
 
 from scripts.dependencies.lockfile import CHECKOUT, select
 
-ACCEPTED = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "CC0-1.0", "MIT", "MIT-0", "PSF-2.0",
-            "EPL-2.0", "LGPL-3.0-or-later", "MPL-2.0"}
+ACCEPTED = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "CC0-1.0", "MIT", "MIT-0", "PSF-2.0", "Python-2.0", "0BSD",
+            "Zlib", "bzip2-1.0.6", "blessing", "EPL-2.0", "LGPL-3.0-or-later", "MPL-2.0"}
 """The licenses under which a library may be bundled. The last three require that its source code is available."""
 SPDX = {"cronsim": "BSD-3-Clause", "jinja2": "BSD-3-Clause", "ldap3": "LGPL-3.0-or-later", "markdown-it-py": "MIT",
         "mdurl": "MIT", "priority": "MIT", "segno": "BSD-3-Clause", "sortedcontainers": "Apache-2.0",
@@ -90,11 +90,11 @@ def check(component: Component) -> None:
         sys.exit(f"{component.name} has no license file, so it cannot be bundled")
 
 
-def installed(groups: set[str]) -> list[Component]:
-    """Returns this interpreter's packages from some groups of the lock file, and the JavaScript libraries."""
+def installed(groups: set[str], path: list[str] = sys.path) -> list[Component]:
+    """Returns the packages on `path` from some groups of the lock file, and the JavaScript libraries."""
     # Packages for other platforms are not installed.
     found = [_python_package(name, package) for name in sorted({entry.name for entry in select(groups)})
-             if (package := next(iter(distributions(name=name)), None))]
+             if (package := next(iter(distributions(name=name, path=path)), None))]
     found += _javascript_libraries()
     for component in found:
         check(component)

@@ -21,7 +21,8 @@ libraries below, which are unmodified and remain under their own licenses.
 
 The libraries under the LGPL, the EPL and the MPL are included as source code,
 in the directory site-packages of this installation. You may modify or replace
-them there. asyncssh is distributed under the EPL, not under the GPL.
+them there, and then delete their __pycache__ directories. asyncssh is
+distributed under the EPL, not under the GPL.
 """
 
 
@@ -61,13 +62,12 @@ def bill_of_materials(components: list[Component]) -> str:
     }, indent=2) + "\n"
 
 
-def write(directory: Path, groups: set[str]) -> None:
-    """Writes both files for some groups of the lock file."""
-    components = installed(groups)
+def write(directory: Path, components: list[Component]) -> None:
+    """Writes both files."""
     directory.mkdir(parents=True, exist_ok=True)
     (directory / NOTICES).write_text(notices(components), "utf-8")
     (directory / BILL_OF_MATERIALS).write_text(bill_of_materials(components), "utf-8")
 
 
 if __name__ == "__main__":
-    write(Path(sys.argv[1]), set(sys.argv[2].split(",")))
+    write(Path(sys.argv[1]), installed(set(sys.argv[2].split(","))))

@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from scripts.dependencies import conda
 from scripts.dependencies.lockfile import LOCK, Entry, declared_groups, parse
 
 OLDEST_PYTHON = "3.11"
@@ -48,7 +49,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/lock", description=__doc__, epilog="example: ./scripts/lock trio")
     parser.add_argument("packages", nargs="*", metavar="PACKAGE", help="update only these packages")
     parser.add_argument("--keep", action="store_true", help="change only what setup.cfg requires")
+    parser.add_argument("--runtime", action="store_true",
+                        help=f"instead, update Python, SQLite and OpenSSL in {conda.LOCK.name} for this platform")
     options = parser.parse_args()
+    if options.runtime:
+        print("\n".join(conda.update()) or "no version has changed")
+        return
     before = parse(LOCK.read_text())
     chosen = {name.lower().replace("_", "-") for name in options.packages}
     if unknown := chosen - {entry.name for entry in before}:

@@ -49,7 +49,7 @@ def test_an_unknown_group_is_named():
 
 @pytest.fixture(scope="module")
 def written(tmp_path_factory):
-    notices.write(directory := tmp_path_factory.mktemp("notices"), BUNDLED)
+    notices.write(directory := tmp_path_factory.mktemp("notices"), components.installed(BUNDLED))
     return directory
 
 
