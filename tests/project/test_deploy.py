@@ -17,6 +17,7 @@ import pytest
 import yaml
 
 from raftmft import __version__
+from scripts.packaging.runtime import GROUPS
 from raftmft.cli.server.pre_stop import pre_stop
 from raftmft.node.api.guard import OPEN_PATHS
 from raftmft.node.host.systemd import STOP_EXTRA_S
@@ -43,9 +44,9 @@ def test_image_and_package_have_the_optional_features():
     setup.read(CHECKOUT / "setup.cfg")
     development = {"test", "test-all", "check", "package", "fuzz", "docs", "lock", "workflows"}
     extras = set(setup["options.extras_require"]) - development
-    image, script, control = ((CHECKOUT / path).read_text() for path in (
-        "deploy/container/Containerfile", "scripts/package", "deploy/debian/control"))
-    assert "/scripts/install " in image and "/scripts/install " in script
+    image, control = ((CHECKOUT / path).read_text() for path in (
+        "deploy/container/Containerfile", "deploy/debian/control"))
+    assert GROUPS == {"base", *extras}
     assert set(re.search(r"extras=(\S+)", (CHECKOUT / "scripts/install").read_text())[1].split(",")) == extras
     programs = {"gpg", "gpg-agent", "openssh-client", "ca-certificates"}
     assert programs <= set(re.search("apt-get install (.*)", image)[1].split())
