@@ -17,7 +17,7 @@ def test_one_thing_is_singular() -> None:
 
 
 @pytest.mark.parametrize(("me", "owner", "wanted"), [
-    (1000, 1000, ["raftmft node --data-dir"]), (0, 0, ["raftmft node --data-dir", "chown -R raftmft:"]),
+    (1000, 1000, ["raftmft node --data-dir"]), (0, 0, ["raftmft node --data-dir", "raftmft systemd install"]),
     (0, 999, ["systemctl enable --now raftmft"])])
 def test_creating_a_member_prints_how_to_run_it(me: int, owner: int, wanted: list[str], tmp_path: Path,
                                                 monkeypatch: pytest.MonkeyPatch) -> None:

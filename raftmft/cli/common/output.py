@@ -31,7 +31,7 @@ def how_to_run(data_dir: Path) -> str:
         return lines
     if data_dir.stat().st_uid != 0:
         return "Start the node with: systemctl enable --now raftmft"
-    return f"{lines}\nOr as a service: chown -R raftmft: {data_dir} && systemctl enable --now raftmft"
+    return f"{lines}\nOr as a service: raftmft systemd install --data-dir {data_dir} && systemctl enable --now raftmft"
 
 
 def print_json(value: Any) -> None:

@@ -19,10 +19,11 @@ from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cluster.certificates import write_file
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
-from raftmft.interpreter import python_command
-from raftmft.node.host.datadir import DataDir
+from raftmft.interpreter import build_name, python_command
+from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings, load
 from raftmft.node.host.systemd import STOP_EXTRA_S
+from raftmft.store.files import fsync_directory
 
 UNITS, DATA_DIR, USER = Path("/etc/systemd/system"), Path("/var/lib/raftmft"), "raftmft"
 SERVICE, DRILL, TIMER = "raftmft.service", "raftmft-drill.service", "raftmft-drill.timer"
@@ -45,8 +46,9 @@ def systemd() -> None:
 def install(data_dir: Path, only_print: bool, output: str) -> None:
     """Install the systemd units.
 
-    Also creates the system users and the data directory if they are missing. This requires root, and does not start the
-    service.
+    Also creates the system users and the data directory if they are missing, and hands a directory that root has
+    prepared with 'raftmft init' or 'raftmft join' over to the service's user. This requires root, and does not start
+    the service. From its next start, the service runs the same version as this command.
 
     An existing unit that differs is saved as raftmft.service.old. To customize the unit, use 'systemctl edit raftmft'.
     """
@@ -57,6 +59,8 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
         where = _quoted(str(data_dir))
         unit = unit.replace("\n\n[Service]\n", f"\nRequiresMountsFor={where}\n\n[Service]\nReadWritePaths={where}\n")
     if only_print:
+        if (link := _current_link()) and link.resolve() != Path(sys.prefix).resolve():
+            click.echo(f"this unit needs a link from {link} to {sys.prefix}, which --print does not create", err=True)
         say(output, {"unit": unit}, unit.rstrip())
         return
     require_sqlite()
@@ -67,13 +71,23 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
                               f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
     _make_home(data_dir)
     _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
-    supervisor = _line(*python_command("-I", "-m", "raftmft.node.actions.keeper"))
-    _write({SERVICE: unit, COMMAND: _fitted(COMMAND, ExecStart=supervisor), COMMAND_SOCKET: _fitted(COMMAND_SOCKET)})
-    first = "" if DataDir(data_dir).seed.exists() else "raftmft init or raftmft join, then "
-    if data_dir.stat().st_uid != pwd.getpwnam(USER).pw_uid:
-        first = f"chown -R {USER}: {data_dir}, then {first}"
+    _hand_over(DataDir(data_dir))
+    _select_build()
+    python, *arguments = python_command("-I", "-m", "raftmft.node.actions.keeper")
+    _write({SERVICE: unit, COMMAND: _fitted(COMMAND, ExecStart=_line(str(_stable(Path(python))), *arguments)),
+            COMMAND_SOCKET: _fitted(COMMAND_SOCKET), **_scheduled_drill()})
     say(output, {"file": str(UNITS / SERVICE), "unit": unit},
-        f"{UNITS / SERVICE} is installed. Next: {first}systemctl enable --now raftmft")
+        f"{UNITS / SERVICE} is installed. Next: {_next_step(DataDir(data_dir))}")
+
+
+def _next_step(data_dir: DataDir) -> str:
+    steps = [] if data_dir.seed.exists() else ["raftmft init or raftmft join"]
+    if data_dir.path.stat().st_uid != pwd.getpwnam(USER).pw_uid:
+        steps.insert(0, f"chown -R {USER}: {data_dir.path}")
+    if not data_dir.pid_file.exists():
+        return ", then ".join([*steps, "systemctl enable --now raftmft"])
+    return ", then ".join(["stop the node", *steps, "systemctl enable --now raftmft"] if steps
+                          else ["systemctl restart raftmft"])
 
 
 def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> str:
@@ -92,10 +106,43 @@ def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> st
     if subprocess.run(["systemd-analyze", "calendar", "--", when], capture_output=True).returncode:
         raise ConfigError(f"--schedule {when!r} is not a calendar expression of systemd.time(7); give monthly, 'Sun "
                           "03:00', or off")
+    if (link := _current_link()) and not link.exists():
+        _select_build()
     _write({TIMER: _fitted(TIMER, OnCalendar=when), DRILL: _fitted(
         DRILL, User=str(data_dir.stat().st_uid), ExecStart=_command("drill", *words, f"--data-dir={data_dir}"))})
     _run("systemctl", "enable", "--now", TIMER)
     return f"the drill is scheduled ({when}); systemctl list-timers {TIMER} shows the next run"
+
+
+def _scheduled_drill() -> dict[str, str]:
+    """Returns the unit of a scheduled drill, if any, changed to run this installation instead of an earlier one."""
+    if not (UNITS / DRILL).is_file():
+        return {}
+    return {DRILL: re.sub(r"(?m)^ExecStart=.*? drill ", lambda _: f"ExecStart={_command('drill')} ",
+                          (UNITS / DRILL).read_text())}
+
+
+def _current_link() -> Path | None:
+    """Returns the link through which the units run the single file's build, or None for other installations.
+
+    The single file unpacks each build to a directory with the name of that build.
+    """
+    return Path(sys.prefix).with_name("current") if Path(sys.prefix).name == build_name() else None
+
+
+def _stable(program: Path) -> Path:
+    """Returns a path of `program` that stays the same after an upgrade."""
+    link = _current_link()
+    return link / program.relative_to(sys.prefix) if link else program
+
+
+def _select_build() -> None:
+    """Makes the units run this build. A running node is not affected, because it has resolved the link."""
+    if link := _current_link():
+        new = link.with_name(f".current.{os.getpid()}")
+        new.symlink_to(Path(sys.prefix).name)
+        new.replace(link)
+        fsync_directory(link.parent)
 
 
 def _fitted(name: str, **values: str) -> str:
@@ -106,7 +153,7 @@ def _fitted(name: str, **values: str) -> str:
 
 def _command(*words: str) -> str:
     script = Path(sys.executable).with_name("raftmft")
-    program = [str(script)] if script.exists() else python_command("-m", "raftmft")
+    program = [str(_stable(script))] if script.exists() else python_command("-m", "raftmft")
     return _line(*program, *words)
 
 
@@ -135,6 +182,20 @@ def _make_home(data_dir: Path) -> None:
     if not data_dir.exists():
         data_dir.mkdir(mode=0o700, parents=True)
         shutil.chown(data_dir, USER, pwd.getpwnam(USER).pw_gid)
+
+
+def _hand_over(data_dir: DataDir) -> None:
+    """Gives root's directory to the service's user if it is empty or a stopped member's. Any other is left alone."""
+    if data_dir.path.stat().st_uid != 0:
+        return
+    if data_dir.seed.exists():
+        try:
+            data_dir.lock()
+        except ConfigError:
+            return  # a node is running there as root
+    elif any(path.name != LOST_FOUND for path in data_dir.path.iterdir()):
+        return
+    _run("chown", "-R", f"{USER}:", str(data_dir.path))
 
 
 def _write(units: dict[str, str]) -> None:
