@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import secrets
 import shutil
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+import trustme
 
 from raftmft import __version__
 from raftmft.cli.common.client import Client
@@ -20,7 +24,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.machines import CHECKOUT, Machine, Machines, why_not
 from tests.support.manual.fences import labelled_blocks
 
-pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not() or "-")
+pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not() or "-"),
+              pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing")]
 Status = dict[str, Any]
 CUT_OFF_LIMIT_S = 2.0
 """What was removed is shut out everywhere within this time."""
@@ -54,24 +59,36 @@ def page_blocks() -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    """Has the host A, with the program installed by the page's lines."""
+    """Has the host A, with the single file installed by the page's lines. Building it also runs ./scripts/install."""
     folder, blocks = tmp_path_factory.mktemp("machines"), page_blocks()
     machines = Machines(folder, blocks["every host"])
     try:
         machines.open()
-        checkout = folder / "checkout"
-        shutil.copytree(CHECKOUT, checkout, ignore=shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__"))
-        hardened = "umask 077; export PIP_USER=yes\n"
-        machines.add("a", 1).run(hardened + blocks["every host, install"], network=False, cwd=checkout, timeout_s=600)
+        a = machines.add("a", 1)
+        subprocess.run([sys.executable, "-m", "scripts.packaging", a.home, "--no-packages"], cwd=CHECKOUT, check=True,
+                       umask=0o077, env={**os.environ, "PIP_USER": "yes"})
+        a.run(f"umask 077\n{blocks['every host, install']}\nraftmft version")
         yield machines
     finally:
         machines.close()
 
 
-def test_the_installation_on_a_hardened_host_can_be_run_by_the_service_and_lists_its_libraries(machines) -> None:
+def test_the_installation_on_a_hardened_host_can_be_run_by_any_user_and_lists_its_libraries(machines) -> None:
     a = machines.all[0]
-    assert __version__ in a.run("cd /; runuser -u raftmft -- raftmft --version").stdout.decode()
-    a.run("grep -q pkg:pypi/ldap3@ /opt/raftmft/share/doc/raftmft/sbom.cdx.json")
+    build = a.json("cd /; runuser -u nobody -- env PYTHONHOME=/missing raftmft version")["build"]
+    assert build.startswith(f"{__version__}-1-")
+    home = a.root / "usr/local/lib/raftmft" / build
+    listed = {each["name"] for each in json.loads((home / "share/doc/raftmft/sbom.cdx.json").read_text())["components"]}
+    assert {"ldap3", "python", "openssl", "libsqlite"} <= listed
+
+
+def test_the_build_trusts_the_cas_of_its_host_and_is_marked_as_in_use(machines) -> None:
+    a, authority = machines.all[0], trustme.CA()
+    authority.cert_pem.write_to_path(a.root / "etc/ssl/certs/ca-certificates.crt")
+    program = ("import subprocess, sys; from raftmft.outbound.tls import system_context as made; "
+               "print(len(made().get_ca_certs()), subprocess.call(['flock', '-n', sys.prefix, 'true']))")
+    printed = a.run(f'unset SSL_CERT_FILE SSL_CERT_DIR; /usr/local/lib/raftmft/*-*/bin/python -I -c "{program}"').stdout
+    assert printed == b"1 1\n"
 
 
 def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Machine]:
@@ -79,7 +96,7 @@ def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Mach
     blocks = page_blocks()
     assert list(blocks) == ["every host", "every host, install", "host A", "host A, tokens", "host B", "host C",
                             "client, key", "host B, later", "client", "every host, port 22",
-                            "host A, a token for a witness"], "each is run below"
+                            "host A, a token for a witness", "every host, pip"], "all but the last are run below"
     a = machines.all[0]
     b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
     a.run(blocks["host A"])

@@ -1,4 +1,4 @@
-"""Machines that are as good as hosts: each has its own network, processes, host name, /etc, /opt and /var/{lib,log}.
+"""Machines that are as good as hosts: each has its own network, processes, host name, /etc and installed programs.
 
 They are namespaces on one bridge (`ip netns`, veth pairs; `unshare` for the rest), so only root can have them. Their
 addresses are 10.77.0.x, and exist inside these namespaces only. `Machines.close` removes all that was made.
@@ -23,7 +23,7 @@ findmnt -rno SOURCE,TARGET | while read -r source target; do
 done
 """
 _LIVE = LET_GO + """
-for part in etc opt var/lib var/log; do mount --rbind "$1/$part" "/$part"; done
+for part in etc opt usr/local var/lib var/log; do mount --rbind "$1/$part" "/$part"; done
 hostname "$2"
 echo ready
 while :; do sleep 3600 & wait $!; done
@@ -130,11 +130,11 @@ class Machines:
         subprocess.run(["cp", "-a", str(source), str(folder / "etc")], check=True)
         if like:
             # Hard links for the program's thousands of files, which no machine changes.
-            for options, part in (("-al", "opt"), ("-a", "var/lib")):
+            for options, part in (("-al", "opt"), ("-al", "usr"), ("-a", "var/lib")):
                 subprocess.run(["cp", options, str(like.home.parent / part), str(folder / part)], check=True)
         else:
-            (folder / "opt").mkdir()
-            (folder / "var/lib").mkdir()
+            for part in ("opt", "usr/local/bin", "usr/local/lib", "var/lib"):
+                (folder / part).mkdir(parents=True)
         namespace, address = self.wire(name, number)
         self.all.append(Machine(name, address, namespace, folder, self._setup))
         return self.all[-1]

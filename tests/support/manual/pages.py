@@ -43,14 +43,14 @@ ELSEWHERE = {
 }
 """Pages whose commands are not run here, and why."""
 ABSENT = {
-    "export PATH=/opt/raftmft/bin:$PATH RAFTMFT_DATA_DIR=/var/lib/raftmft": "terminals are set up for the tests' hosts",
+    "export RAFTMFT_DATA_DIR=/var/lib/raftmft": "terminals are set up for the tests' hosts",
     "./scripts/demo": ".ci/run runs it",
     "./scripts/test": "it would run this test again",
     "./scripts/setup": "the tests run in the environment that it created",
-    "./scripts/install /opt/raftmft": "tests/e2e/deployment/test_installation.py runs it",
-    "/opt/raftmft/bin/raftmft systemd install":
+    "install raftmft-*-linux-* /usr/local/bin/raftmft": "tests/e2e/deployment/test_installation.py runs it",
+    "/usr/local/bin/raftmft systemd install":
         "it changes the host; tests/e2e/deployment/test_installation.py runs it",
-    "install -d -m 700 -o raftmft -g raftmft $RAFTMFT_DATA_DIR": "there is no such user",
+    "raftmft systemd install": "the same",
 }
 """Lines that are not run here, and why."""
 LASTING = {
