@@ -17,11 +17,11 @@ import pytest
 import yaml
 
 from raftmft import __version__
-from scripts.packaging.runtime import GROUPS
 from raftmft.cli.server.pre_stop import pre_stop
 from raftmft.node.api.guard import OPEN_PATHS
 from raftmft.node.host.systemd import STOP_EXTRA_S
 from raftmft.server.auto.environment import read
+from scripts.packaging.runtime import GROUPS
 from tests.support.cluster.released import RELEASED_0_2, is_in_history
 from tests.support.kubernetes_api import api_server
 
