@@ -1,4 +1,4 @@
-"""Starts the worker processes and restarts them when they crash. They exit within 1 s of their node.
+"""Starts the worker processes and restarts them when they crash or hang. They exit within 1 s of their node.
 
 A worker is started from the node's main thread. trio's process helpers would fork in a pool thread, and the
 parent-death signal that a worker requests is tied to the thread that created it, not to the process (prctl(2)).
@@ -44,8 +44,10 @@ FORGOTTEN_AFTER_S = 10.0
 HANDOVER_LIMIT_S = 5.0
 UNMEASURED_S = 3.0
 """About how long a relay or a data connection counts as a session. After that, its cost shows in the CPU use."""
-STALLED_CHECKS, LOGGED_CHECKS = 4, 40
-"""After so many calls of `check_progress` without progress, a worker counts as stalled, and a warning is logged."""
+STALLED_CHECKS, LOGGED_CHECKS, HUNG_CHECKS = 4, 40, 480
+"""After so many calls of `check_progress` without progress (four per second), a worker counts as stalled, a warning is
+logged, and the worker is replaced.
+"""
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
@@ -83,6 +85,7 @@ class Worker:
         self.idle_sessions, self.cpu, self.lag_ms = 0, 0.0, 0  # from its last report
         self._unmeasured = scores.RecentCount(UNMEASURED_S)
         self._unread_bytes = self._checks_without_progress = 0
+        self._has_sent_since_check = False
         self.worker_settings = -1  # the version of the settings that it uses (settings.py)
         self.limited: list[tuple[int, str, int]] = []  # the limited sessions last sent to it (services/bandwidth.py)
 
@@ -133,15 +136,20 @@ class Worker:
         return self._checks_without_progress >= STALLED_CHECKS
 
     def check_progress(self) -> None:
-        """Checks whether the worker reads what it was handed. Call it periodically."""
+        """Checks whether the worker reads what it was handed, and kills it if it is hung. Call it periodically."""
         if not self._unread_bytes:
             return
         unread = int.from_bytes(fcntl.ioctl(self.handover_socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
-        self._checks_without_progress = 0 if unread < self._unread_bytes else self._checks_without_progress + 1
-        self._unread_bytes = unread
+        has_read = unread < self._unread_bytes or (unread == self._unread_bytes and self._has_sent_since_check)
+        self._checks_without_progress = 0 if has_read else self._checks_without_progress + 1
+        self._unread_bytes, self._has_sent_since_check = unread, False
         if self._checks_without_progress == LOGGED_CHECKS:
             log.warning("worker %d (process %d) does not respond; check the disk, or kill that process to replace it",
                         self.number, self.process.pid, extra=fields(worker=self.number))
+        elif self._checks_without_progress == HUNG_CHECKS:
+            log.error("worker %d (process %d) is hung; killing it, which ends its sessions", self.number,
+                      self.process.pid, extra=fields(worker=self.number))
+            self.process.kill()
 
     def note_busy(self, connections: int) -> None:
         """Records the number of busy connections in the worker's report.
@@ -198,6 +206,7 @@ class Worker:
                 async with self._handover_lock:
                     await self.handover_socket.sendmsg([handover.encode(message)], rights)
             self._unread_bytes = max(1, self._unread_bytes)  # the next check gets the exact number
+            self._has_sent_since_check = True
         except trio.TooSlowError:
             raise OSError("the worker is not reading from its hand-over socket") from None
         except trio.ClosedResourceError:

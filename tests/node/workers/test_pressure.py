@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from raftmft.node.host.cpu_limits import CpuLimits
-from raftmft.node.workers.pressure import PressureMeter
-from raftmft.node.workers.workers import Worker, Workers
+from raftmft.node.workers.pressure import SAMPLE_EVERY_S, PressureMeter
+from raftmft.node.workers.workers import HUNG_CHECKS, Worker, Workers
 from raftmft.wire.worker.handover import NewDataConnection
 from raftmft.worker import pressure
 
@@ -93,3 +93,21 @@ async def test_a_worker_that_hangs_is_avoided_although_it_looks_idle(autojump_cl
         await there.recv(4096)
         await trio.sleep(1)
         assert workers.least_loaded() is hung
+
+
+async def test_a_worker_is_killed_only_if_it_reads_nothing_for_two_minutes(caplog):
+    here, there = trio.socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    kills = []
+    worker = Worker(0, "", SimpleNamespace(pid=7, kill=lambda: kills.append(7)), None, here)
+    with here, there:
+        await worker.pass_file(NewDataConnection("", b""), 0)
+        for _ in range(HUNG_CHECKS + 1):  # an overloaded worker, whose backlog never shrinks
+            await worker.pass_file(NewDataConnection("", b""), 0)
+            await there.recv(4096)
+            worker.check_progress()
+        for _ in range(HUNG_CHECKS - 1):
+            worker.check_progress()
+        assert not kills
+        worker.check_progress()
+    assert kills == [7] and "worker 0 (process 7) is hung" in caplog.text
+    assert HUNG_CHECKS * SAMPLE_EVERY_S == 120
