@@ -21,11 +21,13 @@ from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import Entry, Machine, discard
 from raftmft.core.manifest import Manifest
+from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.outcome import Outcome
 from raftmft.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.logs.lines import fields
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
+from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.runtime.clean_stop import is_untouched, leave_stamp, matches_stamp
 from raftmft.raft.checkpoint import Checkpoint
 from raftmft.raft.journal import Journal
@@ -57,8 +59,12 @@ class ReplicatedState:
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
         """Applies committed entries in one transaction."""
-        outcomes = self.machine.apply_batch(entries)
         present = {type(entry.envelope.command) for entry in entries}
+        if FeatureRaise in present:  # Its migration takes longer the larger the state is, and a restart repeats it.
+            with HEARTBEAT.from_event_loop(False):
+                outcomes = self.machine.apply_batch(entries)
+        else:
+            outcomes = self.machine.apply_batch(entries)
         for subscriber, kinds in self._subscribers:
             try:
                 if kinds is None or present <= kinds:
