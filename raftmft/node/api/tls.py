@@ -121,6 +121,7 @@ class AdminTls:
 def _names(settings: Settings) -> list[x509.GeneralName]:
     """Returns every name and address by which a client may reach this host."""
     hosts = [settings.advertise, urlsplit(settings.admin_url).hostname, settings.admin_listen, socket.gethostname(),
-             "localhost", *(ip.ip if isinstance(ip.ip, str) else ip.ip[0]
-                            for adapter in ifaddr.get_adapters() for ip in adapter.ips)]
+             "localhost", *settings.certificate_hosts(),
+             *(ip.ip if isinstance(ip.ip, str) else ip.ip[0]
+               for adapter in ifaddr.get_adapters() for ip in adapter.ips)]
     return alternative_names(filter(None, hosts))

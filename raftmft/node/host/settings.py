@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import tomllib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import MISSING, dataclass, field, fields
 from functools import cache
 from pathlib import Path
@@ -19,7 +19,7 @@ from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.config.common.spelling import flag_of
 from raftmft.text import passive
-from raftmft.text.addresses import is_web_address
+from raftmft.text.addresses import host_of, is_web_address
 from raftmft.text.encodings import text_of_bytes
 
 if TYPE_CHECKING:
@@ -29,6 +29,8 @@ FILE_NAME = "raftmft.toml"
 MIB = 1 << 20
 COMMAND_USER = "raftmft-command"
 MAX_PORT = 65535
+MAX_CERTIFICATE_NAMES = 100
+MEMBER = "{member}"
 
 
 def _setting(description: str, default: Any = MISSING, **constraints: Any) -> Any:
@@ -56,6 +58,24 @@ def _full_paths(value: Any) -> tuple[str, ...]:
     if type(value) is not list or not all(type(path) is str and path.startswith("/") for path in value):
         raise ValueError('it must be a list of absolute paths, like ["/usr/local/bin/import"]')
     return tuple(value)
+
+
+def _certificate_names(value: Any) -> tuple[str, ...]:
+    if type(value) is not list or not all(type(name) is str for name in value):
+        raise ValueError('it must be a list of DNS names and IP addresses, like ["files.example", "203.0.113.7"]')
+    if len(value) > MAX_CERTIFICATE_NAMES:
+        raise ValueError(f"it has {len(value)} names; give at most {MAX_CERTIFICATE_NAMES}")
+    for name in value:
+        if not _is_host(name.replace(MEMBER, "member")):
+            raise ValueError(f"{name[:64]!a} is not a DNS name or IP address; omit any scheme, port or wildcard")
+    return tuple(value)
+
+
+def _is_host(text: str) -> bool:
+    try:
+        return bool(host_of(text)) and not set(text) & set("[%")
+    except ConfigError:
+        return False
 
 
 def _advertised(value: Any) -> Any:
@@ -156,6 +176,15 @@ class Settings:
         "The IPv4 address or DNS name that the reply to `PASV` gives to clients. It may be a list with an entry for "
         "each client network, like `203.0.113.7, 10.0.0.0/8=auto`. If empty, and for `auto`, it is the address that "
         "the client has dialed.", "", read=_advertised)
+    certificate_names: tuple[str, ...] = _setting(
+        "More DNS names and IP addresses for the admin, HTTPS and FTPS certificates that the cluster issues. "
+        "`{member}` in a name stands for each member's name. Use the same list on all hosts, because members relay "
+        "HTTPS and FTPS only to those with the same names.", (), read=_certificate_names)
+
+    def certificate_hosts(self, members: Iterable[str] = ()) -> list[str]:
+        """Returns `certificate_names` for this member and the given ones, except what their names make invalid."""
+        hosts = (name.replace(MEMBER, member) for member in (self.name, *members) for name in self.certificate_names)
+        return list(filter(_is_host, dict.fromkeys(hosts)))
 
     @property
     def has_ftp(self) -> bool:
@@ -174,7 +203,8 @@ class Settings:
         keys = ["name", "listen", "sftp_port", "https_port", "ftp_port", "ftp_implicit_port", "https_certificate",
                 "https_rsa_certificate", "admin_listen", "admin_port", "admin_url", "admin_certificate"]
         keys += ["ftp_passive_ports", "ftp_advertise"] if self.has_ftp else []
-        return {key: str(getattr(self, key)) for key in keys} | {"commands": ", ".join(self.commands)}
+        lists = {"commands": ", ".join(self.commands), "certificate_names": ", ".join(self.certificate_names)}
+        return {key: str(getattr(self, key)) for key in keys} | lists
 
     @property
     def passive_ports(self) -> range:
@@ -194,7 +224,7 @@ class Settings:
 
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
           "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
-          "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key")
+          "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key", "certificate_names")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
 

@@ -3,7 +3,8 @@
 TLS ends at the member that serves a connection, which may not be the one that the client dialed. The client must accept
 the certificate all the same. Each certificate therefore has an *audience*, a hash of its names and its root CA, and
 connections are relayed only between members with the same audience. The cluster's certificate contains the hosts of all
-members, of `https.public_url` and of `ftp.public_address`, so all members that use it have the same audience.
+members, of `https.public_url` and of `ftp.public_address`, and the setting `certificate_names`. All members that use it
+and agree on that setting have the same audience.
 
 A problem is logged once and the port keeps its current certificate, so that a failed renewal stops no transfer.
 """

@@ -211,8 +211,9 @@ class ClientPorts:
         node = self._node
         public = urlsplit(self.public_url).hostname
         for_ftp = [with_port(address, 0)[0] for address in node.state.machine.options.get(FTP_ADDRESS_KEY)]
-        return [node.settings.advertise, *(member.host for member in node.view.members()), *filter(None, [public]),
-                *for_ftp]
+        members = node.view.members()
+        return [node.settings.advertise, *(member.host for member in members), *filter(None, [public]), *for_ftp,
+                *node.settings.certificate_hosts(member.name for member in members)]
 
     def _issuer(self) -> Issued | None:
         try:

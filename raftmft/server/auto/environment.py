@@ -21,6 +21,8 @@ from raftmft.text.addresses import host_of
 from raftmft.text.encodings import text_of_bytes
 
 SECRET, SET = "RAFTMFT_JOIN_SECRET", "RAFTMFT_SET_"
+CERTIFICATE_NAMES = "RAFTMFT_CERTIFICATE_NAMES"
+"""Adds to the setting. The chart uses this name, because older images reject unknown variables that begin with SET."""
 LEAST_SECRET_CHARS = 32
 
 
@@ -84,6 +86,8 @@ def _settings(environment: Mapping[str, str], peers: str) -> Settings:
             raise ConfigError(f"{variable} is not a setting; use one of {', '.join(sorted(settings))}")
         setting = settings[variable]
         given[setting.name] = _value(variable, environment[variable].strip(), setting.default)
+    added_names = _list(CERTIFICATE_NAMES, environment.get(CERTIFICATE_NAMES, "").strip())
+    given["certificate_names"] = (*given.get("certificate_names", ()), *added_names)
     name = given.get("name", socket.gethostname().partition(".")[0])
     given["advertise"] = host_of(given.get("advertise", f"{name}.{peers}"))
     return parse(render(replace(Settings(name, "", "0.0.0.0"), **given)), f"{SET}*")
@@ -100,11 +104,13 @@ def _value(variable: str, text: str, default: object) -> object:
 
 
 def _list(variable: str, text: str) -> tuple[str, ...]:
-    """Reads a JSON array of strings, or items separated by commas, colons or line breaks."""
+    """Reads a JSON array of strings, or items separated by commas or line breaks. Colons also separate paths."""
+    has_paths = variable == f"{SET}COMMANDS"
     if not text.startswith("["):
-        return tuple(filter(None, map(str.strip, re.split(r"[,:\n]", text))))
+        return tuple(filter(None, map(str.strip, re.split(r"[,:\n]" if has_paths else r"[,\n]", text))))
     with suppress(ValueError, RecursionError):
         items = json.loads(text)
         if all(isinstance(item, str) for item in items):
             return tuple(items)
-    raise ConfigError(f'{variable} is not a list; write it like /opt/a,/opt/b or ["/opt/a", "/opt/b"]')
+    example = ["/opt/a", "/opt/b"] if has_paths else ["a.example", "b.example"]
+    raise ConfigError(f"{variable} is not a list; write it like {','.join(example)} or {json.dumps(example)}")

@@ -45,6 +45,9 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
     cluster = clusters(3, start=False)
     with open(cluster.folder / "n3/raftmft.toml", "a") as settings:
         settings.write('https_certificate = "site.pem"\n')
+    for name in ("n1", "n2"):
+        with open(cluster.folder / name / "raftmft.toml", "a") as settings:
+            settings.write('certificate_names = ["{member}.ftp.example"]\n')
     cluster.start()
     cluster.run("config", "set", "https.public_url", "https://files.example")
     assert cluster.run("https", "ca", node="n2").stdout == open(cluster.ca, "rb").read()
@@ -66,8 +69,9 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
     cluster.pin("n1", to="n2")
     with https.connect(cluster, "n3", str(cluster.folder / "n3/site.pem"), "n3.example") as connection:
         assert status_of(connection) == 404
-    with https.connect(cluster, "n2", name="files.example") as connection:
-        assert status_of(connection) == 404
+    for node, name in (("n2", "files.example"), ("n1", "n1.ftp.example")):
+        with https.connect(cluster, node, name=name) as connection:
+            assert status_of(connection) == 404
     assert metric(cluster, "n3", "https_relayed_connections_total") == 0
     assert 0 < metric(cluster, "n3", "https_certificate_end_timestamp_seconds") != metric(
         cluster, "n1", "https_certificate_end_timestamp_seconds")

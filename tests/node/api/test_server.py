@@ -70,7 +70,7 @@ class Host:
         self.signer = make_authority("c")
         write_member_files(self.data_dir.certificates, self.signer.certificate, issue_member(self.signer, "m"))
 
-    def tls(self, **settings: str) -> tls.AdminTls:
+    def tls(self, **settings: Any) -> tls.AdminTls:
         return tls.AdminTls(Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer,
                             look_every_s=0.02)
 
@@ -130,8 +130,9 @@ async def test_the_certificate_names_the_host_and_is_kept_over_a_restart(host: H
     kept = host.data_dir.admin_certificate.read_bytes()
     host.tls()
     assert host.data_dir.admin_certificate.read_bytes() == kept
-    async with serving(host.tls(admin_url="https://other.example")) as port:
-        assert await is_believed(port, host.signer.certificate, "other.example")
+    async with serving(host.tls(admin_url="https://other.example", certificate_names=("{member}.svc",))) as port:
+        for name in ("other.example", "m.svc"):
+            assert await is_believed(port, host.signer.certificate, name), name
 
 
 async def test_a_renewed_certificate_is_taken_into_use(host: Host) -> None:

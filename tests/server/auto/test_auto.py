@@ -57,7 +57,9 @@ async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery,
     ("SET_WROKERS", "2", "not a setting"),
     ("SET_WORKERS", "two", "whole number"), ("SET_HEAL", "maybe", "true or false"),
     ("SET_COMMANDS", "import", "absolute paths"), ("SET_COMMANDS", "[/a /b]", "not a list"),
-    ("SET_COMMANDS", "[1]", "not a list")])
+    ("SET_COMMANDS", "[1]", "not a list"), ("CERTIFICATE_NAMES", "[a b]", "like a.example,b.example"),
+    *(("CERTIFICATE_NAMES", name, "not a DNS name") for name in ("a.example:443", "*.example", "{pod}", "a,[::1]")),
+    ("CERTIFICATE_NAMES", "a," * 101, "at most 100")])
 def test_a_wrong_variable_gets_one_line(name, value, said):
     with pytest.raises(ConfigError, match=said):
         read(GIVEN | {f"RAFTMFT_{name}": value})
@@ -72,7 +74,8 @@ EVERY_SETTING = {
     "commands": ("/opt/import", "/opt/hooks/"), "command_user": "10022", "https_port": 8443,
     "https_certificate": "/tls/https.crt", "https_key": "/tls/https.key", "ftp_port": 21, "ftp_implicit_port": 990,
     "https_rsa_certificate": "/tls/rsa.crt", "https_rsa_key": "/tls/rsa.key",
-    "ftp_passive_ports": "30000-30099", "ftp_advertise": "203.0.113.7, 10.0.0.0/8=auto"}
+    "ftp_passive_ports": "30000-30099", "ftp_advertise": "203.0.113.7, 10.0.0.0/8=auto",
+    "certificate_names": ("{member}.example", "2001:db8::7")}
 
 
 def test_every_host_setting_can_be_set_by_a_variable():
