@@ -120,9 +120,14 @@ def _shown(text: str) -> str:
 
 def is_private_way(url: str) -> bool:
     """Whether traffic to this URL is encrypted, or stays on this host."""
-    parts = urlsplit(url)
+    scheme = urlsplit(url).scheme
+    return scheme == "https" or (scheme == "http" and is_loopback_url(url))
+
+
+def is_loopback_url(url: str) -> bool:
+    """Whether the URL leads to the machine on which it is opened."""
     try:
-        return parts.scheme == "https" or (parts.scheme == "http" and (
-            parts.hostname == "localhost" or ipaddress.ip_address(parts.hostname or "").is_loopback))
+        host = urlsplit(url).hostname or ""
+        return host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False

@@ -23,11 +23,13 @@ def cluster(clusters, tmp_path, site, monkeypatch):
     cluster = clusters(1, start=False)
     site.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(cluster.folder / "n1/site.pem")
     with open(cluster.folder / "n1/raftmft.toml", "a") as settings:
-        settings.write('admin_certificate = "site.pem"\n')
+        # As in a container: admin_url is the end of a tunnel, but the browser takes another way.
+        settings.write('admin_certificate = "site.pem"\nadmin_url = "https://localhost:1"\n')
     return cluster.start()
 
 
-def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secure(browser, cluster, site):
+def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secure(browser, cluster, site,
+                                                                                   monkeypatch):
     with browser.new_context(ignore_https_errors=True) as context:
         page = context.new_page()
         for authority in (trustme.CA(), site):
@@ -36,7 +38,8 @@ def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secur
                 provider.claims = {"sub": "eve", "groups": ["staff"]}
                 told = cluster.run("admin", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-",
                                    "--grant", "staff=viewer", input=SECRET.encode()).stdout.decode()
-                page.goto(told.split()[-1].removesuffix("panel/oidc/callback"))
+                assert told.split()[-1] == "https://localhost:1/panel/oidc/callback"
+                page.goto(cluster.node("n1")["admin"].replace("http:", "https:"))
                 page.get_by_role("button", name="Use single sign-on").click()
                 if authority is site:
                     page.get_by_role("link", name="Continue").click()
@@ -44,3 +47,6 @@ def test_only_a_provider_of_a_known_authority_is_trusted_and_the_cookie_is_secur
                 expect(page.get_by_text(wanted)).to_be_visible()
         (cookie,) = context.cookies()
         assert cookie["name"].startswith("__Host-") and cookie["secure"] and cookie["httpOnly"]
+    monkeypatch.setenv("RAFTMFT_ADMIN_TUNNEL", "kubectl port-forward")
+    invited = cluster.run("admin", "invite", "ann", "--role", "admin")
+    assert invited.stdout.startswith(b"https://localhost:1/#/") and b"kubectl port-forward" in invited.stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from typing import Any
 from urllib.parse import quote
@@ -14,8 +15,11 @@ from raftmft.cli.common.inputs import Duration, read_text
 from raftmft.cli.common.output import print_list, say
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
+from raftmft.text.addresses import is_loopback_url
 
 ROLE = click.Choice(ADMIN_ROLES)
+TUNNEL = "RAFTMFT_ADMIN_TUNNEL"
+"""The Helm chart sets this variable to the command that forwards the admin port to an administrator's machine."""
 _ttl = click.option("--ttl", type=Duration(MAX_INVITATION_MS // 86_400_000), default="1d", show_default=True,
                     help="How long the link is valid, such as 30m or 2d.")
 
@@ -175,6 +179,8 @@ def _tell_provider(output: str, value: dict[str, Any]) -> None:
 def _link(client: Client, output: str, name: str, body: dict[str, Any]) -> None:
     value = client.call("POST", f"{_path(name)}/invitation", body)
     if output != "json":
+        if (tunnel := os.environ.get(TUNNEL)) and is_loopback_url(value["link"]):
+            click.echo(f"The link works while this command runs on the browser's machine: {tunnel}", err=True)
         click.echo(f"Send this link to {name}. It can be opened once, until {value['expires']}:", err=True)
     say(output, value, value["link"])
 

@@ -26,15 +26,14 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.admin.admins import CALLBACK
 from raftmft.server.panel.tickets import Tickets
+from raftmft.text.addresses import is_loopback_url, is_web_address
 from raftmft.wire.worker.accounts import OIDC_LIMIT_S
 
 log = logging.getLogger(__name__)
 
 
 class Oidc:
-    """The routes of single sign-on. `url` is the admin_url setting. If it is empty, the browser returns to the address
-    where it started.
-    """
+    """The routes of single sign-on. `url` is the admin_url setting, to which the provider returns the browser."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, cluster_key: Callable[[], bytes],
                  tickets: Tickets, attempts: Attempts, url: str) -> None:
@@ -55,12 +54,22 @@ class Oidc:
     async def _begin(self, call: Call) -> Any:
         with self._attempts.one(call):
             provider = await self._provider()
-            origin = (self._url or str(call.request.base_url)).rstrip("/")
-            url, sealed = await self._flow.begin(provider, origin + CALLBACK)
+            url, sealed = await self._flow.begin(provider, self._origin(call.request).rstrip("/") + CALLBACK)
         response = JSONResponse({"url": url})
         response.set_cookie(self._cookie, sealed, OIDC_LIMIT_S, secure=self._tickets.is_secure, httponly=True,
                             samesite="lax")
         return response
+
+    def _origin(self, request: Request) -> str:
+        """Without admin_url, the browser returns to where it started.
+
+        It also does if admin_url is on loopback, as in containers. That is the end of one tunnel, and a browser may
+        have come through another, or through an Ingress.
+        """
+        started_at = request.headers.get("origin", "")
+        if is_loopback_url(self._url) and is_web_address(started_at, has_path=False):
+            return started_at
+        return self._url or str(request.base_url)
 
     async def _back(self, request: Request) -> Response:
         try:
