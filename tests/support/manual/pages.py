@@ -38,6 +38,7 @@ ELSEWHERE = {
     "docs/getting-started/install.md": "tests/e2e/deployment/test_installation.py runs it",
     "docs/getting-started/containers.md":
         "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py",
+    "docs/operations/https.md": "its commands need containers; ./scripts/soak deploy runs them",
     "docs/develop.md":
         "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist",
 }
@@ -51,6 +52,9 @@ ABSENT = {
     "/usr/local/bin/raftmft systemd install":
         "it changes the host; tests/e2e/deployment/test_installation.py runs it",
     "raftmft systemd install": "the same",
+    **dict.fromkeys(("docker compose exec files-0 raftmft admin invite ann --role admin",
+                     "kubectl exec files-0 -- raftmft admin invite ann --role admin",
+                     "kubectl port-forward service/files-members 7480"), "./scripts/soak deploy runs it"),
 }
 """Lines that are not run here, and why."""
 LASTING = {
