@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import configparser
+import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from raftmft.cli import main
+from raftmft.cli.server import systemd
 from raftmft.cli.server.systemd import COMMAND, COMMAND_SOCKET
 from raftmft.node.actions import keeper
 from raftmft.node.egress.running import SUPERVISOR_SOCKET
@@ -60,3 +63,45 @@ def test_the_installed_unit_has_the_hosts_directory_and_time_to_stop(tmp_path: P
     unit = CliRunner().invoke(main.cli, ["systemd", "install", "--print", "--data-dir", str(data)]).output
     quoted = f'"{tmp_path}/100%% data"\n'
     assert "TimeoutStopSec=350\n" in unit and f"ReadWritePaths={quoted}" in unit and f"--data-dir {quoted}" in unit
+
+
+@pytest.fixture
+def single_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
+    """Makes this process look like an unpacked build that may install units. Returns the programs that it runs."""
+    (home := tmp_path / "builds/1.0-2-abc").joinpath("bin").mkdir(parents=True)
+    (home / "bin/raftmft").touch()
+    (home / "BUILD").write_text("1.0-2-abc\n")
+    (tmp_path / "units").mkdir()
+    ran: list[tuple[str, ...]] = []
+    monkeypatch.setattr(sys, "prefix", str(home))
+    monkeypatch.setattr(sys, "executable", str(home / "bin/python"))
+    for name, value in {"UNITS": tmp_path / "units", "HIDDEN": (), "USER": "root", "_check_root": lambda: None,
+                        "_run": lambda *words: ran.append(words)}.items():
+        monkeypatch.setattr(systemd, name, value)
+    return ran
+
+
+def install(data: Path) -> None:
+    done = CliRunner().invoke(main.cli, ["systemd", "install", "--data-dir", str(data)], catch_exceptions=False)
+    assert done.exit_code == 0, done.output
+
+
+def test_all_units_run_the_build_that_installed_them_last(tmp_path: Path, single_file) -> None:
+    (current := tmp_path / "builds/current").symlink_to("1.0-1-old")
+    drill = tmp_path / "units" / systemd.DRILL
+    drill.write_text("[Service]\nExecStart=/opt/raftmft/bin/raftmft drill all\n")
+    install(tmp_path)
+    assert current.readlink() == Path("1.0-2-abc")
+    assert drill.read_text() == f"[Service]\nExecStart={current}/bin/raftmft drill all\n"
+    assert f"ExecStart={current}/bin/raftmft node " in (tmp_path / "units" / systemd.SERVICE).read_text()
+    assert f"ExecStart={current}/bin/python -I " in (tmp_path / "units" / COMMAND).read_text()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to own the directory")
+@pytest.mark.parametrize(("content", "is_handed_over"), [("seed.json", True), ("lost+found", True), ("other", False)])
+def test_only_an_empty_or_a_members_directory_changes_its_owner(tmp_path: Path, single_file, content: str,
+                                                                is_handed_over: bool) -> None:
+    (data := tmp_path / "data").mkdir()
+    (data / content).touch()
+    install(data)
+    assert (("chown", "-R", "root:", str(data)) in single_file) == is_handed_over
