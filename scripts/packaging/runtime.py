@@ -43,6 +43,8 @@ def build(root: Path, work: Path, revision: str) -> Path:
     runtime = conda.install(prefix := work / "conda")
     library = _copy_python(prefix, root)
     packages = _install_packages(prefix, work).rename(library / "site-packages")
+    for model in packages.glob("botocore/data/*/"):  # models of AWS services; raftmft only signs requests
+        shutil.rmtree(model)
     shutil.copy(FILES / "sitecustomize.py", packages)
     shutil.copy(FILES / "unpack.py", library / "raftmft_unpack.py")
     shutil.copy(FILES / "raftmft", root / "bin")

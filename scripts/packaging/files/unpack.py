@@ -65,6 +65,7 @@ def main(file: str, offset: str, stage: str, oldest_glibc: str, option: str) -> 
         with open(file, "rb") as source:
             source.seek(int(offset))
             with tarfile.open(fileobj=lzma.open(source), mode="r|") as archive:
-                archive.extractall(stage, filter="fully_trusted")  # it is part of this program
+                archive.extraction_filter = lambda member, _: member  # the archive is part of this program
+                archive.extractall(stage)
     except (OSError, EOFError, lzma.LZMAError, tarfile.TarError) as error:
         sys.exit(getattr(error, "strerror", None) or str(error))
