@@ -29,9 +29,9 @@ until_ok() { until "$@"; do local code=$?; [[ $code == [34] && $SECONDS -lt 90 ]
 if [ -e "$STATE" ]; then . "$STATE"; cd "$OLD_PWD"; fi
 set -aeuo pipefail
 trap 'echo "the line that failed: $BASH_COMMAND" >&2' ERR
-trap '{ export -p; umask -p; echo "OLD_PWD=$(printf %q "$PWD")"; } > "$STATE"' EXIT
+trap '{ export -p; export -pf; umask -p; echo "OLD_PWD=$(printf %q "$PWD")"; } > "$STATE"' EXIT
 """
-"""Carries variables over from one block to the next, as in a terminal. `set -a` exports every assignment."""
+"""Carries variables and functions from one block to the next, as in a terminal. `set -a` exports every assignment."""
 
 
 @dataclass(frozen=True)
