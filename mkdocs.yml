@@ -66,6 +66,7 @@ nav:
       - recovery/backups.md
       - recovery/restore-files.md
       - recovery/recover-cluster.md
+      - recovery/containers.md
       - recovery/second-site.md
   - Operate:
       - operations/panel.md

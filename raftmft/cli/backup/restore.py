@@ -12,11 +12,13 @@ import click
 from raftmft.cli.backup.location import location_options
 from raftmft.cli.backup.restore_review import Review, describe, difference_lines, time_text
 from raftmft.cli.backup.restore_target import restore_from
+from raftmft.cli.common.container import container_of
 from raftmft.cli.common.host_options import host_options
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, passphrase
 from raftmft.cli.common.output import exit_if_json, how_to_run, output_option, progress, size_text
 from raftmft.cluster.keyexport import read_export
 from raftmft.core.sqlite_version import require_sqlite
+from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
@@ -26,6 +28,7 @@ from raftmft.repository.storage.locations import Location
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see restore_target.py).
+    from raftmft.server.auto.environment import Auto
     from raftmft.server.offline.backups import Backup
     from raftmft.server.offline.comparison.report import Differences
 
@@ -63,13 +66,16 @@ if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see 
               help="With FILE: generate a new SSH host key, if you have no key export. Clients will warn that the key "
                    "has changed.")
 @click.option("--incomplete-audit", is_flag=True, help="Continue even if FILE lacks old audit records.")
+@click.option("--replace", is_flag=True,
+              help="Replace the stopped member in the data directory. Its content is kept, and its state and keys are "
+                   "moved to former-TIME/.")
 @location_options
 @host_options
 @output_option
 def restore(file: str | None, source: str | None, locate: Callable[[str], Location], data_dir: Path,
             settings: Settings, passphrase_file: str | None, as_of: str | None, snapshot: str | None, incomplete: bool,
             quick: bool, apply_revocations: bool | None, revocations_from: str | None, dry_run: bool, on_demand: bool,
-            key_export: str | None, new_host_key: bool, incomplete_audit: bool, output: str) -> None:
+            key_export: str | None, new_host_key: bool, incomplete_audit: bool, replace: bool, output: str) -> None:
     """Create a new single-member cluster from a backup.
 
     With --from, a snapshot of a backup target is restored, including the content of files. The target's passphrase is
@@ -88,9 +94,12 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
 
     Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
     progress are not. Other hosts can join as usual. The new cluster is paused until you run 'raftmft resume'.
+
+    In a container of 'raftmft node --auto', the name, address and settings come from the environment.
     """
     require_sqlite()
-    made = DataDir(data_dir)
+    container = container_of(data_dir)
+    made = _directory(DataDir(data_dir), settings, container, replace=replace, dry_run=dry_run)
     if file is not None and source is None:
         _refuse("applies only with --from",
                 {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand,
@@ -98,6 +107,7 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
                  "--dry-run": dry_run})
         restored, differences = _from_file(file, made, settings, key_export, passphrase_file, new_host_key,
                                            incomplete_audit)
+        _supersede(container, data_dir)
         _report(restored, data_dir, settings, output, describe(differences, False),
                 [*(_losses(restored) if new_host_key else []), *difference_lines(differences)])
         return
@@ -117,6 +127,7 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     restored, prepared = restore_from(location, phrase, made, settings,
                                       Choice(as_of_ms, snapshot, incomplete, quick, revocations_from),
                                       on_demand=on_demand, review=review.decide)
+    _supersede(container, data_dir)
     chosen, time = prepared.snapshot, time_text(prepared)
     how = (f"reads them from {location} on demand, and copies them once the cluster is resumed." if on_demand else
            f"copies them from {location} while it serves clients. To wait for it, run: raftmft status --wait restored")
@@ -132,6 +143,33 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
         "missing_chunks": prepared.missing, "audit_records": restored.audit_records, "audit_head": restored.audit_head,
         "audit_missing": restored.audit_missing, "lost_chunks": chosen.lost,
         **describe(prepared.differences, review.apply)}, [*notes, *review.closing_lines(prepared.differences)])
+
+
+def _directory(target: DataDir, settings: Settings, container: Auto | None, *, replace: bool,
+               dry_run: bool) -> DataDir:
+    """Returns the directory to restore into. Raises RaftmftError if the old cluster is in the way."""
+    from raftmft.server.offline.in_place import Replacement
+
+    if container is None:
+        return Replacement(target, settings) if replace and any(target.path.glob("*")) else target
+    from raftmft.server.auto import enrollment, maintenance
+
+    if not dry_run:
+        if target.seed.exists() and not replace:
+            raise ConfigError(f"{target.path} already contains a member; give --replace to set it aside and keep its "
+                              "content")
+        maintenance.require_stopped_cluster(container)
+        maintenance.require_record(container)
+    enrollment.prepare_directory(target)
+    with target.replacing_member():  # Reports a node that is running, before `check_host` reports only its ports.
+        return Replacement(target, settings)
+
+
+def _supersede(container: Auto | None, data_dir: Path) -> None:
+    if container is not None:
+        from raftmft.server.auto import maintenance
+
+        maintenance.supersede(container, data_dir)
 
 
 def _refuse(why: str, options: dict[str, str | bool | None]) -> None:

@@ -8,6 +8,7 @@ import json
 import re
 import socket
 import ssl
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import SplitResult, urlencode, urlsplit
@@ -94,6 +95,9 @@ class Client:
 
     def _unanswered(self, error: Exception, *, may_have_happened: bool) -> RaftmftError:
         hint = "is raftmft node running there?"
+        if self.data_dir:
+            with suppress(OSError, ValueError):  # DataDir.waiting_reason, which is too slow to import
+                hint = f"it is waiting: {(self.data_dir / 'waiting').read_text()}"
         if isinstance(error, PermissionError):
             hint = "run this as root, or as the owner of the data directory"
         if isinstance(error, http.client.HTTPException) and self._url is not None and self._url.scheme == "http":

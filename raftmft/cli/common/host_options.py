@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import click
 
+from raftmft.cli.common.container import container_of
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.host.settings import FILE_NAME, Settings, load, parse, render
@@ -24,6 +25,7 @@ def host_options(command: F) -> F:
     """Adds the options to a command, which gets `data_dir: Path` and `settings: Settings`.
 
     If the command's `replace` option is set and --advertise is omitted, the settings are read from the data directory.
+    In a container, a command that has this option gets them from the environment instead.
     """
 
     @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
@@ -58,6 +60,8 @@ def host_options(command: F) -> F:
                 sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, https_port: int, ftp_port: int,
                 ftp_implicit_port: int, ftp_passive_ports: str, ftp_advertise: tuple[str, ...], **rest: Any) -> Any:
         if advertise is None:
+            if "replace" in rest and (container := container_of(Path(data_dir))):
+                return command(data_dir=Path(data_dir).absolute(), settings=container.settings, **rest)
             if not rest.get("replace") or not (Path(data_dir) / FILE_NAME).exists():
                 raise click.UsageError("Missing option '--advertise'.")
             return command(data_dir=Path(data_dir).absolute(), settings=load(Path(data_dir)), **rest)

@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from raftmft.cli.common.container import is_container_directory
 from raftmft.cli.common.tables import table_lines
 from raftmft.text.amounts import size_text as size_text
 from raftmft.text.display import one_line
@@ -26,6 +27,8 @@ def output_option(command: Any) -> Any:
 
 def how_to_run(data_dir: Path) -> str:
     """Returns the instructions for starting a new member's node: directly, or for root as a systemd service."""
+    if is_container_directory(data_dir):
+        return "The node starts when this container runs without maintenance mode; see docs/recovery/containers.md"
     lines = f"Start the node with: raftmft node --data-dir {data_dir}"
     if os.geteuid() != 0:
         return lines

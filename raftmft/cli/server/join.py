@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from raftmft.cli.common.container import container_of
 from raftmft.cli.common.host_options import host_options
 from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.key_rotation import warn_of_rotation
@@ -17,6 +18,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.former_member import cluster_id_of, kept_members
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
+from raftmft.server.auto.maintenance import join_token
 from raftmft.server.offline.joining import join_cluster
 from raftmft.text.addresses import address_of
 from raftmft.wire.token import JoinToken, find_token
@@ -45,9 +47,11 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     Use --replace if the member lost its disk, if its journal or state is damaged, or if the cluster was recovered
     without it. The node has lost its Raft state, so it rejoins under the same name with a new identity. Replacing a
     member rotates the cluster key, so run 'raftmft key export' again afterward.
+
+    In a container of 'raftmft node --auto', no token or address is needed.
     """
     require_sqlite()
-    token = _token(text, token_file)
+    token = _token(text, token_file, data_dir)
     if member is not None:
         address_of(member)
     made = DataDir(data_dir)
@@ -75,9 +79,11 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     click.echo(how_to_run(data_dir))
 
 
-def _token(text: str | None, token_file: str | None) -> JoinToken:
+def _token(text: str | None, token_file: str | None, data_dir: Path) -> JoinToken:
     if text is None:
         if not token_file:
+            if container := container_of(data_dir):
+                return join_token(container)
             raise click.UsageError("no token specified; give --token-file or --token. Create a token with raftmft "
                                    "token create.")
         text = read_text(token_file, "the token file", other="cp1252")

@@ -8,11 +8,13 @@ from typing import Any
 
 import click
 
+from raftmft.cli.common.container import container_of
 from raftmft.cli.common.inputs import passphrase
 from raftmft.cli.common.output import how_to_run, output_option, print_json, size_text
 from raftmft.cluster.keyring import RingKey
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
+from raftmft.server.auto import maintenance
 from raftmft.server.offline.recovery import Stopped, stopped
 from raftmft.text.display import counted
 
@@ -46,6 +48,7 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
     require_sqlite()
     # Read the export first: it may be readable only by root, and the rest runs as the directory's owner.
     exported = () if dry_run else _exported(key_export, passphrase_file)
+    container = None if dry_run else container_of(Path(data_dir))
     with stopped(Path(data_dir).absolute()) as member:
         if output == "table":
             _tell(member)
@@ -55,16 +58,21 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
             return
         _check(member, although_others_answer)
         member.check_key(exported)
+        if container:
+            maintenance.require_record(container)
         _ask(member.survivor.cluster, accepted)
         cluster_id = member.recover()
+        if container:
+            maintenance.supersede(container, member.data_dir.path)
         if output == "json":
             print_json(_document(member, cluster_id))
             return
         click.echo(f"Done: {member.survivor.me.name} is the only member of {member.survivor.cluster}, now with the "
                    f"cluster id {cluster_id}.")
         click.echo(how_to_run(Path(data_dir)))
-        click.echo("Then add the other hosts again: run raftmft token create here and raftmft join --replace on each "
-                   "host. The cluster key changes, so also run raftmft key export again.")
+        rejoin = ("run raftmft join --replace in each container that has kept its volume" if container else
+                  "add the other hosts again: run raftmft token create here and raftmft join --replace on each host")
+        click.echo(f"Then {rejoin}. The cluster key changes, so also run raftmft key export again.")
 
 
 def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[RingKey, ...]:

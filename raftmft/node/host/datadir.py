@@ -236,6 +236,11 @@ class DataDir:
         """The running node's process id."""
         return self.path / "node.pid"
 
+    @property
+    def waiting_reason(self) -> Path:
+        """Says why a container runs no node yet (server/auto/waiting.py)."""
+        return self.path / "waiting"
+
     @contextmanager
     def made(self) -> Iterator[None]:
         """Creates the directory and its subdirectories with mode 0700, for the block to fill.
@@ -370,9 +375,21 @@ class DataDir:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             os.close(fd)
+            if self.waiting_reason.exists():
+                raise ConfigError(f"{self.path} is in use by a waiting node or another command; stop it first; see "
+                                  "docs/recovery/containers.md") from None
             running = self.pid_file.read_text().strip() if self.pid_file.exists() else "unknown"
             raise ConfigError(f"{self.path} is in use by a running node (pid {running}); stop it first") from None
         self._lock_fd = fd
+
+    def is_locked(self) -> bool:
+        """Whether another process is using the directory."""
+        with open(self.path / "lock", "rb") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return True
+        return False
 
     def write_seed(self, seed: Seed) -> None:
         """Writes seed.json, and removes the spare copy of the previous seed."""

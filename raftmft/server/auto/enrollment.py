@@ -4,6 +4,7 @@ Two clusters can never be created. Only pod 0 creates one, and only if every fou
 name has answered, in a single round, that its volume has never belonged to a cluster. A missing answer does not count,
 so a pod 0 that has lost its volume waits for as long as the others are down. A pod does not answer while it is trying
 to join. This relies on the guarantee of a StatefulSet that two pods with the same name never run at the same time.
+If there is a cluster record (record.py), it must also have been read, and must be empty.
 
 The process may be killed at any point. The seed is written last, and a pod without a seed joins again, replacing its
 earlier admission.
@@ -12,10 +13,12 @@ earlier admission.
 from __future__ import annotations
 
 import logging
+import math
 import socket
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import NoReturn
 
 import trio
 
@@ -29,6 +32,9 @@ from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import FILE_NAME, render
 from raftmft.server.auto.environment import Auto
+from raftmft.server.auto.record import ClusterRecord, RecordUnavailable
+from raftmft.server.auto.succession import POLL_S, may_start, record_new_cluster
+from raftmft.server.auto.waiting import MANUAL, Waiting, waiting
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from raftmft.server.offline.joining import join_cluster
 from raftmft.wire.frames import FrameError
@@ -41,7 +47,28 @@ PAUSE_S, MAX_PAUSE_S = 0.5, 60.0
 
 
 def enter(auto: Auto, data_dir: DataDir) -> None:
-    """Returns once the directory contains a member with the settings from the environment. It has no timeout."""
+    """Returns once the directory contains a member that may start, with the settings from the environment.
+
+    It has no timeout, and never returns in maintenance mode.
+    """
+    with waiting(auto, data_dir) as wait:
+        if auto.is_maintenance:
+            _stay_in_maintenance(auto, data_dir, wait)
+        prepare_directory(data_dir)
+        while True:
+            with data_dir.replacing_member() as clear:
+                _write_settings(auto, data_dir)
+                if not data_dir.seed.exists() and not data_dir.rejoin_record.exists():
+                    check_host(auto.settings, data_dir)
+                    _become_member(auto, data_dir, clear, wait)
+            if auto.record is None or may_start(auto.record, data_dir, wait):
+                return
+            while data_dir.is_locked():  # by the command that has replaced the member
+                time.sleep(PAUSE_S)
+
+
+def prepare_directory(data_dir: DataDir) -> None:
+    """Creates the directory with an empty settings file if it has none. Raises ConfigError if it has other files."""
     settings = data_dir.path / FILE_NAME
     data_dir.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not settings.exists() and not data_dir.seed.exists():
@@ -50,34 +77,46 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
                               "directory")
         data_dir.path.chmod(0o700)
         settings.touch(0o600)
-    with data_dir.replacing_member() as clear:
-        if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # The disk may be full.
-            write_file(settings, render(auto.settings).encode())
-        if not data_dir.seed.exists() and not data_dir.rejoin_record.exists():
-            check_host(auto.settings, data_dir)
-            _become_member(auto, data_dir, clear)
 
 
-def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str]) -> str:
+def _write_settings(auto: Auto, data_dir: DataDir) -> None:
+    settings = data_dir.path / FILE_NAME
+    if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # The disk may be full.
+        write_file(settings, render(auto.settings).encode())
+
+
+def _stay_in_maintenance(auto: Auto, data_dir: DataDir, wait: Waiting) -> NoReturn:
+    """Keeps the container running without a lock or a port, even if its directory is unusable."""
+    with suppress(ConfigError, OSError):
+        prepare_directory(data_dir)
+        _write_settings(auto, data_dir)
+    while True:
+        wait.report(f"this container is in maintenance mode and runs no node; see {MANUAL}", "Maintenance")
+        time.sleep(POLL_S)
+
+
+def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str],
+                  objection: str = "") -> str:
     """Returns why this pod must not create a cluster, or "" if it should.
 
-    In `answers`, a string describes an address that did not answer.
+    In `answers`, a string describes an address that did not answer. `objection` is the cluster record's reason.
     """
     replies = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
     if used := sorted({answer.name for answer in replies if not answer.is_blank}):
-        return f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering"
+        return (f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering; if most "
+                f"volumes are lost, see {MANUAL}")
     if silent := [answer for answer in answers if isinstance(answer, str)]:
         return "; ".join(silent)
     if missing := sorted(set(founders) - {answer.name for answer in replies}):
         return f"not started yet: {', '.join(missing)}"
-    return "" if me.name == founders[0] else f"{founders[0]} will create the cluster"
+    return objection or ("" if me.name == founders[0] else f"{founders[0]} will create the cluster")
 
 
-def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> None:
+def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None], wait: Waiting) -> None:
     settings, pause_s = auto.settings, PAUSE_S
     me = DiscoveryReply(settings.name, not data_dir.started_mark.exists() and not any(data_dir.chunks.glob("*")))
     with open_port(settings.listen, settings.peer_port) as listening:
-        while token := trio.run(_wait, auto, me, listening):
+        while token := trio.run(_wait, auto, me, listening, wait):
             try:
                 admitted = join_cluster(decode_token(token), settings, data_dir, clear, replace=True,
                                         listening=listening)
@@ -89,25 +128,62 @@ def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> 
     clear()
     host_key, *_ = make_cluster(auto.cluster, [FirstMember(data_dir.path, settings)], is_cleared=True)
     log.info("created the cluster %s; its SSH host key is %s", auto.cluster, host_key)
+    if auto.record is not None:
+        with suppress(RecordUnavailable):  # `may_start` tries again
+            record_new_cluster(auto.record, data_dir)
 
 
-async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket) -> str:
+class _RecordReader:
+    """Reads the cluster record at most every POLL_S. After an error, `cluster_id` keeps its last value."""
+
+    def __init__(self, record: ClusterRecord | None) -> None:
+        self._record, self._read_at = record, -math.inf
+        self.cluster_id, self._error = "", ""
+
+    async def refresh(self) -> None:
+        if self._record is None or trio.current_time() < self._read_at + POLL_S:
+            return
+        try:
+            self.cluster_id, self._error = await trio.to_thread.run_sync(self._record.read), ""
+        except RecordUnavailable as error:
+            self._error = str(error)
+        self._read_at = trio.current_time()
+
+    def objection(self) -> tuple[str, str]:
+        """Returns why the record forbids a new cluster, and the name of the event. Both are empty if it does not."""
+        if self._error:
+            return self._error, "RecordUnavailable"
+        if self._record is None or not self.cluster_id:
+            return "", ""
+        return (f"the cluster {self.cluster_id} existed here, but all volumes are empty; restore a backup (see "
+                f"{MANUAL}), or to create an empty cluster with new SSH host keys, run "
+                f"{self._record.delete_command}"), "VolumesLost"
+
+
+async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket, wait: Waiting) -> str:
     """Returns a join token, or "" if this pod should create the cluster. Answers other pods while it waits."""
-    logged = ""
+    recorded = _RecordReader(auto.record)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_answer, auto, me, listening, nursery)
         while True:
-            token, answers = await _ask_all(auto)
-            if token or not (why_not := why_not_found(me, auto.founders, answers)):
+            await recorded.refresh()
+            token, answers = await ask_all(auto, recorded.cluster_id)
+            if token:
                 break
-            if why_not != logged:
-                log.info("waiting: %s", logged := why_not)
+            objection, event = recorded.objection()
+            if not (why_not := why_not_found(me, auto.founders, answers, objection)):
+                break
+            await trio.to_thread.run_sync(wait.report, why_not, event if why_not == objection else "")
             await trio.sleep(PAUSE_S)
         nursery.cancel_scope.cancel()
     return token
 
 
-async def _ask_all(auto: Auto) -> tuple[str, list[DiscoveryReply | str]]:
+async def ask_all(auto: Auto, cluster_id: str = "") -> tuple[str, list[DiscoveryReply | str]]:
+    """Asks the pods until one gives a join token, which must be of `cluster_id` if that is given.
+
+    Returns the token or "", and the answers so far, as for `why_not_found`.
+    """
     try:
         found = await trio.socket.getaddrinfo(auto.peers, None, socket.AF_UNSPEC if ":" in auto.settings.listen
                                               else socket.AF_INET, socket.SOCK_STREAM)
@@ -117,8 +193,8 @@ async def _ask_all(auto: Auto) -> tuple[str, list[DiscoveryReply | str]]:
     for host in sorted({str(row[4][0]) for row in found}):
         try:
             answers.append(standing := await auto.discovery.ask(host, auto.settings.peer_port))
-            if standing.token:
-                return standing.token, []
+            if standing.token and cluster_id in ("", decode_token(standing.token).cluster_id):
+                return standing.token, answers
         except DISCOVERY_ERRORS as error:
             answers.append(f"{host} {error if isinstance(error, FrameError) else 'does not answer'}")
     return "", answers

@@ -17,6 +17,7 @@ from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.config.common.spelling import FLAGS
 from raftmft.node.host.settings import Settings, parse, render
+from raftmft.server.auto.record import RECORD, ClusterRecord, record_at
 from raftmft.text.addresses import host_of
 from raftmft.text.encodings import text_of_bytes
 
@@ -31,6 +32,7 @@ class Auto:
     """The configuration of `--auto`.
 
     `peers` is the DNS name of all pods. `founders` names the initial members, of which the first creates the cluster.
+    `pod_uid` is empty outside Kubernetes.
     """
 
     settings: Settings
@@ -38,6 +40,9 @@ class Auto:
     peers: str
     founders: tuple[str, ...]
     cluster: str
+    record: ClusterRecord | None
+    is_maintenance: bool
+    pod_uid: str
 
 
 def read(environment: Mapping[str, str]) -> Auto:
@@ -56,7 +61,11 @@ def read(environment: Mapping[str, str]) -> Auto:
         raise ConfigError(f"--auto needs numbered names like files-0, files-1, files-2, not {settings.name!r}; set the "
                           f"host name or {SET}NAME")
     founders = tuple(f"{stem}-{each}" for each in range(int(count)))
-    return Auto(settings, Discovery(_secret(environment)), peers, founders, cluster)
+    is_maintenance = FLAGS.get(environment.get("RAFTMFT_MAINTENANCE", "").strip().lower() or "false")
+    if is_maintenance is None:
+        raise ConfigError("RAFTMFT_MAINTENANCE must be true or false")
+    return Auto(settings, Discovery(_secret(environment)), peers, founders, cluster,
+                record_at(environment.get(RECORD, "").strip()), is_maintenance, environment.get("RAFTMFT_POD_UID", ""))
 
 
 def numbered(name: str) -> tuple[str, int | None]:

@@ -54,6 +54,8 @@ def start() -> None:
     sys.exit(f"systemctl: the node is not ready: {LOG.read_text()[-2000:]}")
 
 
+if sys.argv[1:3] == ["enable", "--now"]:
+    sys.argv[1:3] = ["start"]
 if len(sys.argv) != 3 or sys.argv[1] not in ("start", "stop", "restart") or sys.argv[2] != "raftmft":
     sys.exit(f"systemctl: this stand-in does not support {sys.argv[1:]}")
 if sys.argv[1] != "start":

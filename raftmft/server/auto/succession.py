@@ -1,0 +1,110 @@
+"""Lets a member start only if its cluster is the recorded one (record.py), and records a cluster that is new.
+
+A member whose cluster was recovered or restored without it is *superseded*. With other old members it could form a
+second cluster, and its volume may have the only copy of some changes. So it neither starts nor rejoins by itself, but
+waits for `raftmft join --replace`.
+
+A record that is unavailable does not keep a member from starting, unless the volume has one of two markers:
+
+    unrecorded   this cluster was created here, and must be recorded before it serves clients
+    superseded   an earlier start has found another cluster recorded
+
+Each marker contains the cluster ID to which it applies, so it has no effect once the member is replaced.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from raftmft.cluster.certificates import write_file
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.former_member import cluster_id_of
+from raftmft.server.auto.record import ClusterRecord, RecordUnavailable
+from raftmft.server.auto.waiting import MANUAL, Waiting
+
+log = logging.getLogger(__name__)
+
+POLL_S, RETRY_S = 2.0, 15.0
+UNRECORDED, SUPERSEDED = "unrecorded", "superseded"
+
+
+def record_new_cluster(record: ClusterRecord, data_dir: DataDir) -> None:
+    """Records the cluster that has just been created in the directory.
+
+    Raises RecordUnavailable, after which the node records the cluster before it starts.
+    """
+    cluster_id = data_dir.read_seed().cluster_id
+    write_file(data_dir.path / UNRECORDED, cluster_id.encode())
+    is_current(record, data_dir, cluster_id)
+
+
+def is_current(record: ClusterRecord, data_dir: DataDir, cluster_id: str) -> bool:
+    """Returns whether this is the recorded cluster, after recording it if it is new or if no cluster is recorded.
+
+    Raises RecordUnavailable.
+    """
+    unrecorded, superseded = data_dir.path / UNRECORDED, data_dir.path / SUPERSEDED
+    recorded = "" if _applies(unrecorded, cluster_id) else record.read()
+    if recorded not in ("", cluster_id):
+        if not _applies(superseded, cluster_id):
+            with suppress(OSError):  # The disk may be full.
+                write_file(superseded, cluster_id.encode())
+        return False
+    if not recorded:
+        record.write(cluster_id)
+    unrecorded.unlink(missing_ok=True)
+    superseded.unlink(missing_ok=True)
+    return True
+
+
+def may_start(record: ClusterRecord, data_dir: DataDir, waiting: Waiting) -> bool:
+    """Returns True once the directory's member may start, or False once it has been replaced. It has no timeout.
+
+    The directory is not locked meanwhile. If the check is impossible now, a thread completes it later.
+    """
+    cluster_id = cluster_id_of(data_dir)
+    if cluster_id is None:  # The node repairs a damaged seed.
+        _check_later(record, data_dir)
+        return True
+    while cluster_id_of(data_dir) == cluster_id:
+        try:
+            if is_current(record, data_dir, cluster_id):
+                return True
+            waiting.report("this volume belongs to a cluster that a recovery or restore has replaced; to join the new "
+                           f"one and keep the content, run raftmft join --replace in this container; see {MANUAL}",
+                           "Superseded")
+        except RecordUnavailable as error:
+            if not any(_applies(data_dir.path / name, cluster_id) for name in (UNRECORDED, SUPERSEDED)):
+                log.warning("starting, although %s", error)
+                _check_later(record, data_dir)
+                return True
+            waiting.report(str(error), "RecordUnavailable")
+        time.sleep(POLL_S)
+    return False
+
+
+def _check_later(record: ClusterRecord, data_dir: DataDir) -> None:
+    def check() -> None:
+        while True:
+            time.sleep(RETRY_S)
+            with suppress(RecordUnavailable):
+                if cluster_id := cluster_id_of(data_dir):
+                    if not is_current(record, data_dir, cluster_id):
+                        log.error("a recovery or restore has replaced this member's cluster; stopping")
+                        os.kill(os.getpid(), signal.SIGTERM)
+                    return
+
+    threading.Thread(target=check, name="cluster record", daemon=True).start()
+
+
+def _applies(marker: Path, cluster_id: str) -> bool:
+    try:
+        return marker.read_bytes() == cluster_id.encode()
+    except OSError:
+        return False
