@@ -26,6 +26,7 @@ from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.members.faults import Faults
 from raftmft.node.runtime.state import close_state
 from raftmft.node.runtime.tasks import Task
+from raftmft.server.autoscaling.startup import autoscaler_tasks
 from raftmft.server.components import Components
 from raftmft.server.fault_injection import fault_injectors
 from raftmft.server.panel.port import AdminPort
@@ -109,6 +110,7 @@ class Node(Components):
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
             Task("feature-callbacks", self.state.raise_feature_errors),
+            *autoscaler_tasks(self),
         ]
 
     def _serving_tasks(self) -> list[Task]:

@@ -29,6 +29,7 @@ from raftmft.node.runtime.state import open_state
 from raftmft.server.app import Node
 from raftmft.server.auto import environment
 from raftmft.server.auto.enrollment import enter
+from raftmft.server.autoscaling.startup import start_other_pods
 from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.server.opening import NodeFiles
 
@@ -42,6 +43,7 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     os.environ.pop(environment.SECRET, None)
     set_up(auto.settings.log_level, auto.settings.log_format, None)
     _supervise(in_container=True)
+    start_other_pods(auto.settings.name, data_dir.seed.exists())
     enter(auto, data_dir)
     try:
         return run_node(data_dir_path, drain_timeout_s, auto.discovery)
