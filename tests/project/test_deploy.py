@@ -141,13 +141,13 @@ def test_an_upgrade_with_the_released_values_changes_no_immutable_field(tmp_path
 
 
 @contextmanager
-def installed(folder, replicas, hosts, min_domains=None):
+def installed(folder, replicas, hosts, min_domains=None, change=lambda answers: None):
     """Serves a release whose pods run on `hosts`, and yields the options with which helm looks it up."""
     def resources(version, *kinds):
         return {"kind": "APIResourceList", "groupVersion": version, "resources": [
             {"name": f"{kind.lower()}s", "kind": kind, "namespaced": True, "verbs": ["get", "list"]} for kind in kinds]}
 
-    groups = {"apps/v1": ["StatefulSet"], "policy/v1": ["PodDisruptionBudget"],
+    groups = {"apps/v1": ["StatefulSet"], "policy/v1": ["PodDisruptionBudget"], "batch/v1": ["Job"],
               "autoscaling/v2": ["HorizontalPodAutoscaler"], "rbac.authorization.k8s.io/v1": ["Role", "RoleBinding"]}
     pods = [*((f"files-{number}", host) for number, host in enumerate(hosts)), ("files-other-0", "z")]
     spread = {"maxSkew": 1} | ({"minDomains": min_domains} if min_domains else {})
@@ -165,6 +165,7 @@ def installed(folder, replicas, hosts, min_domains=None):
             "spec": {"replicas": replicas, "template": {"spec": {
                 "topologySpreadConstraints": [spread], "securityContext": {"runAsUser": 10022}}},
                 "volumeClaimTemplates": [{"spec": {"resources": {"requests": {"storage": "100Gi"}}}}]}}}
+    change(answers)
     with api_server(lambda path, _: (200, answers[path]) if path in answers else (404, {})) as port:
         (folder / "kubeconfig").write_text(json.dumps({
             "current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "c"}}],

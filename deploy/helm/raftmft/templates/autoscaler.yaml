@@ -1,4 +1,4 @@
-{{- if .Values.autoscaling.enabled }}
+{{- if eq (include "raftmft.autoscaler" .) "hpa" }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: {{ include "raftmft.metadata" . }}
