@@ -76,6 +76,7 @@ nav:
       - operations/https.md
       - operations/ftps.md
       - operations/members.md
+      - operations/autoscaling.md
       - operations/availability.md
       - operations/storage.md
       - operations/monitoring.md

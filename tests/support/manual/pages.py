@@ -40,6 +40,7 @@ ELSEWHERE = {
         "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py",
     "docs/operations/https.md": "its commands need containers; ./scripts/soak deploy runs them",
     "docs/recovery/containers.md": "there is no container engine; tests/soaks/deploy/scenarios/recovery.py runs it",
+    "docs/operations/autoscaling.md": "it needs Kubernetes; ./scripts/soak deploy runs it",
     "docs/develop.md":
         "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist",
 }
