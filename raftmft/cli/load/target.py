@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import pwd
 import secrets
 import shutil
 import subprocess
@@ -26,6 +28,7 @@ from raftmft.node.keys.sshkeys import make_ssh_key
 
 DEV_GRACE_S = 30.0
 """Added to the time limit of `raftmft dev`, so that it reports its own error first."""
+NSS_WRAPPER = "libnss_wrapper.so"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +44,8 @@ class Target:
 
     def commands(self, cipher: str | None = None) -> list[list[str]]:
         """Returns an ssh command line for each address."""
-        return [_ssh(self, address, cipher) for address in self.addresses]
+        prefix = _with_local_user(self.known_hosts.parent)
+        return [[*prefix, *_ssh(self, address, cipher)] for address in self.addresses]
 
 
 @contextmanager
@@ -59,6 +63,33 @@ def require_ssh() -> None:
     """Raises ConfigError unless the OpenSSH client is installed."""
     if shutil.which("ssh") is None:
         raise ConfigError("ssh was not found on this host; install the OpenSSH client")
+    if not _has_local_user():
+        _find_nss_wrapper()
+
+
+def _has_local_user() -> bool:
+    try:
+        return bool(pwd.getpwuid(os.getuid()))
+    except KeyError:
+        return False
+
+
+def _find_nss_wrapper() -> Path:
+    for folder in ("lib/*", "lib64", "lib"):
+        if found := next(Path("/usr").glob(f"{folder}/{NSS_WRAPPER}"), None):
+            return found
+    raise ConfigError(f"ssh cannot run as user {os.getuid()}, who is not in /etc/passwd; add that user, or install "
+                      "nss_wrapper (on Debian, libnss-wrapper)")
+
+
+def _with_local_user(folder: Path) -> list[str]:
+    """Returns a command prefix that gives ssh the passwd entry that it needs. A container's user may have none."""
+    if _has_local_user():
+        return []
+    users = folder / "passwd"
+    if not users.exists():
+        users.write_text(f"raftmft:x:{os.getuid()}:{os.getgid()}::/nonexistent:/bin/sh\n")
+    return ["env", f"LD_PRELOAD={_find_nss_wrapper()}", f"NSS_WRAPPER_PASSWD={users}", "NSS_WRAPPER_GROUP=/etc/group"]
 
 
 def write_known_hosts(target: Target) -> None:
