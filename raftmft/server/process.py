@@ -8,6 +8,7 @@ import os
 import signal
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 
 import trio
 
@@ -29,6 +30,7 @@ from raftmft.node.runtime.state import open_state
 from raftmft.server.app import Node
 from raftmft.server.auto import environment
 from raftmft.server.auto.enrollment import enter
+from raftmft.server.auto.pod import adapt_settings, prepare_volume
 from raftmft.server.autoscaling.startup import start_other_pods
 from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.server.opening import NodeFiles
@@ -43,6 +45,8 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     os.environ.pop(environment.SECRET, None)
     set_up(auto.settings.log_level, auto.settings.log_format, None)
     _supervise(in_container=True)
+    prepare_volume(data_dir.path)
+    auto = replace(auto, settings=adapt_settings(auto.settings, os.environ))
     start_other_pods(auto.settings.name, data_dir.seed.exists())
     enter(auto, data_dir)
     try:

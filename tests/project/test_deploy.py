@@ -21,6 +21,7 @@ from raftmft.cli.server.pre_stop import pre_stop
 from raftmft.node.api.guard import OPEN_PATHS
 from raftmft.node.host.systemd import STOP_EXTRA_S
 from raftmft.server.auto.environment import read
+from raftmft.server.auto.pod import MACHINE, ZONE_LABEL
 from scripts.packaging.runtime import GROUPS
 from tests.support.cluster.released import RELEASED_0_2, is_in_history
 from tests.support.kubernetes_api import api_server
@@ -220,6 +221,21 @@ def test_the_customary_values_reach_the_pod(tmp_path):
     assert container["imagePullPolicy"] == "Never" and container["securityContext"] == {
         "readOnlyRootFilesystem": False, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
     assert set(pod["securityContext"]) == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
+
+
+@pytest.mark.slow
+@needs_helm
+def test_only_zones_from_the_node_need_a_cluster_role():
+    def rendered(values):
+        resources = specs_of(helm_template(values))
+        (container,) = resources["StatefulSet", "files"]["spec"]["template"]["spec"]["containers"]
+        return {one["name"] for one in container["env"]}, resources.get(("ClusterRole", "raftmft:mft:files"))
+
+    variables, role = rendered("zones.enabled=true")
+    assert {ZONE_LABEL, MACHINE} < variables
+    assert role["rules"] == [{"apiGroups": [""], "resources": ["nodes"], "verbs": ["get"]}]
+    variables, role = rendered("zones.enabled=true,zones.source=pod")
+    assert {"RAFTMFT_SET_ZONE", "RAFTMFT_SET_ENFORCE_ZONE"} < variables and role is None
 
 
 @pytest.mark.slow

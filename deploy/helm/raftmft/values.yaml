@@ -83,6 +83,15 @@ tolerations: []
 affinity: {}
 priorityClassName: ""
 
+# Sets each member's zone from a label of its machine, at every start. Changing zones makes the cluster move content.
+zones:
+  enabled: false
+  # With kubernetes.io/hostname, each machine is a zone.
+  label: topology.kubernetes.io/zone
+  # node reads the machine's label, with a ClusterRole that may get Nodes. pod reads the pod's own label and needs no
+  # role. Kubernetes 1.35 and later copy the zone and region labels to each pod.
+  source: node
+
 # Each key replaces the chart's default. The pod runs with 10022 as runAsUser, runAsGroup and fsGroup, the container has
 # a read-only root and no capabilities, and both meet the "restricted" Pod Security Standard.
 podSecurityContext: {}

@@ -127,6 +127,8 @@ class Settings:
     heal: bool = _parsed(
         "Whether the node automatically rejoins the cluster with a new identity if its Raft log is lost or damaged. "
         "With `false`, it exits and reports the damage.", flag_of, True)
+    enforce_zone: bool = _parsed(
+        "Whether `zone`, unless it is empty, replaces the member's zone at each start.", flag_of, False)
     admin_url: str = _text(
         "The URL at which browsers reach the admin port, without a path, for example `https://files.example:7480`. If "
         "empty, it is derived from this host's own address.", "", lambda text: is_web_address(text, has_path=False),
@@ -224,7 +226,8 @@ class Settings:
 
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
           "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
-          "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key", "certificate_names")
+          "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key", "certificate_names",
+          "enforce_zone")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
 

@@ -4,7 +4,7 @@ A member is identified by its id and certificate. Its address is only a setting 
 current address, the other members dial the old one, so this member dials all of them in the meantime.
 
 The zone in the settings is the one that the host reports when it joins. It applies until an administrator sets another
-(core/members/registry.py).
+(core/members/registry.py). With `enforce_zone`, it replaces the member's zone at each start.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Address:
                     log.warning("cannot register the new address with the cluster yet: %s", error)
             if has_zone_to_tell and row is not None and self._level() >= ENCRYPTION:
                 try:
-                    await self._epoch.value(MemberZone(row.id, here.zone, is_first=True))
+                    await self._epoch.value(MemberZone(row.id, here.zone, is_first=not here.enforce_zone))
                     has_zone_to_tell = False
                 except RaftmftError as error:
                     note_error(error)

@@ -88,4 +88,9 @@ def test_a_fourth_member_gets_its_share_of_old_files_and_more_by_more_weight(hos
     assert done.returncode == 0, done.stderr
     more = wait_for("more by more weight", lambda: (now := stored_by("n4")) > share and now, 60)
     assert stored_by("n1") == 40 - more
+    hosts.end(fourth)
+    file = fourth.data_dir / "raftmft.toml"
+    file.write_text(file.read_text().replace('zone = "rack-1"', 'zone = "rack-4"\nenforce_zone = true'))
+    hosts.start(fourth)
+    wait_for("the zone to follow the setting", lambda: "rack-4" in [member["zone"] for member in hosts.members(first)])
     assert get(fourth, "old") == content

@@ -60,6 +60,7 @@ overrides the chart. Server-side apply would reject the duplicate.
 - {name: RAFTMFT_SET_HTTPS_CERTIFICATE, value: /run/raftmft-https/tls.crt}
 - {name: RAFTMFT_SET_HTTPS_KEY, value: /run/raftmft-https/tls.key}
 {{- end }}
+{{- include "raftmft.zoneEnv" . | trim | nindent 0 }}
 {{- include "raftmft.panelEnv" . | trim | nindent 0 }}
 {{- include "raftmft.autoscalingEnv" . | trim | nindent 0 }}
 {{- include "raftmft.recoveryEnv" . | trim | nindent 0 }}
