@@ -96,11 +96,12 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 2
+          # The node's own watchdog acts after two minutes, and logs the stacks. This probe covers what it misses.
           livenessProbe:
             httpGet: {path: /healthz, port: admin, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 10
-            failureThreshold: 12
+            failureThreshold: 15
             # A hung node answers neither the preStop hook nor SIGTERM, and would use up the pod's whole grace period.
             terminationGracePeriodSeconds: 20
           lifecycle:
