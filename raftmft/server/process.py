@@ -6,6 +6,7 @@ import gc
 import logging
 import os
 import signal
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -30,6 +31,7 @@ from raftmft.node.runtime.state import open_state
 from raftmft.server.app import Node
 from raftmft.server.auto import environment
 from raftmft.server.auto.enrollment import enter
+from raftmft.server.auto.leaving import MAX_HOOK_WAIT_S, is_hook_running
 from raftmft.server.auto.pod import adapt_settings, prepare_volume
 from raftmft.server.autoscaling.startup import start_other_pods
 from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
@@ -52,8 +54,12 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     try:
         return run_node(data_dir_path, drain_timeout_s, auto.discovery)
     except MemberRemoved:
+        is_scaled_in = is_hook_running(data_dir.path)  # The hook returns as soon as the seed is gone.
         data_dir.rejoin_record.unlink(missing_ok=True)
         data_dir.seed.unlink(missing_ok=True)
+        if is_scaled_in:
+            log.info("this member has left its cluster; waiting for Kubernetes to stop the container")
+            time.sleep(MAX_HOOK_WAIT_S)  # SIGTERM exits with code 0 (cli/server/node.py).
         raise MemberRemoved("this member was removed from its cluster; after a restart, the node joins as a new "
                             "member") from None
 

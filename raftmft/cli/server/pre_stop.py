@@ -17,14 +17,18 @@ import click
 from raftmft.cli.cluster.member_waits import POLL_S, wait_until_copied
 from raftmft.cli.common.client import Client, NotFound
 from raftmft.cli.common.output import output_option, say
-from raftmft.cli.server.stateful_set import AccessDenied, StatefulSet
+from raftmft.cli.server.stateful_set import StatefulSet
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load
+from raftmft.outbound.kubernetes import ACCOUNT, AccessDenied
 from raftmft.server.auto.environment import numbered
+from raftmft.server.auto.leaving import running_hook
+from raftmft.text.display import counted
 
-ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 END_LIMIT_S = 30.0
+TRANSFER_SHARE = 0.95
+"""The part of the timeout after which a leaving member interrupts its transfers. The lower pods leave in the rest."""
 LEAST_REPLICAS = 2
 """Scaling to fewer pods shuts the cluster down: no member leaves, and none waits."""
 MIN_MEMBERS_TO_SPARE_ONE = 3
@@ -44,8 +48,8 @@ Document = Mapping[str, Any]
 def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
     """Prepare a Kubernetes pod to stop (preStop hook).
 
-    If the pod's StatefulSet was scaled in, the member leaves the cluster once its content is copied. Otherwise, the
-    command waits until the cluster can tolerate the member being stopped.
+    If the pod's StatefulSet was scaled in, the member leaves the cluster once its content is copied and its
+    transfers have ended. Otherwise, the command waits until the cluster can tolerate the member being stopped.
     """
     settings, deadline = load(Path(data_dir)), time.monotonic() + timeout
     name, (stem, number) = settings.name, numbered(settings.name)
@@ -63,7 +67,7 @@ def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
             pods.read_replicas()
         if _is_scaled_in(pods, name) and not _is_shut_down(pods):
             _leave(client, pods, name, deadline, settings.drain_timeout_s)
-            _until(time.monotonic() + END_LIMIT_S, name, lambda: _remove(client, _path(name), DataDir(data_dir)))
+            _remove(client, name, DataDir(data_dir))
             has_left = True
     say(output, {"name": name, "left": has_left},
         f"{name} has left the cluster" if has_left else f"{name} stays a member")
@@ -144,22 +148,31 @@ def _path(name: str) -> str:
 
 
 def _leave(client: Client, pods: StatefulSet, name: str, deadline: float, drain_timeout_s: float) -> None:
-    """Returns when the member's content is on the others and it can be removed. Raises RaftmftError."""
+    """Returns when the member's content is on the others and its transfers have ended. Raises RaftmftError."""
     (stem, number), path = numbered(name), _path(name)
-    drained_at = time.monotonic() + drain_timeout_s
+    begun = time.monotonic()
+    interrupt_at = begun + TRANSFER_SHARE * (deadline - begun)
+    drained_at = min(begun + drain_timeout_s, interrupt_at)
 
     def copy() -> None:
         client.call("PATCH", path, {"mode": "leaving"})
         wait_until_copied(client, name, path, deadline - time.monotonic(), 0)
 
+    def sessions() -> str:
+        if time.monotonic() < drained_at:
+            return ", ".join(client.get(f"{path}/stopping")["waiting_for"])
+        busy = client.call("POST", f"{path}/end-idle-sessions")["remaining"]
+        return counted(busy, "busy connection") if busy and time.monotonic() < interrupt_at else ""
+
     def hindrance() -> str:
         """Pods leave one at a time, the highest first, because several at once could take the quorum with them."""
+        if why := sessions():
+            return why
         for other in client.get("/api/v1/status")["members"]:
             theirs, place = numbered(other["name"])
             if theirs == stem and (place or 0) > (number or 0) and other["state"] != "dead":
                 return f"{other['name']} must leave first"
-        found = client.get(f"{path}/stopping")
-        return str(found["needed"] or (", ".join(found["waiting_for"]) if time.monotonic() < drained_at else ""))
+        return str(client.get(f"{path}/stopping")["needed"])
 
     def is_abandoned() -> bool:
         pods.refresh()
@@ -169,14 +182,25 @@ def _leave(client: Client, pods: StatefulSet, name: str, deadline: float, drain_
     _until(deadline, name, hindrance, is_abandoned)
 
 
-def _remove(client: Client, path: str, data_dir: DataDir) -> str:
-    """The node exits when it learns of its removal, possibly before it responds. With --auto it deletes its seed."""
-    try:
-        if data_dir.seed.exists():
-            client.call("DELETE", path)
-    except RaftmftError as error:
-        return "" if isinstance(error, NotFound) else str(error)
-    return ""
+def _remove(client: Client, name: str, data_dir: DataDir) -> None:
+    """Removes the member. Raises RaftmftError.
+
+    The node stops when it learns of its removal, possibly before it responds. With --auto it then deletes its seed, so
+    that the volume can join again, and keeps the container running for this hook.
+    """
+    def request() -> str:
+        try:
+            if data_dir.seed.exists():
+                client.call("DELETE", _path(name))
+        except RaftmftError as error:
+            return "" if isinstance(error, NotFound) else str(error)
+        return ""
+
+    deadline = time.monotonic() + END_LIMIT_S
+    with running_hook(data_dir.path):
+        _until(deadline, name, request)
+        while data_dir.seed.exists() and time.monotonic() < deadline:
+            time.sleep(POLL_S)
 
 
 def _until(deadline: float, name: str, step: Callable[[], str | None],

@@ -20,6 +20,7 @@ from raftmft.errors import NodeUnreachable, NoQuorum
 from raftmft.node.host.settings import FILE_NAME, Settings, render
 from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import Facts, describe
+from raftmft.server.auto.leaving import is_hook_running
 from tests.support.core.machine_world import World
 from tests.support.kubernetes_api import Wanted, stateful_set_api
 
@@ -125,3 +126,24 @@ def test_a_deleted_service_account_ends_the_hook_at_once(pod: Pod) -> None:
 def test_without_a_quorum_it_waits_only_for_an_election(pod: Pod) -> None:
     pod.others = "dead dead"
     assert pod.run_hook() == "" and pre_stop.NO_QUORUM_LIMIT_S < pod.now_s < TIMEOUT_S
+
+
+@pytest.mark.parametrize(("transfer_s", "removed_at_s"), [(0, 0), (40, 40), (TIMEOUT_S * 2, TIMEOUT_S)])
+def test_a_scaled_in_member_is_removed_after_its_transfers_or_at_the_timeout(
+        pod: Pod, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, transfer_s: int, removed_at_s: int) -> None:
+    (tmp_path / FILE_NAME).write_text(render(Settings("files-3", "127.0.0.1", drain_timeout_s=STEP_S)))
+    (seed := tmp_path / "seed.json").touch()
+    removals = []
+
+    def get(path: str) -> Any:
+        return {"members": [], "needed": "", "waiting_for": ["1 session"] * (pod.now_s < transfer_s)}
+
+    def call(method: str, *_: object) -> Any:
+        if method == "DELETE":
+            removals.append((pod.now_s, is_hook_running(tmp_path)))
+            seed.unlink()
+        return {"remaining": int(pod.now_s < transfer_s)}
+
+    vars(pod).update(get=get, call=call)
+    monkeypatch.setattr(pre_stop, "wait_until_copied", lambda *_: None)
+    assert pod.run_hook() == "" and removals == [(removed_at_s, True)] and not is_hook_running(tmp_path)

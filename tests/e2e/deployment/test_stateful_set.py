@@ -120,12 +120,14 @@ def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pod
     put(pods, 3, "spread", 12 << 20)
     assert "stays" in pre_stop(pods, 3, replicas=4) and "stays" in pre_stop(pods, 3, replicas=0)
     assert "has left" in pre_stop(pods, 3, replicas=3)
-    assert pods.end(3, None) == 6
+    wait_for("it to outlive the hook", lambda: "waiting for Kubernetes to stop" in pods[3].log.read_text())
+    assert pods.end(3, signal.SIGTERM) == 0 and not (pods[3].data_dir / "seed.json").exists()
     assert pods.one_cluster() == cluster and is_whole(pods, 1, "spread")
     pods.start(3)
     assert pods.one_cluster() == cluster
     pods.settle()
-    assert "has left" in pre_stop(pods, 3, replicas=3) and pods.end(3, None) == 6
+    pods.hosts.json(pods[0], "member", "remove", "files-3")
+    assert pods.end(3, None) == 6
     pods.hosts.json(pods[0], "config", "set", "replicas", replicas)
 
 
