@@ -57,6 +57,7 @@ BENCHMARKS = {
         "transfer-search": "Build time, size and search times of the transfer index with ten million records",
         "panel": "Response times of the control panel and /metrics with a large state",
         "hardening": "Algorithms, refused requests and login limits, compared with sshd",
+        "single-file": "Size, first start, commands and transfers of the single file, compared with pip's installation",
     },
 }
 

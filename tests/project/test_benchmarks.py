@@ -64,7 +64,7 @@ def test_the_list_names_every_benchmark(capsys: pytest.CaptureFixture[str]) -> N
 
 @pytest.mark.parametrize("name, suggestion", [
     ("failovr", "failover"), ("etcd", "etcd-commits or etcd-reads"),
-    ("admin", "audit-log or transfer-search or panel or hardening")])
+    ("admin", "audit-log or transfer-search or panel or hardening or single-file")])
 def test_an_unknown_name_gets_a_suggestion(name: str, suggestion: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([name]) == 2
     assert f"Did you mean {suggestion}?" in capsys.readouterr().err
