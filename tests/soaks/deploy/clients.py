@@ -45,7 +45,7 @@ class Clients:
     def enroll(self, raftmft: Callable[..., str]) -> None:
         """Adds the clients' user, and pins the host keys. `raftmft(*words, input=...)` runs the command on a member."""
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.folder / "key")
-        raftmft("user", "add", USER, "--key", "-", input=(self.folder / "key.pub").read_text())
+        raftmft("user", "add", USER, "--key", "/dev/stdin", input=(self.folder / "key.pub").read_text())
         (self.folder / "known_hosts").write_text(raftmft("hostkey", "known-hosts", HOST_ALIAS))
 
     def sftp_command(self, address: Address | None = None) -> list[str]:

@@ -130,7 +130,8 @@ def restore_file(cluster: Deployment) -> None:
         cluster.raftmft("backup", "create", "--out", "/tmp/files.backup")
         for name in ("cluster.export", "files.backup"):
             save(cluster, name, base64.b64decode(cluster.exec(0, "base64", f"/tmp/{name}")))
-        cluster.raftmft("user", "add", "later", "--key", "-", input=(cluster.clients.folder / "key.pub").read_text())
+        cluster.raftmft("user", "add", "later", "--key", "/dev/stdin",
+                        input=(cluster.clients.folder / "key.pub").read_text())
         mount_backups(cluster)  # for the next scenario, which would otherwise need a restart of its own
         step(cluster, "stop")
         wait_for_reason(cluster, 0, "maintenance mode")
