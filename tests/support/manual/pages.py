@@ -50,6 +50,7 @@ ABSENT = {
     "./scripts/demo": ".ci/run runs it",
     "./scripts/test": "it would run this test again",
     "./scripts/setup": "the tests run in the environment that it created",
+    "sha256sum --check --ignore-missing SHA256SUMS": "tests/e2e/deployment/test_installation.py runs it",
     "install raftmft-*-linux-* /usr/local/bin/raftmft": "tests/e2e/deployment/test_installation.py runs it",
     "/usr/local/bin/raftmft systemd install":
         "it changes the host; tests/e2e/deployment/test_installation.py runs it",
