@@ -18,7 +18,7 @@ Summary: Active-active managed file transfer cluster in one program
 License: Apache-2.0
 # The bundled libraries are private, so the package neither provides nor requires them.
 AutoReqProv: no
-Requires: glibc >= 2.28
+Requires: glibc >= 2.28, libgcc_s.so.1()(64bit)
 Requires(post): /usr/sbin/useradd, coreutils, grep
 Recommends: openssh-clients, gnupg2, ca-certificates, libxcrypt
 
