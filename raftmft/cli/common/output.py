@@ -28,7 +28,7 @@ def output_option(command: Any) -> Any:
 def how_to_run(data_dir: Path) -> str:
     """Returns the instructions for starting a new member's node: directly, or for root as a systemd service."""
     if is_container_directory(data_dir):
-        return "The node starts when this container runs without maintenance mode; see docs/recovery/containers.md"
+        return "The container starts the node, unless it is in maintenance mode; see docs/recovery/containers.md"
     lines = f"Start the node with: raftmft node --data-dir {data_dir}"
     if os.geteuid() != 0:
         return lines
