@@ -58,8 +58,9 @@ def hand_over(mode: str, name: str, job: str, send: Callable[..., Document] = re
         # Helm has created this Job in the same way in which it will apply the StatefulSet.
         creators = send("batch", f"jobs/{job}").get("metadata", {}).get("managedFields", ())
         if not any(entry["operation"] == "Apply" for entry in creators):
-            return (f"without server-side apply, this change would scale {name} to one pod; use --server-side=true of "
-                    "Helm 4, or with Helm 3 run helm upgrade --set autoscaling.enabled=true instead")
+            return (f"without server-side apply, this change would scale {name} to one pod. If it was a rollback, "
+                    f"cancel it with helm rollback {name}. Then run helm upgrade --set autoscaling.enabled=true, "
+                    "under Helm 4 with --server-side=true")
     entries, has_changed = metadata.get("managedFields", []), False
     for entry in entries:
         fields = entry.get("fieldsV1", {}).get("f:spec", {})
