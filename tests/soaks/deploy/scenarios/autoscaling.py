@@ -64,8 +64,11 @@ def _scale_out(cluster: Kubernetes, spike: ExitStack) -> None:
     waiting = {f"{RELEASE}-{number}" for number in range(MEMBERS, MOST)}
 
     def all_have_served() -> bool:
-        waiting.difference_update(name for name, member in _members(cluster).items()
-                                  if member["sessions"] and member["missing_chunks"])
+        with ExitStack() as burst:  # idle sessions count for too little to be worth a relay
+            for _ in range(MOST):
+                burst.enter_context(_session(cluster))
+            waiting.difference_update(name for name, member in _members(cluster).items()
+                                      if member["sessions"] and member["missing_chunks"])
         return not waiting
 
     until("sessions on the new members while they copy", all_have_served, LIMIT_S)
@@ -91,10 +94,14 @@ def _scale_in(cluster: Kubernetes, spike: ExitStack) -> None:
             idle.enter_context(_session(cluster, address))
             uploads.enter_context(_suspended_upload(cluster, address, "relayed"))
             cluster.raftmft("member", "undrain", last)
-            cluster.raftmft("member", "set-weight", last, 10_000)  # so that it keeps the next sessions
+            others = [f"{RELEASE}-{number}" for number in range(MOST - 1)]
+            for name in others:  # so that it keeps the next sessions
+                cluster.raftmft("member", "set-mode", name, "standby")
             until(f"{last} to serve", lambda: _members(cluster)[last]["serves"])
             idle.enter_context(_session(cluster, address))
             uploads.enter_context(_suspended_upload(cluster, address, "served"))
+            for name in others:
+                cluster.raftmft("member", "set-mode", name, "active")
             spike.close()
             until(f"{last} to leave", lambda: _members(cluster)[last]["mode"] == "leaving", LIMIT_S)
             until("its idle session to end", lambda: _members(cluster)[last]["sessions"] == 1, LIMIT_S)
