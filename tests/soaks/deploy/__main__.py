@@ -28,6 +28,8 @@ def parse_options() -> argparse.Namespace:
                         metavar="DIRECTORY", help="for tools, Debian roots and logs of failures (default: %(default)s)")
     parser.add_argument("--dist", type=absolute, action="append", default=[], metavar="DIRECTORY",
                         help="use this output of ./scripts/package; repeat the option for revision 2")
+    parser.add_argument("--jobs", type=int, default=0, metavar="N",
+                        help="run at most N platforms or deployments at once (default: all)")
     parser.add_argument("--prepare", action="store_true", help="only fill the cache")
     parser.add_argument("--shell", action="store_true", help="open a shell in a lab with Podman and Kubernetes")
     parser.add_argument("--in-lab", action="store_true", help="run in the lab that this shell is in")
@@ -37,6 +39,8 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.image and not (options.in_lab or options.prepare):
         parser.error("a new lab has no images; use --image with --in-lab")
+    if options.jobs < 0:
+        parser.error("--jobs must not be negative")
     if not options.publish_at.is_loopback:
         parser.error("--publish-at takes an address in 127.0.0.0/8")
     return options
@@ -63,14 +67,14 @@ def outside(work: Work, scenarios: list[Scenario], options: argparse.Namespace) 
         return 0
     dists = [f"--dist={work.dist(revision)}" for revision in range(1, max(work.dists, default=0) + 1)]
     return lab.run_inside(work, [sys.executable, "-m", __package__, "--in-lab", f"--cache={work.cache}", *dists,
-                                 *(["--shell"] if options.shell else options.names)], programs,
-                          is_interactive=options.shell)
+                                 f"--jobs={options.jobs}", *(["--shell"] if options.shell else options.names)],
+                          programs, is_interactive=options.shell)
 
 
 def inside(work: Work, scenarios: list[Scenario], options: argparse.Namespace) -> int:
     os.environ["PATH"] = f"{podman.DOCKER_DIRECTORY}:{os.environ['PATH']}"
     if not options.shell:
-        return runner.run(work, scenarios)
+        return runner.run(work, scenarios, options.jobs)
     podman.start(work)
     control_plane.start()
     print(f"To run scenarios here: {sys.executable} -m {__package__} --in-lab --cache={work.cache} "

@@ -14,6 +14,8 @@ from tests.soaks.deploy.work import Work
 
 F = TypeVar("F", bound=Callable[[Any], None])
 PLATFORMS = ("package", "systemd", "compose", "kubernetes")
+SECOND_DEPLOYMENT_ORDER = 50
+"""Kubernetes has most scenarios, so those from this order on run at the same time, in a second deployment."""
 
 
 @dataclass(frozen=True)
@@ -27,6 +29,12 @@ class Scenario:
     def name(self) -> str:
         return f"{self.platform}.{self.function.__name__.replace('_', '-')}"
 
+    @property
+    def lane(self) -> str:
+        """The scenarios of one lane run in order, and share a deployment."""
+        is_second = self.platform == "kubernetes" and self.order >= SECOND_DEPLOYMENT_ORDER
+        return f"{self.platform}-2" if is_second else self.platform
+
 
 _registered: list[Scenario] = []
 
@@ -34,7 +42,7 @@ _registered: list[Scenario] = []
 def scenario(*platforms: str, order: int = 50, prepare: Callable[[Work], object] | None = None) -> Callable[[F], F]:
     """Registers a function as the scenario PLATFORM.FUNCTION of each platform. Lower orders run first.
 
-    The function runs inside the lab, and fails by raising. Under `compose` and `kubernetes` it gets the platform's
+    The function runs inside the lab, and fails by raising. Under `compose` and `kubernetes` it gets its lane's
     shared Deployment, with three healthy members and running clients, and must leave it so. Otherwise it gets the Work.
     `prepare` runs beforehand outside the lab, where it can download.
     """

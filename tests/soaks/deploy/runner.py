@@ -1,4 +1,4 @@
-"""Runs scenarios inside the lab: the platforms concurrently, and the scenarios of one platform in order."""
+"""Runs scenarios inside the lab: the lanes concurrently, each in a process of its own."""
 
 from __future__ import annotations
 
@@ -36,31 +36,31 @@ class Result:
 
 
 class _PrefixedOutput(io.TextIOBase):
-    """Writes whole lines with the time and the platform, so that concurrent platforms can be told apart."""
+    """Writes whole lines with the time and the lane, so that concurrent lanes can be told apart."""
 
-    def __init__(self, platform: str) -> None:
-        self._platform, self._output, self._rest = platform, sys.stdout, ""
+    def __init__(self, lane: str) -> None:
+        self._lane, self._output, self._rest = lane, sys.stdout, ""
 
     def write(self, text: str) -> int:
         *lines, self._rest = (self._rest + text).split("\n")
-        self._output.write("".join(f"{time.strftime('%T')} {self._platform:10} {line}\n" for line in lines))
+        self._output.write("".join(f"{time.strftime('%T')} {self._lane:12} {line}\n" for line in lines))
         self._output.flush()
         return len(text)
 
 
-class _Platform:
-    """Runs the scenarios of one platform. Those in containers share a deployment until one of them fails."""
+class _Lane:
+    """Runs the scenarios of one lane. Those in containers share a deployment until one of them fails."""
 
-    def __init__(self, work: Work, name: str) -> None:
-        self._work, self._name = work, name
+    def __init__(self, work: Work, platform: str) -> None:
+        self._work, self._platform = work, platform
         self._cluster: Deployment | None = None
 
     def run(self, scenarios: Sequence[Scenario]) -> list[Result]:
         results: list[Result] = []
         try:
             for number, scenario in enumerate(scenarios):
-                if self._name in DEPLOYMENTS and not self._cluster:
-                    results.append(self._attempt(f"{self._name}.install", self._install))
+                if self._platform in DEPLOYMENTS and not self._cluster:
+                    results.append(self._attempt(f"{scenario.lane}.install", self._install))
                     if not self._cluster:
                         return results + [Result(one.name, "skipped") for one in scenarios[number:]]
                 results.append(self._attempt(scenario.name, partial(self._play, scenario)))
@@ -70,7 +70,7 @@ class _Platform:
 
     def _install(self) -> str:
         podman.start(self._work)
-        self._cluster = DEPLOYMENTS[self._name](self._work)
+        self._cluster = DEPLOYMENTS[self._platform](self._work)
         self._cluster.start()
         return ""
 
@@ -122,19 +122,20 @@ def _save_logs(cluster: Deployment, folder: Path) -> None:
     print(f"the complete logs are in {folder}")
 
 
-def _run_platform(work: Work, platform: str, names: list[str]) -> list[Result]:
-    with redirect_stdout(_PrefixedOutput(platform)):
-        return _Platform(work, platform).run(registry.select(names))
+def _run_lane(work: Work, names: list[str]) -> list[Result]:
+    scenarios = registry.select(names)
+    with redirect_stdout(_PrefixedOutput(scenarios[0].lane)):
+        return _Lane(work, scenarios[0].platform).run(scenarios)
 
 
-def run(work: Work, scenarios: Sequence[Scenario]) -> int:
-    """Runs the scenarios and prints a table of the results. Returns 1 if one has failed."""
+def run(work: Work, scenarios: Sequence[Scenario], jobs: int) -> int:
+    """Runs the scenarios, in `jobs` lanes at once or all, and prints the results. Returns 1 if one has failed."""
     began = time.monotonic()
     names: dict[str, list[str]] = {}
     for scenario in scenarios:
-        names.setdefault(scenario.platform, []).append(scenario.name)
-    with ProcessPoolExecutor(len(names), multiprocessing.get_context("fork")) as pool:
-        running = [pool.submit(_run_platform, work, platform, names[platform]) for platform in names]
+        names.setdefault(scenario.lane, []).append(scenario.name)
+    with ProcessPoolExecutor(jobs or len(names), multiprocessing.get_context("fork")) as pool:
+        running = [pool.submit(_run_lane, work, lane) for lane in names.values()]
         results = [result for future in running for result in future.result()]
     print()
     for result in results:
