@@ -53,6 +53,8 @@ def start(work: Work) -> None:
                 files=resource.getrlimit(resource.RLIMIT_NOFILE)[1], networks=folder / "networks",
                 processes=resource.getrlimit(resource.RLIMIT_NPROC)[1]))
             run("podman", "info")
+            (containers := lab.CGROUPS / "cpu/libpod_parent").mkdir(exist_ok=True)
+            (containers / "cpu.shares").write_text(str(lab.CPU_SHARES))
             start_daemon(folder / "podman.log", "podman", "system", "service", "--time", 0, os.environ["DOCKER_HOST"])
             until("Podman's socket", socket.exists)
         if not work.image and not succeeds("podman", "image", "exists", BASE_IMAGE):
