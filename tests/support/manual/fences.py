@@ -22,6 +22,7 @@ PAGES = sorted(path.relative_to(CHECKOUT).as_posix() for path in (
     *CHECKOUT.glob("*.md"), *(path for directory in ("docs", "raftmft", "bench", "tests", "scripts", "deploy")
                               for path in (CHECKOUT / directory).rglob("*.md"))))
 _BLOCK = re.compile(r"^( *)```(\S*) ?(.*)\n((?:.*\n)*?)\1```$", re.MULTILINE)
+_STATUS = re.compile(r"(docker compose exec \S+ )?raftmft status")
 _STATUS_BEFORE_MORE = re.compile(r"^(?=raftmft status.*\n.)", re.MULTILINE)
 """Such a status must be ok eventually: a member's view of the others lags behind a restart or a copy."""
 _SHELL = """
@@ -114,7 +115,7 @@ class Terminal:
         patient = _STATUS_BEFORE_MORE.sub("until_ok ", script)
         done = subprocess.run(["bash", "-c", _SHELL + patient], cwd=self._folder, env=self._environment,
                               timeout=self._timeout_s, stdin=subprocess.DEVNULL, capture_output=True)
-        is_degraded = done.returncode == 3 and script.splitlines()[-1].startswith("raftmft status")
+        is_degraded = done.returncode == 3 and _STATUS.match(script.splitlines()[-1])
         assert done.returncode == 0 or is_degraded, (f"{block}: exit code {done.returncode}\n{script}\n"
                                       f"{done.stdout.decode()[-3000:]}{done.stderr.decode()[-3000:]}")
         return done.stdout.decode()
