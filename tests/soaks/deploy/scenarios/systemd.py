@@ -19,7 +19,7 @@ from tests.soaks.deploy.commands import run, until
 from tests.soaks.deploy.hosts import PACKAGES, Host, Hosts, systemd_hosts
 from tests.soaks.deploy.registry import scenario
 from tests.soaks.deploy.work import BUILD_LIMIT_S, Work
-from tests.support.manual.fences import CHECKOUT, labelled_blocks
+from tests.support.manual.fences import CHECKOUT, shell_blocks
 
 PIP_RELEASE = "191a3936"
 INSTALL, UPGRADE = "docs/getting-started/install.md", "docs/operations/upgrade.md"
@@ -63,7 +63,8 @@ def prepare(work: Work) -> None:
 
 
 def block(page: str, label: str) -> str:
-    return labelled_blocks(page)[label].text
+    (text,) = (one.text for one in shell_blocks(page) if one.label == label)
+    return text
 
 
 def follow(host: Host, script: str) -> str:
