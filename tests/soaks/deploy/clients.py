@@ -19,7 +19,7 @@ USER = "soak"
 HOST_ALIAS = "files.example"
 SESSIONS = 2
 SMALL_BYTES = 200_000
-SMALL_RATE_KBIT = 400
+SMALL_RATE_KBIT = 200
 """Small files are sent slowly, so that nearly every event meets an upload in progress, at little cost."""
 LARGE_BYTES = 5_000_000
 LARGE_EVERY = 100
