@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.server.admin.metrics import GAUGES
 from raftmft.server.autoscaling.stateful_set import ANNOTATION, FIELD_MANAGER
-from tests.project.test_deploy import CHART, helm_template, installed, needs_helm, specs_of
+from tests.support.helm import CHART, helm_template, installed, needs_helm, specs_of
 
 ON = "autoscaling.enabled=true"
 SETS = "/apis/apps/v1/namespaces/mft/statefulsets"

@@ -9,7 +9,7 @@ import yaml
 
 from raftmft.node.host.systemd import STOP_EXTRA_S
 from raftmft.server.auto.environment import read
-from tests.project.test_deploy import CHECKOUT, SECRET, helm_template, needs_helm, specs_of
+from tests.support.helm import CHECKOUT, SECRET, helm_template, needs_helm, specs_of
 
 COMPOSE = CHECKOUT / "deploy/container/compose.yaml"
 
