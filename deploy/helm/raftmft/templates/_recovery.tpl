@@ -10,11 +10,3 @@ by a value, because a rolling update cannot proceed without a quorum. See docs/r
 - name: RAFTMFT_MAINTENANCE
   valueFrom: {configMapKeyRef: {name: {{ .Release.Name }}-maintenance, key: enabled, optional: true}}
 {{- end }}
-
-{{/* Returns the container's mounts for recovery, as YAML list items. */}}
-{{- define "raftmft.recoveryMounts" -}}
-{{- end }}
-
-{{/* Returns the pod's volumes for recovery, as YAML list items. */}}
-{{- define "raftmft.recoveryVolumes" -}}
-{{- end }}

@@ -117,7 +117,6 @@ spec:
             {{- if $hasCertificate }}
             - {name: https, mountPath: /run/raftmft-https, readOnly: true}
             {{- end }}
-            {{- include "raftmft.recoveryMounts" . | trim | nindent 12 }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -133,7 +132,6 @@ spec:
           secret:
             secretName: {{ required "joinSecret is required: pass --set joinSecret=NAME; see docs/getting-started/containers.md" .Values.joinSecret | quote }}
             defaultMode: 288  # 0440
-        {{- include "raftmft.recoveryVolumes" . | trim | nindent 8 }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
