@@ -249,6 +249,7 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
         "paths"].items() for method, about in methods.items()}
     sent = {"post /backups": set()}  # a download
     sent["post /members//fault"] = {"kind", "seconds"}  # a step of raftmft drill, which needs SFTP clients
+    sent["post /members//end-idle-sessions"] = set()  # a step of raftmft pre-stop
     rule = {*Rule.fields(), "steps", "secrets"}  # sent by the rule editor, except what only commands need
     sent |= {"post /rules": {*rule, "name"}, "patch /rules/": {*rule, "version"},
              "post /rule-check": {*rule, "name", "new"} - {"actions", "secrets"},

@@ -25,7 +25,7 @@ IMAGE_USER = "raftmft"
 MAX_ZONE_ATTEMPTS, ZONE_PAUSE_S = 3, 1.0
 
 
-def adapt_settings(settings: Settings, environment: Mapping[str, str]) -> Settings:
+def adapt_settings(settings: Settings, environment: Mapping[str, str], pause_s: float = ZONE_PAUSE_S) -> Settings:
     """Returns the settings with the zone of the pod's machine, and with the user that the container really has.
 
     Raises ConfigError if the variables are incomplete. A zone that cannot be read is only logged, because the node must
@@ -38,7 +38,7 @@ def adapt_settings(settings: Settings, environment: Mapping[str, str]) -> Settin
         if not (machine := environment.get(MACHINE, "").strip()):
             raise ConfigError(f"{ZONE_LABEL} needs {MACHINE}; set it to the pod's spec.nodeName")
         try:
-            return replace(settings, zone=_read_zone(KubernetesApi(), machine, label), enforce_zone=True)
+            return replace(settings, zone=_read_zone(KubernetesApi(), machine, label, pause_s), enforce_zone=True)
         except RaftmftError as error:
             log.warning("cannot read the zone from the label %s of the Kubernetes node %s (%s); the member keeps its "
                         "zone until the next start", label, machine, error)
@@ -48,7 +48,7 @@ def adapt_settings(settings: Settings, environment: Mapping[str, str]) -> Settin
     return settings
 
 
-def _read_zone(api: KubernetesApi, machine: str, label: str) -> str:
+def _read_zone(api: KubernetesApi, machine: str, label: str, pause_s: float) -> str:
     """Returns the value of a Node's label. Raises RaftmftError. Denials are retried too, because a role may be new."""
     for attempts_left in reversed(range(MAX_ZONE_ATTEMPTS)):
         try:
@@ -57,7 +57,7 @@ def _read_zone(api: KubernetesApi, machine: str, label: str) -> str:
         except RaftmftError:
             if not attempts_left:
                 raise
-            time.sleep(ZONE_PAUSE_S)
+            time.sleep(pause_s)
     if node is None:
         raise RaftmftError("there is no such node")
     if not (zone := str(node.get("metadata", {}).get("labels", {}).get(label, ""))):

@@ -89,10 +89,10 @@ def may_start(record: ClusterRecord, data_dir: DataDir, waiting: Waiting) -> boo
     return False
 
 
-def _check_later(record: ClusterRecord, data_dir: DataDir) -> None:
+def _check_later(record: ClusterRecord, data_dir: DataDir, retry_s: float = RETRY_S) -> None:
     def check() -> None:
         while True:
-            time.sleep(RETRY_S)
+            time.sleep(retry_s)
             with suppress(RecordUnavailable):
                 if cluster_id := cluster_id_of(data_dir):
                     if not is_current(record, data_dir, cluster_id):

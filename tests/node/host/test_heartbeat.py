@@ -69,7 +69,7 @@ def await_heartbeats(systemd: socket.socket) -> None:
 ])
 def test_the_watchdog_ends_a_hung_process(hang: str, code: int) -> None:
     done = subprocess.run([sys.executable, "-c", HUNG_NODE.format(hang)], capture_output=True, text=True, timeout=120,
-                          env=os.environ | {"RAFTMFT_WATCHDOG_S": "1"})
+                          env=os.environ | {heartbeat.LIMIT_VARIABLE: "1"})
     assert done.returncode == code
     assert "is hung: it has not responded for 1 s" in done.stderr
     assert code == -signal.SIGKILL or "in hang_here" in done.stderr
@@ -120,7 +120,7 @@ async def test_the_heartbeat_needs_the_event_loop_only_while_the_components_run(
 def test_the_watchdog_of_another_process_gets_no_heartbeat(systemd: socket.socket,
                                                            monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("WATCHDOG_PID", str(os.getppid()))
-    monkeypatch.setenv("RAFTMFT_WATCHDOG_S", "0")
+    monkeypatch.setenv(heartbeat.LIMIT_VARIABLE, "0")
     threads = set(threading.enumerate())
     Heartbeat().start(in_container=True)
     assert received(systemd) == [] and set(threading.enumerate()) <= threads
@@ -128,6 +128,6 @@ def test_the_watchdog_of_another_process_gets_no_heartbeat(systemd: socket.socke
 
 @pytest.mark.parametrize("text", ["2m", "-1", "1.5", "86401", "9" * 5000], ids=lambda text: text[:5])
 def test_an_invalid_limit_is_refused(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RAFTMFT_WATCHDOG_S", text)
+    monkeypatch.setenv(heartbeat.LIMIT_VARIABLE, text)
     with pytest.raises(ConfigError, match="RAFTMFT_WATCHDOG_S must be the number of seconds"):
         Heartbeat().start(in_container=True)

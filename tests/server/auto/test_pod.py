@@ -30,9 +30,8 @@ def test_the_zone_is_that_of_the_machine_and_a_failure_does_not_stop_the_start(m
         return answer
 
     monkeypatch.setattr(pod, "KubernetesApi", lambda: SimpleNamespace(request=request))
-    monkeypatch.setattr(pod, "ZONE_PAUSE_S", 0)
     expected = SETTINGS if warning else replace(SETTINGS, zone="eu-1a", enforce_zone=True)
-    assert pod.adapt_settings(SETTINGS, VARIABLES) == expected and warning in caplog.text
+    assert pod.adapt_settings(SETTINGS, VARIABLES, pause_s=0) == expected and warning in caplog.text
 
 
 def test_a_zone_label_needs_the_name_of_the_machine():

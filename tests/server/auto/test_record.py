@@ -3,6 +3,7 @@
 import signal
 import socket
 import threading
+from functools import partial
 
 import pytest
 
@@ -115,7 +116,7 @@ def test_a_member_starts_without_the_record_and_stops_if_it_turns_out_to_be_supe
     make_member(volume, OLD)
     record.write_text(NEW)
     moved, stopped = record.parent.rename(record.parent.with_name("away")), threading.Event()
-    monkeypatch.setattr(succession, "RETRY_S", 0.01)
+    monkeypatch.setattr(succession, "_check_later", partial(succession._check_later, retry_s=0.01))
     monkeypatch.setattr(succession.os, "kill", lambda _, number: number == signal.SIGTERM and stopped.set())
     assert not start(variables, volume)
     moved.rename(record.parent)
