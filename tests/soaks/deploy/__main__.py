@@ -28,8 +28,8 @@ def parse_options() -> argparse.Namespace:
                         metavar="DIRECTORY", help="for tools, Debian roots and logs of failures (default: %(default)s)")
     parser.add_argument("--dist", type=absolute, action="append", default=[], metavar="DIRECTORY",
                         help="use this output of ./scripts/package; repeat the option for revision 2")
-    parser.add_argument("--jobs", type=int, default=0, metavar="N",
-                        help="run at most N platforms or deployments at once (default: all)")
+    parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), metavar="N",
+                        help="run at most N platforms or deployments at once (default: one for each core)")
     parser.add_argument("--prepare", action="store_true", help="only fill the cache")
     parser.add_argument("--shell", action="store_true", help="open a shell in a lab with Podman and Kubernetes")
     parser.add_argument("--in-lab", action="store_true", help="run in the lab that this shell is in")

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 Word = str | int | Path
-POLL_S = 1.0
+POLL_S, MAX_POLL_S = 1.0, 6.0
 
 
 class Unavailable(Exception):
@@ -57,12 +57,14 @@ def start_daemon(log: Path, *words: Word, cwd: Path | None = None) -> None:
 
 
 def until(what: str, condition: Callable[[], T], timeout_s: float = 180) -> T:
-    """Returns the condition's first true value. It is checked only once a second, because most start a program."""
+    """Returns the condition's first true value. Most conditions start a program, so slow ones are checked less often."""
     deadline = time.monotonic() + timeout_s
-    while not (value := condition()):
+    while True:
+        began = time.monotonic()
+        if value := condition():
+            return value
         assert time.monotonic() < deadline, f"{what}: not within {timeout_s} s"
-        time.sleep(POLL_S)
-    return value
+        time.sleep(min(MAX_POLL_S, max(POLL_S, 2 * (time.monotonic() - began))))
 
 
 @contextmanager
