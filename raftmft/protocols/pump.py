@@ -48,6 +48,8 @@ _FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _READING, _WRITING, _HELD, _ENDING, _ENDED, _DISCARDED = range(6)
 """The states of a direction. It waits for its sender, for its receiver, to pass on what may be a close_notify, or to
 pass on its end. Finally, it has passed on a FIN, or its receiver has failed."""
+_TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+"""A Python that was built against old kernel headers, like the single file's, lacks the name."""
 
 
 class Policy(NamedTuple):
@@ -158,7 +160,7 @@ class Pump:
                 _reset_on_close(sock, True)
                 sock.setblocking(False)
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
+                sock.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
             self._watch()
         except OSError:
             self.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 import os
 import re
@@ -26,6 +27,7 @@ from tests.support.manual.fences import labelled_blocks
 
 pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not() or "-"),
               pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing")]
+SYSTEM_MODULES = ("errno", "fcntl", "mmap", "os", "resource", "select", "signal", "socket", "ssl", "termios", "time")
 Status = dict[str, Any]
 CUT_OFF_LIMIT_S = 2.0
 """What was removed is shut out everywhere within this time."""
@@ -89,6 +91,16 @@ def test_the_build_trusts_the_cas_of_its_host_and_is_marked_as_in_use(machines) 
                "print(len(made().get_ca_certs()), subprocess.call(['flock', '-n', sys.prefix, 'true']))")
     printed = a.run(f'unset SSL_CERT_FILE SSL_CERT_DIR; /usr/local/lib/raftmft/*-*/bin/python -I -c "{program}"').stdout
     assert printed == b"1 1\n"
+
+
+def test_the_builds_python_has_every_system_call_and_constant_that_raftmft_uses(machines) -> None:
+    """It was compiled against old headers. A source file that quotes a name is assumed to handle its absence."""
+    used = {f"{module}.{name}" for path in (CHECKOUT / "raftmft").rglob("*.py") for text in [path.read_text()]
+            for module, name in re.findall(rf"(?<![\w.])({'|'.join(SYSTEM_MODULES)})\.(\w+)", text)
+            if hasattr(importlib.import_module(module), name) and f'"{name}"' not in text}
+    assert "socket.TCP_NODELAY" in used
+    program = f"import {', '.join(SYSTEM_MODULES)}; {'; '.join(sorted(used))}"
+    machines.all[0].run(f"/usr/local/lib/raftmft/*-*/bin/python -I -c '{program}'")
 
 
 def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Machine]:
