@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import io
 import os
 import sys
 
@@ -133,6 +134,8 @@ def cli() -> None:
 
 def main() -> None:
     """Runs the console script. An error is printed as one line on standard error."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() not in ("utf-8", "utf8"):
+        sys.stdout.reconfigure(errors="backslashreplace")  # names may have characters that this locale lacks
     try:
         code = cli.main(prog_name="raftmft", complete_var="_RAFTMFT_COMPLETE", standalone_mode=False)
         sys.stdout.flush()

@@ -38,8 +38,9 @@ def how_to_run(data_dir: Path) -> str:
 
 
 def print_json(value: Any) -> None:
-    """Prints one JSON document on one line."""
-    click.echo(json.dumps(value, ensure_ascii=False))
+    """Prints one JSON document on one line. In a locale other than UTF-8, it is ASCII."""
+    is_utf8 = (getattr(sys.stdout, "encoding", None) or "utf-8").lower() in ("utf-8", "utf8")
+    click.echo(json.dumps(value, ensure_ascii=not is_utf8))
 
 
 def say(output: str, value: Any, text: str) -> None:
