@@ -23,7 +23,8 @@ SMALL_RATE_KBIT = 200
 """Small files are sent slowly, so that nearly every event meets an upload in progress, at little cost."""
 LARGE_BYTES = 5_000_000
 LARGE_EVERY = 100
-RETRY_PAUSE_S = 1.0
+PAUSE_S = 1.0
+"""Between uploads. Constant logins would take the CPU time that the scenarios need."""
 
 
 class Clients:
@@ -116,7 +117,7 @@ class Clients:
                 self._upload(number)
             except Exception as error:
                 self.failures.append(f"{time.strftime('%T')} upload {number}: {error}")
-                self._stopping.wait(RETRY_PAUSE_S)
+            self._stopping.wait(PAUSE_S)
 
     def _upload(self, number: int) -> None:
         dice = random.Random(number)
