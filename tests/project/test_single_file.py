@@ -97,6 +97,16 @@ def test_a_build_that_another_user_has_planted_is_not_run(tmp_path, builds):
     assert "belongs to another user" in the_line(run(file))
 
 
+def test_a_file_that_is_replaced_after_its_verification_unpacks_nothing(tmp_path, builds, monkeypatch):
+    file, other = make(tmp_path), make(tmp_path, 2)
+    (tools := tmp_path / "tools").mkdir()
+    (tools / "mktemp").write_text(f"#!/bin/sh\nmv '{other}' '{file}'\nexec {shutil.which('mktemp')} \"$@\"\n")
+    (tools / "mktemp").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tools}:{os.environ['PATH']}")
+    assert "the file was replaced" in the_line(run(file))
+    assert not os.listdir(builds)
+
+
 def test_a_new_build_keeps_the_previous_one_that_of_the_service_and_those_in_use(tmp_path, builds):
     for age, name in enumerate([*map(name_of, (4, 3, 2, 1)), "other"]):
         (builds / name).mkdir(parents=True)

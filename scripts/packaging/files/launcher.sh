@@ -17,7 +17,8 @@ each_directory() {
 
 has_build() {
   raftmft_home=$1/$raftmft_build
-  [ -x "$raftmft_home/bin/python" ] && { [ -O "$raftmft_home" ] || [ "$(stat -c %u -- "$raftmft_home")" = 0 ]; }
+  [ -x "$raftmft_home/bin/python" ] &&
+    { [ -O "$raftmft_home" ] || [ "$(command -p stat -c %u -- "$raftmft_home")" = 0 ]; }
 }
 
 fail() {
@@ -27,7 +28,9 @@ fail() {
 
 verify() {
   [ -e @LOADER@ ] || fail "this file needs Linux on @ARCHITECTURE@ with glibc @GLIBC@ or later; install with pip instead"
-  command -v sha256sum >/dev/null || fail "sha256sum was not found; install coreutils, or correct PATH"
+  for raftmft_tool in cat chmod dd dirname id mkdir mktemp mv rm sed sha256sum sync tail tr; do
+    command -v $raftmft_tool >/dev/null || fail "$raftmft_tool was not found; install it, or correct PATH"
+  done
   [ "$(tail -n +4 -- "$0" 2>/dev/null | sha256sum)" = "$raftmft_checksum  -" ] ||
     fail "$0 is damaged or incomplete; download or copy it again, in binary mode"
 }
@@ -40,7 +43,7 @@ unpack() (
   parent=$(dirname -- "$1")
   mkdir -p -- "$parent" && stage=$(mktemp -d -- "$parent/.raftmft-unpack.XXXXXXXX") || exit
   trap 'rm -rf -- "$stage"' EXIT
-  trap 'exit 1' HUP INT TERM
+  trap 'exit 1' HUP INT PIPE TERM
   offset=@OFFSET@
   for part in $(printf %s "$raftmft_parts" | tr ' ' :); do
     size=${part%%:*} file=$stage/${part#*:}
@@ -52,6 +55,7 @@ unpack() (
   [ -x "$stage/bin/python" ] || { echo "its file system is mounted with noexec"; exit 1; }
   "$stage/bin/python" -I -S -B -X utf8 -c 'import raftmft_unpack, sys; raftmft_unpack.main(*sys.argv[1:])' \
     "$0" "$offset" "$stage" @GLIBC@ "${2:-}" || exit
+  [ "$(cat -- "$stage/BUILD")" = "$raftmft_build" ] || { echo "the file was replaced meanwhile"; exit 1; }
   sync -f -- "$stage" || exit
   # If another process has been faster, its copy is used.
   cause=$(mv -T -- "$stage" "$1" 2>&1) || [ "$(cat -- "$1/BUILD" 2>/dev/null)" = "$raftmft_build" ] ||
@@ -81,6 +85,7 @@ explain() {
 }
 
 raftmft_parts='@PARTS@'
+unset PYTHONEXECUTABLE __PYVENV_LAUNCHER__  # Python reads these even with -I
 
 if [ "${1:-}" = --unpack ]; then
   [ $# = 2 ] && [ -n "$2" ] || fail "--unpack needs one argument: a new or empty directory"
