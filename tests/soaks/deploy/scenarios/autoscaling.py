@@ -44,7 +44,7 @@ def autoscaling(cluster: Kubernetes) -> None:
             _upgrade_and_roll_back(cluster)
             cluster.manual(PAGE, "autoscaling-check")
             _scale_in(cluster, spike)
-        assert not cluster.get("events", "--field-selector=reason=FailedPreStopHook")["items"]
+        assert not cluster.get("events", "--field-selector=reason=FailedPreStopHook")
         print("rolling back to the revision without autoscaling")
         cluster.helm("rollback", RELEASE, installed)
         cluster.kubectl("rollout", "status", f"statefulset/{RELEASE}")
