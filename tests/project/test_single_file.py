@@ -18,6 +18,7 @@ from scripts.packaging.runtime import FILES
 
 PYTHON = f'#!/bin/sh\nshift\nPYTHONPATH="${{0%/*}}/../lib" exec "{sys.executable}" -S -B -P "$@"\n'
 PROGRAM = "import sys; print(__file__.split('/')[-3], sys.argv[1:], sys.stdin.read()); sys.exit(7)"
+pytestmark = pytest.mark.slow
 needs_mounts = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("unshare"), reason="needs root for mounts")
 
 
