@@ -57,7 +57,7 @@ def start_daemon(log: Path, *words: Word, cwd: Path | None = None) -> None:
 
 
 def until(what: str, condition: Callable[[], T], timeout_s: float = 180) -> T:
-    """Returns the condition's first true value. Most conditions start a program, so slow ones are checked less often."""
+    """Returns the condition's first true value. Slow conditions, which start a program, are checked less often."""
     deadline = time.monotonic() + timeout_s
     while True:
         began = time.monotonic()
