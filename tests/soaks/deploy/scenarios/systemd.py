@@ -318,6 +318,7 @@ def restore(site: Site) -> None:
             host.power_off()
         for host in site.hosts:
             site.replace_disk(host)
+        (a.home / "backup.pass").touch(0o600)
         (a.home / "backup.pass").write_text(passphrase)
         follow(a, block(RECOVER, "the first new host"))
     assert a.succeeds("systemctl is-enabled raftmft"), "the restored member would not start after a reboot"
