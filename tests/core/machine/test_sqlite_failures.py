@@ -48,7 +48,7 @@ def test_an_old_version_is_refused_before_anything_is_written(
     Path("file").touch(0o600)
     result = CliRunner().invoke(cli, command)
     assert isinstance(result.exception, ConfigError), result.output
-    assert str(result.exception).startswith(f"{REFUSAL}; upgrade")
+    assert str(result.exception).startswith(f"{REFUSAL}; install the single file")
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
 
 
