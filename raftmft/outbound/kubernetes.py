@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.outbound import https
 from raftmft.text.addresses import address_text
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -51,6 +50,8 @@ class KubernetesApi:
 
         Raises AccessDenied, Conflict or RaftmftError. The message is only the cause, such as "HTTP 403".
         """
+        from raftmft.outbound import https  # slow to import, and needed only in a pod
+
         try:
             token = (self._account / "token").read_text().strip()  # the kubelet replaces it before it expires
             with https.new_session() as session:
