@@ -22,15 +22,13 @@ from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load
 from raftmft.outbound.kubernetes import ACCOUNT, AccessDenied
-from raftmft.server.auto.environment import numbered
+from raftmft.server.auto.environment import LEAST_REPLICAS, numbered
 from raftmft.server.auto.leaving import running_hook
 from raftmft.text.display import counted
 
 END_LIMIT_S = 30.0
 TRANSFER_SHARE = 0.95
 """The part of the timeout after which a leaving member interrupts its transfers. The lower pods leave in the rest."""
-LEAST_REPLICAS = 2
-"""Scaling to fewer pods shuts the cluster down: no member leaves, and none waits."""
 MIN_MEMBERS_TO_SPARE_ONE = 3
 NO_QUORUM_LIMIT_S = 30.0
 """After this long without a quorum there is no service left to protect, and the update may be what repairs it."""

@@ -25,6 +25,8 @@ SECRET, SET = "RAFTMFT_JOIN_SECRET", "RAFTMFT_SET_"
 CERTIFICATE_NAMES = "RAFTMFT_CERTIFICATE_NAMES"
 """Adds to the setting. The chart uses this name, because older images reject unknown variables that begin with SET."""
 LEAST_SECRET_CHARS = 32
+LEAST_REPLICAS = 2
+"""An operator who scales to fewer pods is shutting the cluster down or recovering it: no member leaves or waits."""
 
 
 @dataclass(frozen=True, slots=True)

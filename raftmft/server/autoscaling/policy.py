@@ -15,11 +15,9 @@ from typing import NamedTuple
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import FILLING_SHARE
 from raftmft.node.members.status import Facts, describe, hindrance
-from raftmft.server.auto.environment import numbered
+from raftmft.server.auto.environment import LEAST_REPLICAS, numbered
 from raftmft.text.display import counted
 
-LEAST_REPLICAS = 2
-"""An operator who scales to fewer pods is shutting the cluster down or recovering it."""
 UNEVEN_SHARE = 1.25
 """Allows for a member that inherits more than its average share of a leaving member's content."""
 
