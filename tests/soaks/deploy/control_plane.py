@@ -38,6 +38,7 @@ def start() -> None:
         _create_volumes(folder)
         until("the machine to be ready", lambda: succeeds("kubectl", "wait", "--for=condition=Ready",
                                                           f"node/{lab.HOSTNAME}"))
+        (lab.CGROUPS / "cpu/kubepods/cpu.shares").write_text(str(2 * lab.CPU_SHARES))  # for two deployments
 
 
 def _create_network(folder: Path) -> None:
