@@ -134,6 +134,8 @@ def cli() -> None:
 
 def main() -> None:
     """Runs the console script. An error is printed as one line on standard error."""
+    if sys.stdout is None:  # the caller has closed it
+        sys.stdout = open(os.devnull, "w")
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() not in ("utf-8", "utf8"):
         sys.stdout.reconfigure(errors="backslashreplace")  # names may have characters that this locale lacks
     try:

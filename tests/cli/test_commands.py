@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+import json
 import os
 import re
 import subprocess
@@ -12,7 +14,8 @@ from pathlib import Path
 import click
 import pytest
 
-from raftmft.cli.main import COMMANDS, HEADINGS
+from raftmft.cli.common.output import say
+from raftmft.cli.main import COMMANDS, HEADINGS, cli
 from tests.support.command_line import ALL, LEAVES, run
 from tests.support.suite import forked
 
@@ -211,6 +214,23 @@ def test_text_that_is_no_text_is_one_line(called: Called) -> None:
         done = called(*words, "--data-dir", "/nowhere")
         assert done.returncode in (2, 5), done
         one_line(done)
+
+
+@pytest.mark.parametrize("output", ["table", "json"])
+def test_a_name_is_printed_in_a_locale_that_lacks_its_characters(output, called, monkeypatch):
+    monkeypatch.setattr(cli, "main", lambda **_: say(output, "é😀", "é😀"))
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(printed := io.BytesIO(), "latin-1"))
+    assert called().returncode == 0
+    if output == "json":
+        assert json.loads(printed.getvalue().decode("ascii")) == "é😀"
+    else:
+        assert printed.getvalue() == b"\xe9\\U0001f600\n"
+
+
+def test_a_command_runs_with_a_closed_standard_output(called, monkeypatch):
+    monkeypatch.setattr(sys, "stdout", None)
+    assert called("--version").returncode == 0
+    sys.stdout.close()
 
 
 def test_what_is_typed_counts_more_than_the_environment(called: Called, monkeypatch: pytest.MonkeyPatch) -> None:
