@@ -108,6 +108,25 @@ def test_a_file_that_is_replaced_after_its_verification_unpacks_nothing(tmp_path
     assert not os.listdir(builds)
 
 
+def test_a_first_start_that_is_terminated_leaves_nothing(tmp_path, builds, monkeypatch):
+    (tools := tmp_path / "tools").mkdir()
+    (tools / "sync").write_text("#!/bin/sh\nkill -TERM $PPID\n")
+    (tools / "sync").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tools}:{os.environ['PATH']}")
+    assert run(make(tmp_path)).returncode == 1
+    assert not os.listdir(builds)
+
+
+def test_variables_that_would_select_another_python_are_removed(tmp_path, builds, monkeypatch):
+    run(file := make(tmp_path))
+    (builds / name_of(1) / "bin/python").write_text("#!/bin/sh\nenv\n")
+    monkeypatch.setenv("PYTHONEXECUTABLE", "/other/python")
+    monkeypatch.setenv("__PYVENV_LAUNCHER__", "/other/python")
+    for command in ([file], ["sh", shutil.copy(FILES / "raftmft", builds / name_of(1) / "bin")]):
+        variables = run(*command).stdout
+        assert "RAFTMFT_RUNTIME_DIR" in variables and "/other/python" not in variables
+
+
 def test_a_new_build_keeps_the_previous_one_that_of_the_service_and_those_in_use(tmp_path, builds):
     for age, name in enumerate([*map(name_of, (4, 3, 2, 1)), "other"]):
         (builds / name).mkdir(parents=True)
