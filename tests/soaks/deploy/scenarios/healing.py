@@ -66,7 +66,7 @@ def lost_volume(cluster: Deployment) -> None:
     cluster.lose_volume(0)
     cluster.wait_healthy()
     assert identity() != before, "the volume was not lost"
-    cluster.raftmft("check")
+    cluster.raftmft("check", "sync")
 
 
 @scenario("compose", "kubernetes", order=28)
