@@ -36,7 +36,7 @@ class Replacement(DataDir):
             with super().made():
                 yield
                 self._copy_chunks()
-            if any(target.journal.parent.glob("*")):
+            if any(target.journal.parent.glob("*")) or target.state.exists():
                 set_aside(target)
             clear()
             write_file(target.path / FILE_NAME, (self.path / FILE_NAME).read_bytes())

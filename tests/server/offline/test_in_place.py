@@ -45,3 +45,15 @@ def test_the_old_member_is_set_aside_only_when_the_new_one_is_complete(tmp_path)
     for member, name in ((former, "old"), (target, "new")):
         assert cluster_id_of(member) == member.journal.read_text() == member.cluster_key.read_text() == name
     assert content(target) == [b"new", b"old"] and not staged.path.exists()
+
+
+def test_a_member_that_has_lost_its_journal_keeps_its_state_and_keys(tmp_path):
+    target = DataDir(tmp_path / "member")
+    with target.made():
+        fill(target, "old")
+    target.state.write_text("old")
+    target.journal.unlink()
+    with (staged := Replacement(target, SETTINGS)).made():
+        fill(staged, "new")
+    (former,) = map(DataDir, kept_members(target))
+    assert former.state.read_text() == former.cluster_key.read_text() == "old"
