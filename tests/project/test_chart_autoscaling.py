@@ -5,6 +5,7 @@
 
 import json
 import runpy
+from types import SimpleNamespace
 
 import pytest
 
@@ -88,3 +89,13 @@ def test_the_hook_takes_the_field_from_the_side_that_gives_it_up(mode, operation
         assert not refusal and list(patch) == ["metadata"] and patch["metadata"]["resourceVersion"] == "7"
         assert [entry["manager"] for entry in patch["metadata"]["managedFields"]
                 if "f:replicas" in entry["fieldsV1"]["f:spec"]] == remaining
+
+
+@pytest.mark.parametrize(("mode", "fails"), [("omit", True), ("set", False), ("trust", False)])
+def test_an_unreachable_api_server_fails_the_hook_only_if_the_chart_chose_to_omit_the_field(mode, fails):
+    def refuse(*_):
+        raise ConnectionRefusedError
+
+    main = runpy.run_path(str(CHART / "files/pre_apply.py"))["main"]
+    main.__globals__.update(hand_over=refuse, time=SimpleNamespace(sleep=lambda _: None))
+    assert bool(main(mode, "files", "files-handover")) == fails

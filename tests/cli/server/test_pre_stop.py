@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from raftmft.cli.server import pre_stop, stateful_set
 from raftmft.coordination.swim import Load
 from raftmft.core.members.registry import MemberRow
-from raftmft.errors import NodeUnreachable, NoQuorum
+from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.node.host.settings import FILE_NAME, Settings, render
 from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import Facts, describe
@@ -147,3 +147,29 @@ def test_a_scaled_in_member_is_removed_after_its_transfers_or_at_the_timeout(
     vars(pod).update(get=get, call=call)
     monkeypatch.setattr(pre_stop, "wait_until_copied", lambda *_: None)
     assert pod.run_hook() == "" and removals == [(removed_at_s, True)] and not is_hook_running(tmp_path)
+
+
+@pytest.mark.parametrize(("obstacle", "replicas_later", "ended_at_s"), [
+    ("content is being copied", 3, TIMEOUT_S + STEP_S), ("the others would have no quorum", 3, TIMEOUT_S + STEP_S),
+    ("files-4 must leave first", 3, TIMEOUT_S + STEP_S), ("files-4 must leave first", 0, STEP_S)])
+def test_a_scaled_in_member_is_not_removed_while_it_is_needed(
+        pod: Pod, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str, replicas_later: int,
+        ended_at_s: int) -> None:
+    (tmp_path / FILE_NAME).write_text(render(Settings("files-3", "127.0.0.1")))
+    (tmp_path / "seed.json").touch()
+
+    def get(path: str) -> Any:
+        return {"members": [{"name": "files-4", "state": "alive" if "files-4" in obstacle else "dead"}],
+                "needed": obstacle if "quorum" in obstacle else "", "waiting_for": []}
+
+    def call(method: str, *_: object) -> Any:
+        assert method != "DELETE"
+        return {"remaining": 0}
+
+    def wait_until_copied(*_: object) -> None:
+        if "copied" in obstacle:
+            raise RaftmftError(obstacle)
+
+    vars(pod).update(get=get, call=call, meanwhile=lambda: vars(pod.wanted).update(replicas=replicas_later))
+    monkeypatch.setattr(pre_stop, "wait_until_copied", wait_until_copied)
+    assert f"could not leave ({obstacle})" in pod.run_hook() and pod.now_s == ended_at_s

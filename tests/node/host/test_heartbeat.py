@@ -101,6 +101,9 @@ async def test_the_heartbeat_needs_the_event_loop_only_while_the_components_run(
         assert "WATCHDOG_USEC" not in os.environ, "workers would inherit it"
         await_heartbeats(systemd)  # as during a long start
         with beating.from_event_loop(True):
+            pass
+        await_heartbeats(systemd)  # as while the files are closed
+        with beating.from_event_loop(True):
             received(systemd)
             threading.Event().wait(0.1)  # blocks the event loop for ten periods
             assert len(received(systemd)) <= 1, "only a heartbeat that was already being sent may arrive"
@@ -115,6 +118,24 @@ async def test_the_heartbeat_needs_the_event_loop_only_while_the_components_run(
         assert received(systemd)[-1] == b"EXTEND_TIMEOUT_USEC=60080000"
     finally:
         beating.stop()
+
+
+def test_a_watchdog_process_gets_the_heartbeat_and_is_replaced_if_it_ends(
+        systemd: socket.socket, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("WATCHDOG_USEC")
+    monkeypatch.delenv(heartbeat.LIMIT_VARIABLE, raising=False)
+    # The stand-in exits after one byte, with that byte's count as its exit code.
+    monkeypatch.setattr(heartbeat, "python_command", lambda *_: ["sh", "-c", "exit $(head -c 1 | wc -c)"])
+    beating = Heartbeat()
+    beating.start(in_container=True)
+    try:
+        first = beating._watchdog
+        assert first is not None and first.wait(10) == 1
+        beating.stop()  # sends a last heartbeat
+        second = beating._watchdog
+        assert second is not None and second is not first and second.wait(10) == 1
+    finally:
+        beating.suspend(0)
 
 
 def test_the_watchdog_of_another_process_gets_no_heartbeat(systemd: socket.socket,

@@ -15,7 +15,7 @@ from raftmft.errors import ConfigError, NodeUnreachable
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.server.auto import enrollment, maintenance, succession
 from raftmft.server.auto.environment import read
-from raftmft.server.auto.record import RecordUnavailable
+from raftmft.server.auto.record import ConfigMapRecord, RecordUnavailable
 from raftmft.server.auto.waiting import Waiting
 from raftmft.wire.token import SECRET_BYTES, JoinToken, encode_token
 
@@ -52,6 +52,7 @@ def volume(tmp_path, monkeypatch):
     monkeypatch.setattr(Waiting, "report", report_and_end)
     monkeypatch.setattr(enrollment, "check_host", lambda *_: None)
     monkeypatch.setattr(enrollment, "open_port", lambda *_: socket.create_server(("127.0.0.1", 0)))
+    monkeypatch.setattr(enrollment, "join_cluster", lambda *_, **__: pytest.fail("the container tried to join"))
     monkeypatch.setattr(enrollment, "make_cluster", lambda *_, **__: (make_member(data_dir, NEW),))
     answer(monkeypatch, DiscoveryReply("files-0", True))
     return data_dir
@@ -62,6 +63,10 @@ def answer(monkeypatch, reply):
         return reply
 
     monkeypatch.setattr(Discovery, "ask", ask)
+
+
+def token_of(cluster_id):
+    return encode_token(JoinToken(cluster_id, "00" * 32, bytes(SECRET_BYTES), 0, ("127.0.0.1:7400",), bytes(32)))
 
 
 def make_member(data_dir, cluster_id):
@@ -95,6 +100,36 @@ def test_an_unavailable_record_creates_no_cluster(variables, volume, monkeypatch
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     assert start(variables | {"RAFTMFT_CLUSTER_RECORD": location}, volume).startswith("RecordUnavailable")
     assert not volume.seed.exists()
+
+
+@pytest.mark.parametrize("trace", ["started", "chunks/segment"])
+def test_a_volume_that_has_been_used_creates_no_cluster(variables, volume, trace):
+    enrollment.prepare_directory(volume)
+    volume.chunks.mkdir()
+    (volume.path / trace).touch()
+    assert "a cluster exists (with files-0)" in start(variables, volume)
+
+
+def test_an_address_that_does_not_answer_prevents_a_new_cluster(variables, volume, monkeypatch):
+    async def refuse(*_):
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(Discovery, "ask", refuse)
+    assert "127.0.0.1 does not answer" in start(variables, volume)
+
+
+def test_an_interrupted_rejoin_is_left_to_the_node(variables, volume):
+    enrollment.prepare_directory(volume)
+    volume.keys.mkdir()
+    volume.rejoin_record.touch()
+    assert not start(variables | {"RAFTMFT_CLUSTER_RECORD": ""}, volume)
+    assert volume.rejoin_record.exists() and not volume.seed.exists()
+
+
+def test_a_config_map_that_was_not_written_is_an_error(monkeypatch):
+    monkeypatch.setattr(ConfigMapRecord, "_request", lambda *_: None)
+    with pytest.raises(RecordUnavailable, match="HTTP 404"):
+        ConfigMapRecord("files-cluster").write(NEW)
 
 
 def test_an_existing_member_records_its_cluster(variables, volume, record):
@@ -133,10 +168,49 @@ def test_a_recovered_cluster_is_recorded_before_it_starts(variables, volume, rec
     assert not start(variables, volume) and record.read_text().strip() == NEW
 
 
+def test_the_founder_does_not_overwrite_the_record_of_a_later_recovery(variables, volume, record):
+    assert not start(variables, volume)
+    record.write_text(OLD)
+    assert start(variables, volume).startswith("Superseded") and record.read_text() == OLD
+
+
+def test_the_marker_of_an_unrecorded_cluster_does_not_apply_to_another(variables, volume, record):
+    make_member(volume, OLD)
+    (volume.path / succession.UNRECORDED).write_text(NEW)
+    record.write_text(NEW)
+    assert start(variables, volume).startswith("Superseded") and record.read_text() == NEW
+
+
+def test_a_member_is_no_longer_superseded_once_its_cluster_is_recorded_again(variables, volume, record):
+    make_member(volume, OLD)
+    record.write_text(NEW)
+    assert start(variables, volume).startswith("Superseded")
+    record.unlink()
+    assert not start(variables, volume) and not (volume.path / succession.SUPERSEDED).exists()
+
+
+def test_a_recovery_needs_a_readable_record(variables, record):
+    record.parent.rmdir()
+    with pytest.raises(RecordUnavailable):
+        maintenance.require_record(read(variables))
+
+
+def test_join_takes_only_a_token_of_the_recorded_cluster(variables, record, monkeypatch):
+    async def resolve(*_):
+        return [(0, 0, 0, "", (cluster_id, 0)) for cluster_id in (OLD, NEW)]
+
+    async def ask(_, host, __):
+        return DiscoveryReply("files-1", False, token_of(host))
+
+    monkeypatch.setattr(enrollment.trio.socket, "getaddrinfo", resolve)
+    monkeypatch.setattr(Discovery, "ask", ask)
+    record.write_text(NEW)
+    assert maintenance.join_token(read(variables)).cluster_id == NEW
+
+
 def test_an_empty_volume_does_not_join_a_superseded_cluster(variables, volume, record, monkeypatch):
     record.write_text(NEW)
-    token = JoinToken(OLD, "00" * 32, bytes(SECRET_BYTES), 0, ("127.0.0.1:7400",), bytes(32))
-    answer(monkeypatch, DiscoveryReply("files-1", False, encode_token(token)))
+    answer(monkeypatch, DiscoveryReply("files-1", False, token_of(OLD)))
     assert "a cluster exists" in start(variables, volume)
     with pytest.raises(ConfigError, match="still running on files-1"):
         maintenance.require_stopped_cluster(read(variables))

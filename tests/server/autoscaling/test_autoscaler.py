@@ -87,6 +87,18 @@ def test_a_paused_cluster_keeps_its_members() -> None:
         4, "the load is low, but the cluster is paused")
 
 
+def test_the_last_reported_sessions_of_a_dead_member_do_not_count() -> None:
+    facts = cluster(3, state="dead")
+    facts = replace(facts, loads={**facts.loads, "files-1": {"sessions": 90}})
+    assert decide(POLICY, Pods("files", 3), facts, False, Trend(3, 1, 0), 999).replicas == 3
+
+
+def test_the_highest_member_stays_while_a_lower_pod_is_not_a_member() -> None:
+    facts = cluster(5)
+    facts = replace(facts, members=[member for member in facts.members if member.name != "files-2"])
+    assert why_not_fewer(Pods("files", 5), facts) == "files-2 is not a member"
+
+
 @pytest.mark.parametrize(("members", "options", "reason"), [
     (4, {}, ""), (4, {"zones": "abca"}, ""), (4, {"zones": "abcd"}, ""), (4, {"mode": "standby"}, ""),
     (5, {}, "files-4 has not left yet"), (4, {"state": "suspect"}, "member files-1 is suspect"),
@@ -109,6 +121,8 @@ class Api:
         self.replicas, self.updated, self.has_hpa = 3, True, False
         self.refusal: RaftmftError | None = None
         self.generation = 1
+        self.metadata: dict[str, Any] = {}
+        self.status: dict[str, Any] = {}
         self.annotations = {ANNOTATION: json.dumps({
             "minReplicas": 3, "maxReplicas": 7, "sessionsPerMember": 10, "scaleUpSeconds": 0, "scaleDownSeconds": 0})}
 
@@ -123,10 +137,11 @@ class Api:
             if self.refusal:
                 raise self.refusal
             self.replicas = body["spec"]["replicas"]
-        return {"metadata": {"resourceVersion": "7", "annotations": self.annotations, "generation": self.generation},
+        return {"metadata": {"resourceVersion": "7", "annotations": self.annotations, "generation": self.generation,
+                             **self.metadata},
                 "spec": {"replicas": self.replicas},
                 "status": {"observedGeneration": self.generation, "replicas": self.replicas,
-                           "updatedReplicas": self.replicas if self.updated else 1}}
+                           "updatedReplicas": self.replicas if self.updated else 1, **self.status}}
 
 
 @pytest.fixture
@@ -136,11 +151,11 @@ def api(monkeypatch: pytest.MonkeyPatch) -> Api:
     return made
 
 
-def run_rounds(*facts: Facts, seconds_apart: float = 0) -> list[str]:
+def run_rounds(*facts: Facts, seconds_apart: float = 0, is_paused: bool = False) -> list[str]:
     """Runs a round for each of the facts, and returns what was reported about the task's health."""
     reported: list[str] = []
     current = [facts[0]]
-    autoscaler = Autoscaler(ScaledSet("files"), lambda: current[0], lambda: False,
+    autoscaler = Autoscaler(ScaledSet("files"), lambda: current[0], lambda: is_paused,
                             lambda _, error: reported.append(error))
     clock = trio.testing.MockClock()
 
@@ -167,9 +182,24 @@ def test_a_decision_is_applied_and_logged(api: Api, caplog: pytest.LogCaptureFix
     assert api.replicas == 4
 
 
-def test_an_election_restarts_the_window(api: Api) -> None:
+@pytest.mark.parametrize(("change", "is_paused"), [
+    ({}, True), ({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}, False),
+    ({"status": {"observedGeneration": 0}}, False), ({"status": {"updateRevision": "new"}}, False)])
+def test_no_pod_is_removed_during_a_pause_a_deletion_or_an_update(
+        api: Api, change: dict[str, Any], is_paused: bool) -> None:
+    vars(api).update(change, replicas=5)
+    run_rounds(cluster(5), is_paused=is_paused)
+    assert api.replicas == 5
+
+
+def test_only_the_leader_scales(api: Api) -> None:
+    assert Autoscaler(ScaledSet("files"), lambda: cluster(3), lambda: False, lambda *_: None).task().leader_only
+
+
+def test_an_election_or_a_round_without_a_quorum_restarts_the_window(api: Api) -> None:
     api.annotations[ANNOTATION] = api.annotations[ANNOTATION].replace('UpSeconds": 0', 'UpSeconds": 30')
     run_rounds(cluster(3, 42), replace(cluster(3, 42), term=2), seconds_apart=30)
+    run_rounds(cluster(3, 42), replace(cluster(3, 42), has_quorum=False), cluster(3, 42), seconds_apart=30)
     assert api.replicas == 3
     run_rounds(cluster(3, 42), cluster(3, 42), seconds_apart=30)
     assert api.replicas == 5

@@ -57,3 +57,16 @@ def test_a_member_that_has_lost_its_journal_keeps_its_state_and_keys(tmp_path):
         fill(staged, "new")
     (former,) = map(DataDir, kept_members(target))
     assert former.state.read_text() == former.cluster_key.read_text() == "old"
+
+
+def test_the_leftovers_of_a_killed_restore_and_the_old_members_progress_are_removed(tmp_path):
+    target = DataDir(tmp_path / "member")
+    with target.made():
+        fill(target, "old")
+    target.repair_mark.touch()
+    staged = Replacement(target, SETTINGS)
+    with DataDir(staged.path).made():
+        fill(staged, "killed")
+    with staged.made():
+        fill(staged, "new")
+    assert content(target) == [b"new", b"old"] and not target.repair_mark.exists()
