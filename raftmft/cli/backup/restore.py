@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -100,6 +101,7 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     require_sqlite()
     container = container_of(data_dir)
     made = _directory(DataDir(data_dir), settings, container, replace=replace, dry_run=dry_run)
+    supersede = _prepare_record(None if dry_run else container, data_dir)
     if file is not None and source is None:
         _refuse("applies only with --from",
                 {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand,
@@ -107,7 +109,7 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
                  "--dry-run": dry_run})
         restored, differences = _from_file(file, made, settings, key_export, passphrase_file, new_host_key,
                                            incomplete_audit)
-        _supersede(container, data_dir)
+        supersede()
         _report(restored, data_dir, settings, output, describe(differences, False),
                 [*(_losses(restored) if new_host_key else []), *difference_lines(differences)])
         return
@@ -127,7 +129,7 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     restored, prepared = restore_from(location, phrase, made, settings,
                                       Choice(as_of_ms, snapshot, incomplete, quick, revocations_from),
                                       on_demand=on_demand, review=review.decide)
-    _supersede(container, data_dir)
+    supersede()
     chosen, time = prepared.snapshot, time_text(prepared)
     how = (f"reads them from {location} on demand, and copies them once the cluster is resumed." if on_demand else
            f"copies them from {location} while it serves clients. To wait for it, run: raftmft status --wait restored")
@@ -159,17 +161,18 @@ def _directory(target: DataDir, settings: Settings, container: Auto | None, *, r
             raise ConfigError(f"{target.path} already contains a member; give --replace to set it aside and keep its "
                               "content")
         maintenance.require_stopped_cluster(container)
-        maintenance.require_record(container)
     enrollment.prepare_directory(target)
     with target.replacing_member():  # Reports a node that is running, before `check_host` reports only its ports.
         return Replacement(target, settings)
 
 
-def _supersede(container: Auto | None, data_dir: Path) -> None:
-    if container is not None:
-        from raftmft.server.auto import maintenance
+def _prepare_record(container: Auto | None, data_dir: Path) -> Callable[[], None]:
+    """Reads a container's cluster record, and returns the function that records the new cluster in its place."""
+    if container is None:
+        return lambda: None
+    from raftmft.server.auto import maintenance
 
-        maintenance.supersede(container, data_dir)
+    return partial(maintenance.supersede, container, data_dir, maintenance.require_record(container))
 
 
 def _refuse(why: str, options: dict[str, str | bool | None]) -> None:

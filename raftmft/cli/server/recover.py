@@ -58,12 +58,11 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
             return
         _check(member, although_others_answer)
         member.check_key(exported)
-        if container:
-            maintenance.require_record(container)
+        replaced_id = maintenance.require_record(container) if container else ""
         _ask(member.survivor.cluster, accepted)
         cluster_id = member.recover()
         if container:
-            maintenance.supersede(container, member.data_dir.path)
+            maintenance.supersede(container, member.data_dir.path, replaced_id)
         if output == "json":
             print_json(_document(member, cluster_id))
             return

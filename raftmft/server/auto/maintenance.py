@@ -29,19 +29,18 @@ def require_stopped_cluster(auto: Auto) -> None:
                           f"{MANUAL}")
 
 
-def require_record(auto: Auto) -> None:
-    """Raises RecordUnavailable if a new cluster could not be recorded now."""
-    if auto.record is not None:
-        auto.record.read()
+def require_record(auto: Auto) -> str:
+    """Returns the recorded cluster ID, or "". Raises RecordUnavailable if a new cluster could not be recorded now."""
+    return auto.record.read() if auto.record else ""
 
 
-def supersede(auto: Auto, path: Path) -> None:
+def supersede(auto: Auto, path: Path, replaced_id: str) -> None:
     """Records the directory's new cluster, so that the members of the old one no longer start."""
     if auto.record is None:
         return
     try:
         with as_owner(path):
-            record_new_cluster(auto.record, DataDir(path))
+            record_new_cluster(auto.record, DataDir(path), replaced_id)
     except RecordUnavailable as error:
         raise RecordUnavailable(f"the new cluster is complete, but {error}; then start only this node, and the others "
                                 "once it is ready") from None
@@ -49,7 +48,7 @@ def supersede(auto: Auto, path: Path) -> None:
 
 def join_token(auto: Auto) -> JoinToken:
     """Obtains a token of the recorded cluster with the join secret. Raises RaftmftError."""
-    cluster_id = auto.record.read() if auto.record else ""
+    cluster_id = require_record(auto)
     deadline = time.monotonic() + TOKEN_LIMIT_S
     while not (token := trio.run(ask_all, auto, cluster_id)[0]):
         if time.monotonic() >= deadline:

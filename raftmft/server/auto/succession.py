@@ -9,7 +9,8 @@ A record that is unavailable does not keep a member from starting, unless the vo
     unrecorded   this cluster was created here, and must be recorded before it serves clients
     superseded   an earlier start has found another cluster recorded
 
-Each marker contains the cluster ID to which it applies, so it has no effect once the member is replaced.
+Each marker begins with the cluster ID to which it applies, so it has no effect once the member is replaced. In
+`unrecorded`, the ID that the new cluster replaces follows, so that it never overwrites the record of a later recovery.
 """
 
 from __future__ import annotations
@@ -34,14 +35,15 @@ POLL_S, RETRY_S = 2.0, 15.0
 UNRECORDED, SUPERSEDED = "unrecorded", "superseded"
 
 
-def record_new_cluster(record: ClusterRecord, data_dir: DataDir) -> None:
-    """Records the cluster that has just been created in the directory.
+def record_new_cluster(record: ClusterRecord, data_dir: DataDir, replaced_id: str = "") -> None:
+    """Records the cluster that has just been created in the directory. `replaced_id` was recorded before that.
 
     Raises RecordUnavailable, after which the node records the cluster before it starts.
     """
     cluster_id = data_dir.read_seed().cluster_id
-    write_file(data_dir.path / UNRECORDED, cluster_id.encode())
-    is_current(record, data_dir, cluster_id)
+    write_file(marker := data_dir.path / UNRECORDED, f"{cluster_id} {replaced_id}".encode())
+    record.write(cluster_id)
+    marker.unlink()
 
 
 def is_current(record: ClusterRecord, data_dir: DataDir, cluster_id: str) -> bool:
@@ -50,13 +52,13 @@ def is_current(record: ClusterRecord, data_dir: DataDir, cluster_id: str) -> boo
     Raises RecordUnavailable.
     """
     unrecorded, superseded = data_dir.path / UNRECORDED, data_dir.path / SUPERSEDED
-    recorded = "" if _applies(unrecorded, cluster_id) else record.read()
-    if recorded not in ("", cluster_id):
-        if not _applies(superseded, cluster_id):
+    recorded = record.read()
+    if recorded not in ("", cluster_id, *_marked_ids(unrecorded, cluster_id)):
+        if not _marked_ids(superseded, cluster_id):
             with suppress(OSError):  # The disk may be full.
                 write_file(superseded, cluster_id.encode())
         return False
-    if not recorded:
+    if recorded != cluster_id:
         record.write(cluster_id)
     unrecorded.unlink(missing_ok=True)
     superseded.unlink(missing_ok=True)
@@ -80,7 +82,7 @@ def may_start(record: ClusterRecord, data_dir: DataDir, waiting: Waiting) -> boo
                            "may have later uploads, which the new cluster deletes, and then run "
                            f"raftmft join --replace in this container; see {MANUAL}", "Superseded")
         except RecordUnavailable as error:
-            if not any(_applies(data_dir.path / name, cluster_id) for name in (UNRECORDED, SUPERSEDED)):
+            if not any(_marked_ids(data_dir.path / name, cluster_id) for name in (UNRECORDED, SUPERSEDED)):
                 log.warning("starting, although %s", error)
                 _check_later(record, data_dir)
                 return True
@@ -103,8 +105,10 @@ def _check_later(record: ClusterRecord, data_dir: DataDir, retry_s: float = RETR
     threading.Thread(target=check, name="cluster record", daemon=True).start()
 
 
-def _applies(marker: Path, cluster_id: str) -> bool:
+def _marked_ids(marker: Path, cluster_id: str) -> list[str]:
+    """Returns the IDs in a marker, or none if it does not apply to this cluster."""
     try:
-        return marker.read_bytes() == cluster_id.encode()
+        found = marker.read_text(errors="replace").split(" ", 1)
     except OSError:
-        return False
+        return []
+    return found if found[0] == cluster_id else []

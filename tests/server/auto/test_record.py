@@ -163,9 +163,18 @@ def test_a_recovered_cluster_is_recorded_before_it_starts(variables, volume, rec
     record.write_text(OLD)
     unavailable = variables | {"RAFTMFT_CLUSTER_RECORD": "/nowhere/files"}
     with pytest.raises(RecordUnavailable, match="start only this node"):
-        maintenance.supersede(read(unavailable), volume.path)
+        maintenance.supersede(read(unavailable), volume.path, OLD)
     assert start(unavailable, volume).startswith("RecordUnavailable")
     assert not start(variables, volume) and record.read_text().strip() == NEW
+
+
+@pytest.mark.parametrize("replaced", ["", OLD])
+def test_an_unrecorded_cluster_does_not_overwrite_the_record_of_a_later_recovery(variables, volume, record, replaced):
+    make_member(volume, NEW)
+    with pytest.raises(RecordUnavailable):
+        maintenance.supersede(read(variables | {"RAFTMFT_CLUSTER_RECORD": "/nowhere/files"}), volume.path, replaced)
+    record.write_text("later")
+    assert start(variables, volume).startswith("Superseded") and record.read_text() == "later"
 
 
 def test_the_founder_does_not_overwrite_the_record_of_a_later_recovery(variables, volume, record):
