@@ -27,9 +27,14 @@ def cluster_id_of(data_dir: DataDir) -> str | None:
         return None
 
 
+def has_history(data_dir: DataDir) -> bool:
+    """Returns whether the directory has a member's Raft files or its state. Damage may have left only one of them."""
+    return any(data_dir.journal.parent.glob("*")) or data_dir.state.exists()
+
+
 def belonged_elsewhere(data_dir: DataDir, cluster_id: str) -> bool:
-    """Returns whether the directory has the Raft files of a member that is not known to be of this cluster."""
-    return cluster_id_of(data_dir) != cluster_id and any(data_dir.journal.parent.glob("*"))
+    """Returns whether the directory has the history of a member that is not known to be of this cluster."""
+    return cluster_id_of(data_dir) != cluster_id and has_history(data_dir)
 
 
 def set_aside(data_dir: DataDir) -> Path:

@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 
 from raftmft.cluster.certificates import write_file
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.former_member import set_aside
+from raftmft.node.host.former_member import has_history, set_aside
 from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.store.disk import SegmentStore
 from raftmft.store.files import fsync_directory
@@ -36,7 +36,7 @@ class Replacement(DataDir):
             with super().made():
                 yield
                 self._copy_chunks()
-            if any(target.journal.parent.glob("*")) or target.state.exists():
+            if has_history(target):
                 set_aside(target)
             clear()
             write_file(target.path / FILE_NAME, (self.path / FILE_NAME).read_bytes())
