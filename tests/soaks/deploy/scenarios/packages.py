@@ -61,7 +61,7 @@ for n in 2 3; do
 done
 raftmft drill kill-node rolling-restart restore-backup --member a --seconds 2 --yes --schedule monthly
 systemctl list-timers | grep raftmft-drill
-systemctl start raftmft-drill
+systemctl start raftmft-drill || { grep -A 6 '"failures"' /var/log/raftmft/drill-*.json; false; }
 grep '^ "passed": true' /var/log/raftmft/drill-*.json
 test "$(systemctl show --value -p NRestarts raftmft) $(systemctl is-active raftmft)" = '0 active'
 raftmft drill all --schedule off
