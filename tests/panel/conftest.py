@@ -3,16 +3,27 @@ tests/support/cluster/fixtures.py.
 """
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from types import SimpleNamespace
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Error, Page, expect
 
 from tests.support.browser.people import CHROMIUM, PATIENCE_MS, Person, chromium
 from tests.support.browser.steps import visit
 
 expect.set_options(timeout=PATIENCE_MS)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item, call):
+    """Adds what each tab shows to the report of a failure, because a timeout names only what was missing."""
+    report = yield
+    if call.when == "call" and report.failed:
+        for page in {value for value in item.funcargs.values() if isinstance(value, Page)}:
+            with suppress(Error):
+                report.sections.append((f"The tab at {page.url}", page.locator("body").aria_snapshot()))
+    return report
 
 
 def shared_by(request):
