@@ -41,10 +41,12 @@ Serve = Callable[[str, TlsStream], Awaitable[None]]
 TakeRelay = Callable[[socket.socket], Awaitable[None]]
 
 
-def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, *,
+              listens: bool = True) -> socket.socket:
     """Returns a listening TCP socket, or a bound UDP socket, for an address or name of this host.
 
     Port 0 selects any free port. A socket on "::" accepts IPv4 too. Raises OSError if the address cannot be bound.
+    Without `listens`, a TCP socket refuses connections until its `listen` method is called.
     """
     family, kind_, _, _, address = socket.getaddrinfo(host, port, type=kind, flags=socket.AI_PASSIVE)[0]
     opened = socket.socket(family, kind_)
@@ -55,7 +57,7 @@ def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             keep_alive(opened)
         opened.bind(address)
-        if kind == socket.SOCK_STREAM:
+        if kind == socket.SOCK_STREAM and listens:
             opened.listen(BACKLOG)
         opened.setblocking(False)
     except BaseException:

@@ -63,7 +63,7 @@ class Node(Components):
             nursery.start_soon(self._serve_clients)
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(self._abandon_disk_wait)
-            nursery.start_soon(report_start, self.serving)
+            nursery.start_soon(report_start, self.serving, self.ports.opened)
             nursery.start_soon(HEARTBEAT.run)  # It ends with the components, so a shutdown that hangs is noticed too.
             await self.stop.wait()
             await self._drain()
@@ -80,6 +80,7 @@ class Node(Components):
             self.tasks.start(nursery, [essential("reference-counts", self.reference_counts.run)])
             await trio.lowlevel.checkpoint()  # the counts must be running before the tasks that use them
             self.tasks.start(nursery, [*self._serving_tasks(), *self._feature_tasks()])
+            await self.ports.opened.wait()
             self.serving.set()
 
     def _member_tasks(self) -> list[Task]:

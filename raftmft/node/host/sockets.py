@@ -7,7 +7,7 @@ import socket
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftmft.cluster.listener import open_port
+from raftmft.cluster.listener import BACKLOG, open_port
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -19,7 +19,7 @@ FIRST_UNPRIVILEGED_PORT = 1024
 
 @dataclass(frozen=True, slots=True)
 class Listeners:
-    """Listening sockets."""
+    """A node's sockets. Those for clients are only bound until `listen_for_clients` is called."""
 
     sftp: socket.socket
     peer: socket.socket
@@ -28,6 +28,15 @@ class Listeners:
     https: socket.socket | None = None
     ftp: socket.socket | None = None
     ftp_implicit: socket.socket | None = None
+
+    def listen_for_clients(self) -> None:
+        """Lets clients connect. Raises ConfigError if another program has begun to listen on a port meanwhile."""
+        for listener in filter(None, (self.sftp, self.https, self.ftp, self.ftp_implicit)):
+            try:
+                listener.listen(BACKLOG)
+            except OSError as error:
+                raise ConfigError(f"port {listener.getsockname()[1]} cannot be opened: {error.strerror}; stop the "
+                                  "program that uses it") from None
 
     def close(self) -> None:
         """Closes all sockets. It may be called more than once."""
@@ -38,9 +47,9 @@ class Listeners:
 
 def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
     """Opens all listening sockets. Raises a ConfigError that names the setting and the port."""
-    def tcp(setting: str, host: str, port: int) -> socket.socket:
+    def tcp(setting: str, host: str, port: int, listens: bool = False) -> socket.socket:
         try:
-            return open_port(host, port)
+            return open_port(host, port, listens=listens)
         except OSError as error:
             raise ConfigError(f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
                               f"another port in {data_dir.path}/raftmft.toml, or "
@@ -49,8 +58,8 @@ def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
     optional = [tcp(key, settings.listen, settings.tcp_ports[key]) if key in settings.tcp_ports else None
                 for key in ("https_port", "ftp_port", "ftp_implicit_port")]
     return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
-                     tcp("peer_port", settings.listen, settings.peer_port),
-                     tcp("admin_port", settings.admin_listen, settings.admin_port),
+                     tcp("peer_port", settings.listen, settings.peer_port, listens=True),
+                     tcp("admin_port", settings.admin_listen, settings.admin_port, listens=True),
                      listen_unix(data_dir.admin_socket), *optional)
 
 

@@ -22,10 +22,15 @@ STOP_EXTRA_S = 40.0
 NOTIFY_LIMIT_S = 60.0
 
 
-async def report_start(serving: trio.Event) -> None:
-    """Reports that the node is ready, and whether it is still waiting for a quorum. Returns when it serves clients."""
+async def report_start(serving: trio.Event, listening: trio.Event | None = None) -> None:
+    """Reports that the node is ready, and whether it is still waiting for a quorum. Returns when it serves clients.
+
+    Nothing is reported before `listening` is set, because a script may connect as soon as the start has ended.
+    """
     with trio.move_on_after(READY_WITHIN_S):
         await serving.wait()
+    if listening is not None:
+        await listening.wait()
     if not serving.is_set():
         await notify_systemd("READY=1\nSTATUS=Waiting for a majority of the members", NOTIFY_LIMIT_S)
         await serving.wait()

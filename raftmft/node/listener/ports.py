@@ -41,6 +41,7 @@ CHECK_FILES_S = 5.0
 CHECK_PERIOD_S = 3600.0
 """The cluster's certificate changes with the date. The previous one remains valid for two more months."""
 AWAIT_KEY_S = 0.25
+AWAIT_WORKER_S = 10.0
 
 
 class Parts(RoutingParts, Protocol):
@@ -76,6 +77,7 @@ class ClientPorts:
         self.certificates = CertificateSource(node.settings, node.data_dir)
         self.certificate: Certificate | None = None
         self._names_changed = trio.Event()
+        self.opened = trio.Event()
         if node.settings.https_port or self.ftp:
             node.state.subscribe(lambda *_: self.check_names(), (Arrange, ConfigSet, PlanStep))
             node.state.on_installed(self.check_names)
@@ -122,8 +124,16 @@ class ClientPorts:
         self._names_changed.set()
 
     async def run(self) -> None:
-        """Accepts connections until `close` is called, and keeps the certificate up to date until canceled."""
+        """Accepts connections until `close` is called, and keeps the certificate up to date until canceled.
+
+        Neither serving nor relaying works without a worker. Until one runs, the ports therefore refuse connections, so
+        that clients and load balancers try another address. After AWAIT_WORKER_S, they open regardless.
+        """
         listeners = self._node.listeners
+        with trio.move_on_after(AWAIT_WORKER_S):
+            await self._node.workers.first_hello.wait()
+        listeners.listen_for_clients()
+        self.opened.set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.sftp.run, trio.socket.from_stdlib_socket(listeners.sftp))
             if listeners.https is not None:

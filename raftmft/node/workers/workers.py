@@ -236,6 +236,7 @@ class Workers:
         self._stopping = False
         self._starts = 0
         self.live: dict[int, Worker] = {}
+        self.first_hello = trio.Event()
         self._moved_before = (0, 0)
 
     async def run(self) -> None:
@@ -365,6 +366,7 @@ class Workers:
         def handle(reply: Responder[Any]) -> None:
             if type(reply.message) is Hello:
                 self.live[number] = worker
+                self.first_hello.set()
             self._handler(worker, reply)
 
         self._started.add(worker)

@@ -10,8 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from raftmft.cli.common.exit_codes import NO_QUORUM
+from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.systemd import READY_WITHIN_S, STOP_EXTRA_S
 from tests.support import tiers
+from tests.support.cluster.harness import wait_for
 from tests.support.cluster.templates import ForkedCluster
 
 READY_WITHIN = "node.host.systemd.READY_WITHIN_S"
@@ -61,3 +64,17 @@ def test_a_host_that_boots_alone(cluster: ForkedCluster, tmp_path: Path) -> None
         os.kill(node.pid, signal.SIGTERM)
         assert next_state(systemd) == f"STOPPING=1\nEXTEND_TIMEOUT_USEC={300 + STOP_EXTRA_S:.0f}000000".encode()
         assert node.wait(60) == 0
+
+
+@pytest.mark.timings({"node.listener.ports.AWAIT_WORKER_S": 3600.0})
+def test_clients_are_refused_until_a_worker_runs(cluster: ForkedCluster) -> None:
+    one, *others = cluster.names
+    cluster.kill(*cluster.names)
+    DataDir(cluster.folder / one).cluster_key.unlink()  # workers start only once another member has supplied it
+    cluster.restart(one)
+    wait_for("the admin port", lambda: cluster.run("status", check=False, node=one).returncode == NO_QUORUM)
+    with pytest.raises(ConnectionRefusedError):
+        answer_of(cluster.node(one)["sftp"])
+    cluster.restart(*others)
+    cluster.wait_ready(one)
+    cluster.sftp(one, "ls\n")
