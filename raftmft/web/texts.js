@@ -263,6 +263,8 @@ const COMMON = {
     max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
     quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
     used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
+    display_name: "Display name", email: "Email address", link_protection: "Required protection of links",
+    totp_required: "Members need a second factor",
     links: "Allowed links", ftp_certificates: "FTPS client certificates",
     ftp_certificate_required: "FTPS requires a client certificate",
     ftp_allow_unclean_close: "FTPS allows an unclean close", ftp_raw_names: "FTPS lists non-UTF-8 names unchanged",

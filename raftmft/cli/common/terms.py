@@ -15,6 +15,7 @@ from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, Fields, told
 from raftmft.node.config.common import spelling
 from raftmft.text.certificate_lists import fingerprints_of
 from raftmft.text.display import one_line
+from raftmft.text.mail_addresses import address_of
 
 
 class _Rate(Size):
@@ -41,6 +42,9 @@ class _Protocols(Read):
 
 _COUNT = click.IntRange(min=0)
 _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
+    "display_name": ("--display-name", "TEXT", click.STRING, "The person's name, as other people see it in mail."),
+    "email": ("--email", "ADDRESS", _Limit(address_of),
+              "The address for invitations, password resets and notifications; 'none' to remove it."),
     "groups": ("--group", "GROUP", click.STRING,
                "A group that the user belongs to. Repeat it to give the whole list; 'none' for no groups."),
     "managers": ("--manager", "NAME", click.STRING,
@@ -69,6 +73,10 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
     "links": ("--links", "KINDS", _Limit(spelling.links_of),
               "The kinds of links that may be created: share, request, share,request or none. A user may create those "
               "that they or any of their groups are allowed."),
+    "link_protection": ("--link-protection", "KIND", _Limit(str.lower),
+                        "What each link of a member needs: password, code (sent by mail), password-or-code or none."),
+    "totp_required": ("--totp-required/--totp-optional", "", click.BOOL,
+                      "Whether each member needs a second factor, which they enroll in the web client."),
     "ftp_certificates": ("--ftp-certificates", "FINGERPRINTS", _Limit(fingerprints_of),
                          "The SHA-256 fingerprints of the client certificates of which FTPS requires one; 'none' to "
                          "accept a certificate whose common name is the user's name."),

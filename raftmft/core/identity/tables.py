@@ -150,6 +150,8 @@ _TOTALS = (
             partial_bytes = partial_bytes - old.partial_bytes; END""")),
 )
 
+_BY_EMAIL = "CREATE INDEX terms_by_email ON terms (lower(json_extract(fields, '$.email')), name)"
+
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -167,5 +169,5 @@ LAYOUTS = {
     WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
-    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS)),
+    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _BY_EMAIL)),
 }

@@ -19,6 +19,7 @@ from raftmft.node.config.common.values import Count, Flag, Line, Names, Size, Te
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
 from raftmft.text.certificate_lists import fingerprints_of
+from raftmft.text.mail_addresses import address_of
 
 _Path = Annotated[Text, AfterValidator(lambda text: text and spelling.tidy_path(text))]
 
@@ -92,6 +93,8 @@ def _second_factor(value: Any) -> Any:
 
 _TYPES: dict[str, Any] = {
     "note": Annotated[Line, ADVANCED],
+    "display_name": Annotated[Text, values.from_text(lambda text: composed(" ".join(text.split())), values.SCALAR)],
+    "email": Annotated[Text, values.limit_text(address_of), Form(emptied="none")],
     "enabled": Annotated[Flag, HIDDEN],  # disabling has a preview, so it is an action of its own
     "read_only": Annotated[Flag, Form(otherwise="--read-write")],
     "expires": Annotated[values.Expiry, ADVANCED],
@@ -113,6 +116,8 @@ _TYPES: dict[str, Any] = {
     "hours": Annotated[values.Hours, ADVANCED],
     "protocols": values.Protocols,
     "links": values.LinkKinds,
+    "link_protection": Annotated[Text, values.limit_text(str.lower), Form(emptied="none")],
+    "totp_required": Annotated[Flag, Form(otherwise="--totp-optional")],
     "ftp_certificates": Annotated[Text, values.limit_text(fingerprints_of), Form(emptied="none"), ADVANCED],
     "ftp_certificate_required": Annotated[Flag, Form(otherwise="--ftp-certificate-optional"), ADVANCED],
     "ftp_allow_unclean_close": Annotated[Flag, Form(otherwise="--ftp-require-clean-close"), ADVANCED],

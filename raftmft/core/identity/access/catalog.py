@@ -81,6 +81,14 @@ class Catalog:
             fields["groups"] = self.groups_of(name)
         return fields
 
+    def users_with_email(self, address: str, limit: int = 10) -> list[str]:
+        """Returns the first users who have this address, in any letter case. Several can share one."""
+        if self.level < CONFINED_LINKS or not address.isascii():
+            return []
+        return [name for name, in self.rows(
+            "SELECT name FROM terms INDEXED BY terms_by_email WHERE lower(json_extract(fields, '$.email')) = ? AND "
+            "+kind = ? ORDER BY name LIMIT ?", address.lower(), USER, limit)]
+
     def grants(self, kind: str, name: str) -> list[Fields]:
         """Returns the grants of a group, or those given directly to a user."""
         rows = self.rows(f"SELECT {', '.join(GRANT)}, {self.subdirectory_column} FROM grants WHERE kind = ? AND "

@@ -21,7 +21,8 @@ from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import level_of_protocols, parse_protocols
 from raftmft.core.state import Refuse
-from raftmft.text.display import clipped
+from raftmft.text.display import clipped, one_line
+from raftmft.text.mail_addresses import is_address
 
 USER, GROUP, FOLDER, DIRECTORY, OPTION = "user", "group", "folder", "directory", "option"
 SECTIONS = {FOLDER: "folders", GROUP: "groups", DIRECTORY: "directories", USER: "users"}
@@ -35,6 +36,9 @@ SHARE, REQUEST = "share", "request"
 """The kinds of share links."""
 CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_required"
 UNCLEAN_CLOSE, RAW_NAMES = "ftp_allow_unclean_close", "ftp_raw_names"
+DISPLAY_NAME, EMAIL, TOTP_REQUIRED, LINK_PROTECTION = "display_name", "email", "totp_required", "link_protection"
+PASSWORD, CODE, PASSWORD_OR_CODE = LINK_PROTECTIONS = ("password", "code", "password-or-code")
+MAX_DISPLAY_NAME_CHARS = 100
 Fields = dict[str, Any]
 
 
@@ -99,6 +103,21 @@ def _check_links(text: str) -> None:
         raise Refuse(Code.INVALID, f"links must be {SHARE}, {REQUEST} or {SHARE},{REQUEST}")
 
 
+def _check_link_protection(text: str) -> None:
+    if text not in LINK_PROTECTIONS:
+        raise Refuse(Code.INVALID, f"{LINK_PROTECTION} must be {PASSWORD}, {CODE}, {PASSWORD_OR_CODE} or none")
+
+
+def _check_display_name(text: str) -> None:
+    if len(text) > MAX_DISPLAY_NAME_CHARS or one_line(text) != text:
+        raise Refuse(Code.INVALID, f"{DISPLAY_NAME} must be one line of at most {MAX_DISPLAY_NAME_CHARS} characters")
+
+
+def _check_email(text: str) -> None:
+    if not is_address(text):
+        raise Refuse(Code.INVALID, f"'{clipped(text, 64)}' is not an email address like name@example.org")
+
+
 def _check_fingerprints(text: str) -> None:
     if not all(re.fullmatch("SHA256:[0-9a-f]{64}", one) for one in text.split(",")):
         raise Refuse(Code.INVALID, f"{CERTIFICATES} must be fingerprints like SHA256:HEX, separated by commas")
@@ -129,6 +148,8 @@ def _check_grants(grants: list[Fields]) -> None:
 _PEOPLE, _TREES = (USER, GROUP), (USER, FOLDER)
 TERMS = {
     "note": Term((USER, GROUP, FOLDER), "", "a free-form note"),
+    DISPLAY_NAME: Term((USER,), "", "the person's name, as other people see it", _check_display_name, CONFINED_LINKS),
+    EMAIL: Term((USER,), "", "the user's email address", _check_email, CONFINED_LINKS),
     "enabled": Term((USER,), True, "whether the user may log in"),
     "read_only": Term((USER,), False, "whether the user is read-only"),
     "expires": Term((USER,), "", "when the account expires", moment_ms),
@@ -150,6 +171,9 @@ TERMS = {
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
     "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, WEB_ACCESS),
     "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, WEB_ACCESS),
+    LINK_PROTECTION: Term((GROUP,), "", "what each link of a member needs: password, code or password-or-code",
+                          _check_link_protection, CONFINED_LINKS),
+    TOTP_REQUIRED: Term((GROUP,), False, "whether each member needs a second factor", level=CONFINED_LINKS),
     CERTIFICATES: Term((USER,), "", "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
                        _check_fingerprints, PULL_JOBS),
     CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=PULL_JOBS),
