@@ -27,6 +27,7 @@ from raftmft.core.identity.credentials.commands import *
 from raftmft.core.inspection.commands import *
 from raftmft.core.links.commands import *
 from raftmft.core.machine.commands import *
+from raftmft.core.mail.commands import *
 from raftmft.core.members.commands import *
 from raftmft.core.pulls.commands import *
 from raftmft.core.restore.commands import *

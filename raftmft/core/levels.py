@@ -44,6 +44,7 @@ from raftmft.core.identity import tables as identity
 from raftmft.core.inspection import tables as inspection
 from raftmft.core.links import tables as links
 from raftmft.core.machine import tables as machine
+from raftmft.core.mail import tables as mail
 from raftmft.core.members import tables as members
 from raftmft.core.pulls import tables as pulls
 from raftmft.core.retention import tables as retention
@@ -97,7 +98,7 @@ class Features:
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
     domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
-               web_accounts, connections, pulls)
+               web_accounts, connections, pulls, mail)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     if number >= CONFINED_LINKS:
@@ -125,7 +126,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(EXPECTED_FILES, "audit records of failures and deliveries, expected files, last logins"),
     _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
-    _collect(CONFINED_LINKS, "confined symbolic links, restorable deletions after downloads"),
+    _collect(CONFINED_LINKS, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

@@ -207,6 +207,7 @@ READS_KEY, LEASED = "reads.mode", "leased"
 TRANSPORT_KEY, DIRECT = "replication.transport", "direct"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
 LINK_DAYS_KEY, LINK_MAIL_KEY = "links.max_days", "links.mail_rule"
+MAIL_USER_KEY, MAIL_ADDRESS_KEY = "mail.per_user", "mail.per_address"
 PUBLIC_URL_KEY = "https.public_url"
 HTTPS_PROXIES_KEY = "https.trusted_proxies"
 SITE_NAME_KEY = "https.site_name"
@@ -346,8 +347,14 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
            "links", _whole(1, 3650), level=WEB_ACCESS),
     Option(LINK_MAIL_KEY, "name", "", "the name of a rule, or nothing",
-           "the rule whose first mail action provides the server, login and sender for the one-time codes of links; "
-           "the rule may be disabled; if this is empty, links cannot require a code", _name, level=WEB_ACCESS),
+           "the rule whose first mail action provides the server, login and sender for the mail of links; the rule may "
+           "be disabled; if this is empty, links use the cluster's mail server", _name, level=WEB_ACCESS),
+    Option(MAIL_USER_KEY, "int", "100", "a whole number, 1 to 100000",
+           "maximum number of recipients to whom a user can send links in a day, in the whole cluster",
+           _whole(1, 100_000), level=CONFINED_LINKS),
+    Option(MAIL_ADDRESS_KEY, "int", "20", "a whole number, 1 to 100000",
+           "maximum number of messages of one kind to one address in an hour, in the whole cluster; it does not limit "
+           "rules", _whole(1, 100_000), level=CONFINED_LINKS),
     Option(FTP_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
            "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, PULL_JOBS),

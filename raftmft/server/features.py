@@ -8,6 +8,7 @@ from raftmft.features.backup.feature import BackupFeature
 from raftmft.features.base import FeatureKinds
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.expectations.feature import ExpectationsFeature
+from raftmft.features.mail.feature import MailFeature
 from raftmft.features.pulls.feature import PullsFeature
 from raftmft.features.retention.feature import RetentionFeature
 from raftmft.features.rules.feature import RulesFeature
@@ -17,6 +18,7 @@ from raftmft.features.transfers.feature import TransfersFeature
 FEATURES: FeatureKinds = (
     AccountsFeature,
     ConnectionsFeature,
+    MailFeature,
     RulesFeature,
     ExpectationsFeature,
     PullsFeature,

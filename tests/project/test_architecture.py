@@ -49,9 +49,10 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
             {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }
 FEATURE_USES = {
-    "accounts": {"audit"}, "transfers": {"audit"}, "retention": {"audit"}, "backup": {"accounts", "audit", "retention"},
-    "rules": {"audit", "backup", "connections", "transfers"}, "pulls": {"accounts", "connections"},
-    "share_links": {"accounts", "rules"}}
+    "accounts": {"audit", "mail"}, "transfers": {"audit"}, "retention": {"audit"},
+    "backup": {"accounts", "audit", "retention"},
+    "rules": {"audit", "backup", "connections", "mail", "transfers"}, "pulls": {"accounts", "connections"},
+    "share_links": {"accounts", "mail", "rules"}}
 """The other features that a feature may import."""
 KNOWN_TO_SERVER = {"accounts", "audit", "backup", "retention", "rules"}
 """The server itself needs parts of these features. It reaches any other only through server/features.py."""

@@ -51,6 +51,7 @@ from raftmft.core.machine.database import discard, open_reader
 from raftmft.core.machine.divergence import POINT_EVERY
 from raftmft.core.machine.outcome_cache import OutcomeCache
 from raftmft.core.machine.row_slices import advance_slices
+from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.members.commands import (
     Bootstrap,
     ExpireMember,
@@ -141,6 +142,9 @@ class Machine:
         members = MembersDomain(context, self._known, fs, identity)
         rules = RulesDomain(context, fs, members)
         handlers |= combine(fs, self.retention, self.audit_archive, self.audit_expiry, identity, members, rules)
+        self.mail = MailDomain(context, rules)
+        handlers |= self.mail.handlers
+
         web_accounts = WebAccountsDomain(context, self.catalog, identity)
         handlers |= web_accounts.handlers
         self.backups = Backups(context, members.registry)
@@ -512,6 +516,8 @@ class Machine:
                 more.append(self.share_links.registry.sweep())
             if self.settings.level >= levels.PULL_JOBS:
                 more.append(self._pulls.records.sweep())
+            if self.settings.level >= levels.CONFINED_LINKS:
+                more += [self.mail.outbox.sweep(), self.mail.limits.sweep()]
             more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
             more.append(self.namespace.sent_names.sweep())
             if self.triggers.observer:

@@ -23,11 +23,13 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventProgress, EventRetry, EventsTake, EventStep
 from raftmft.core.rules.order import SessionOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.store import MAIL, MAIL_RULE
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
 WAITING, FAILED, DONE = STATES = ("waiting", "failed", "done")
+DROPPED = "dropped"
 MAX_DELAY_MS = 900_000
 MAX_REQUESTED_DELAY_MS = 86_400_000
 """The longest retry delay that a receiver can request."""
@@ -84,7 +86,8 @@ class Events:
     """Stores the events and applies their commands.
 
     `stirred` collects the (member, rule) pairs that may have new work. The node reads and clears it. `on_retry` is
-    called for each event of an EventRetry before it is changed, with the state that a retry gives it.
+    called for each event of an EventRetry before it is changed, with the state that a retry gives it. `on_mail`
+    is called after each turn of an event of the rule MAIL, with its new state or DROPPED, and its error.
     """
 
     def __init__(self, state: State, settings: Settings, options: Options, members: Members, registry: RuleRegistry,
@@ -93,6 +96,7 @@ class Events:
         self._members, self._registry, self._audit = members, registry, audit
         self.stirred: set[tuple[str, str]] = set()
         self.on_retry: Callable[[Event, EventRetry, str], None] = lambda event, command, state: None
+        self.on_mail: Callable[[Event, str, str], None] = lambda event, state, error: None
         self._order = SessionOrder(state, self.stirred)
         self.handlers: Handlers = {
             EventStep: self.step, EventsTake: self.take, EventRetry: self.retry, EventProgress: self.save_progress}
@@ -103,12 +107,12 @@ class Events:
 
     def get(self, number: int) -> Event | None:
         """Returns an event, or None if it does not exist or has been deleted."""
-        return next(iter(self._select("id = ?", number)), None)
+        return next(iter(_select(self._state.db, "id = ?", number)), None) if self._registry.may_have_events else None
 
     def page(self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
              limit: int = 100) -> list[Event]:
         """Returns up to `limit` events with IDs below `before`, newest first."""
-        return page_of(self._state.db, state, rule, before, limit) if self._registry.exist else []
+        return page_of(self._state.db, state, rule, before, limit) if self._registry.may_have_events else []
 
     def due(self, member: str, rule: str, now_ms: int, limit: int) -> list[int]:
         """Returns the IDs of up to `limit` events that the member should run now for this rule.
@@ -165,7 +169,7 @@ class Events:
     def waiting_rules(self, member: str) -> Iterator[str]:
         """Yields the rules of which a member owns waiting events. The caller may pause between them."""
         rule = ""
-        while self._registry.exist and (row := self._state.db.execute(
+        while self._registry.may_have_events and (row := self._state.db.execute(
                 "SELECT rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND member = ? AND rule > ? "
                 "ORDER BY rule LIMIT 1", (member, rule)).fetchone()):
             yield (rule := row[0])
@@ -227,13 +231,34 @@ class Events:
         self.stirred.add((member, rule.name))
         self._order.update(session, rule.name)
 
+    def add_mail(self, facts: Facts, member: str, delay_ms: int) -> int:
+        """Creates an event of the rule MAIL, and returns its ID. It begins in turn 1, so it is never provisional."""
+        state, number = self._state, self._settings.get("last_event", 0) + 1
+        self._settings.put("last_event", number)
+        able = [row.id for row in self._members.list() if row.stores] or [member]
+        member = member if member in able else able[number % len(able)]
+        stored = {**facts, "event": "mail", "key": f"{self._settings.cluster_id[:12]}-{number}", "index": state.index,
+                  "time": state.now_ms + delay_ms}
+        due_ms = delay_ms and state.stamp_ms + delay_ms
+        state.db.execute(
+            "INSERT INTO events (id, rule, version, facts, member, file, file_version, tree, size, depth, ids, turn, "
+            "due_ms, delay_ms) VALUES (?,?,?,?,?,0,0,0,0,0,x'',1,?,?)",
+            (number, MAIL, MAIL_RULE.version, _encode(stored), member, due_ms, delay_ms))
+        self._count(MAIL, waiting=1)
+        self.stirred.add((member, MAIL))
+        return number
+
+    def restate(self, event: Event, facts: Facts) -> None:
+        """Replaces an event's facts. This ends the turn, so an attempt that has used the old ones does not count."""
+        self._state.db.execute("UPDATE events SET facts = ?, turn = turn + 1 WHERE id = ?", (_encode(facts), event.id))
+
     def withdraw(self, file: int, version: int = 0) -> list[Event]:
         """Deletes and returns the delayed events of a file whose upload turned out to be unfinished. Events that have
         already completed a turn remain. With `version`, only the events of that content are deleted.
         """
         events = self._provisional(file, version)
         for event in events:
-            self._drop(event)
+            self.delete(event)
         return events
 
     def release(self, file: int, version: int, due_ms: int) -> None:
@@ -321,9 +346,12 @@ class Events:
         for event in events:
             if command.drop:
                 self.on_retry(event, command, event.state)
-                self._drop(event)
+                self.delete(event)
+                if event.rule == MAIL:
+                    self.on_mail(event, DROPPED, event.error)
                 continue
-            rule, step = self._registry.all[event.rule], event.step
+            rule, step = self._registry.of_events(event.rule), event.step
+            assert rule is not None, "a rule with unfinished events cannot be removed"
             old, new = ([action["line"] for action in spec["actions"]]
                         for spec in (self._registry.spec_of(event.version), rule.spec))
             while old[:step] != new[:step]:
@@ -340,14 +368,15 @@ class Events:
         """Deletes the oldest finished events in excess of MAX_DONE, and the deferred events of uploads that have ended.
         Returns True if there may be more to delete.
         """
-        if not self._registry.exist:
+        if not self._registry.may_have_events:
             return False
         self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")
         return AT_ONCE == self._state.db.execute(
             "DELETE FROM events WHERE id IN (SELECT id FROM events WHERE state = 'done' ORDER BY id DESC LIMIT ? "
             "OFFSET ?)", (AT_ONCE, MAX_DONE)).rowcount
 
-    def _drop(self, event: Event) -> None:
+    def delete(self, event: Event) -> None:
+        """Deletes an event without running its remaining actions."""
         self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
         self._count(event.rule, **{event.state: -1})
         self._forget_results(event, 0)
@@ -369,10 +398,17 @@ class Events:
             self._count(event.rule, **{state: 1, event.state: -1})
             self._order.update(event.session, event.rule)
         self.stirred.add((event.member, event.rule))
+        if event.rule == MAIL:
+            self.on_mail(event, state, columns.get("error", event.error))
 
     def _count(self, rule: str, **more: int) -> None:
-        self._state.db.execute(f"UPDATE rules SET {', '.join(f'{name} = {name} + ?' for name in more)} WHERE name = ?",
-                               (*more.values(), rule))
+        added = ", ".join(f"{name} = {name} + ?" for name in more)
+        if rule != MAIL:
+            self._state.db.execute(f"UPDATE rules SET {added} WHERE name = ?", (*more.values(), rule))
+            return
+        self._state.db.execute(f"UPDATE rule_totals SET {added}", tuple(more.values()))
+        for name, change in more.items():
+            self._settings.put(f"mail_{name}", self._settings.get(f"mail_{name}", 0) + change)
 
     def _select(self, where: str, *values: Any) -> list[Event]:
         return _select(self._state.db, where, *values) if self._registry.exist else []

@@ -26,8 +26,8 @@ from raftmft.core.names import NAME_RULE, bytes_of, text_of, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.store import MAIL, MAIL_RULE, RuleStore, condition_keys, triggers_of
 from raftmft.core.rules.store import Rule as Rule
-from raftmft.core.rules.store import RuleStore, condition_keys, triggers_of
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -78,6 +78,15 @@ class RuleRegistry:
     def exist(self) -> bool:
         """Whether there is any rule."""
         return bool(self.all)
+
+    @property
+    def may_have_events(self) -> bool:
+        """Whether there is any rule, or the feature level has the built-in rule MAIL."""
+        return self.exist or self._settings.level >= CONFINED_LINKS
+
+    def of_events(self, name: str) -> Rule | None:
+        """Like `all.get`, but also finds the built-in rule MAIL."""
+        return MAIL_RULE if name == MAIL and self._settings.level >= CONFINED_LINKS else self.all.get(name)
 
     def on(self, trigger: str) -> list[Rule]:
         """Returns all enabled rules that have this trigger, by name. Where there are facts, use `candidates`."""
@@ -151,14 +160,18 @@ class RuleRegistry:
 
     def counts(self, name: str | None = None) -> dict[str, int]:
         """Returns the counters of one rule, or their totals over all rules."""
+        if name == MAIL:
+            return {count: self._settings.get(f"mail_{count}", 0) for count in COUNTS}
         source, values = ("rules", ()) if name is None else ("rules WHERE name = ?", (name,))
         if name is None and self._settings.level >= CONFINED_LINKS:
             source = "rule_totals"
-        rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM {source}", *values) if self.exist else []
+        rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM {source}", *values) if self.may_have_events else []
         return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
 
     def spec_of(self, version: int) -> dict[str, Any]:
         """Returns the definition of a rule at this version, which the events of that version follow."""
+        if version == MAIL_RULE.version:
+            return MAIL_RULE.spec
         return dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
 
     def forget(self) -> None:

@@ -17,6 +17,8 @@ from raftmft.core.paging import names_in, paged
 
 MAX_CACHED_RULES = 2048
 SCHEDULE = "schedule"
+MAIL = ":mail"
+"""The built-in rule whose events are the cluster's own messages (mail/outbox.py). No other rule can have a colon."""
 _REPLACEMENT = "\ufffd".encode()
 """In a pattern, this character also matches bytes that are not UTF-8."""
 _SELECT = "SELECT name, version, since_ms, spec FROM rules CROSS JOIN rule_specs USING (version)"
@@ -29,6 +31,10 @@ class Rule(NamedTuple):
     version: int
     since_ms: int
     spec: dict[str, Any]
+
+
+MAIL_RULE = Rule(MAIL, 0, 0, {"actions": [{"line": "mail", "sealed": ""}], "attempts": 200, "parallel": 2})
+"""Its attempts last for about a day and a half. Mail servers limit the parallel connections of one account."""
 
 
 class RuleStore(Mapping[str, Rule]):

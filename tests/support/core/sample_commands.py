@@ -62,6 +62,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.ShareLinkDownload(1, (b"a",), (2, 3)), c.ShareLinkDelivered(1, None), c.ShareLinkTry(1),
     c.ShareLinkTried(1, "m", "a", True), c.ShareLinkCodeIssue(1, "m", "a", "a@b", "h"),
     c.ShareLinkCodeRedeem(1, "m", "a", "a@b", "h"), c.ShareLinkRefused(1, "m", "a", "why", 2),
+    c.MailServerSet("{}", b"s", "root"),
     c.ShareLinkCut(1, (2, 3)), c.NoteSentName(1, (b"a.1.csv",), b"a.csv"),
     c.VisitorLogin("m", 1, "u", "a", "link 1", 2, None, 0, "curl", "https", "link:1", "v"),
     c.RecordFailures("m", b"b", (c.FailedOperation("upload_failed", "quota", "d", 2, "u", "a", 3, "/p", None, 4, 5),)),

@@ -1,0 +1,112 @@
+"""Queues the cluster's own messages as events of the built-in rule MAIL (rules/store.py).
+
+A message therefore has what every event has: an owner whose work another member takes over, retries, audit records,
+`raftmft event`, and the pause after a restore. The built-in rule has no row in `rules`, so that a cluster without rules
+keeps its fast paths for small files.
+
+The state has only a template's name and values. The text is composed when it is sent (features/mail/templates/). A
+token for the message's URL is sealed, and is erased with the values as soon as the mail server has accepted it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raftmft.core.outcome import Code
+from raftmft.core.rules.events import DONE, WAITING, Event
+from raftmft.core.rules.store import MAIL
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+
+SEALED_AS = "secret of a message"
+MAX_WAITING = 10_000
+KEEP_FAILED_MS, EXPIRE_AT_ONCE = 7 * 86_400_000, 100
+_FACT = "message"
+
+
+class Message(NamedTuple):
+    """One message to one address. `values` are JSON. `sealed` is a secret for the template, sealed as SEALED_AS.
+
+    `user` is the account that it concerns. It is not sent after `expires_ms`, unless that is 0. `about` is "KIND:ID",
+    and selects the observer that learns its state.
+    """
+
+    template: str
+    to: str
+    user: str
+    values: dict[str, Any]
+    sealed: bytes = b""
+    expires_ms: int = 0
+    about: str = ""
+
+
+def message_of(event: Event) -> Message:
+    """Returns the message of an event of the rule MAIL that is not done."""
+    stored = event.facts[_FACT]
+    return Message(**{**stored, "sealed": bytes.fromhex(stored["sealed"])})
+
+
+class Outbox:
+    """Queues, changes and withdraws messages. They are identified by the IDs of their events."""
+
+    def __init__(self, context: Context, rules: RulesDomain) -> None:
+        self._state, self._registry, self._events = context.state, rules.registry, rules.events
+        self.observers: dict[str, Callable[[Message, str, str], None]] = {}
+        """For each kind of `about`: gets the message, its new state (or events.DROPPED), and the last error."""
+        self._events.on_mail = self._changed
+
+    @property
+    def is_full(self) -> bool:
+        """Whether `add` would refuse a message."""
+        return self._registry.counts(MAIL)[WAITING] >= MAX_WAITING
+
+    def add(self, message: Message, member: str, delay_ms: int = 0) -> int:
+        """Queues a message, which `member` should send. The caller checks the limits. Raises Refuse(LIMIT)."""
+        if self.is_full:
+            raise Refuse(Code.LIMIT, "too many messages are waiting for the mail server; tell an administrator")
+        facts = {**self._registry.facts(user=message.user), "detail": f"{message.template} to {message.to}",
+                 _FACT: _stored(message)}
+        return self._events.add_mail(facts, member, delay_ms)
+
+    def waiting(self, number: int) -> Message | None:
+        """Returns a message that is still going to be sent, or None."""
+        event = self._event(number)
+        return message_of(event) if event is not None and event.state == WAITING else None
+
+    def replace(self, number: int, message: Message) -> None:
+        """Changes a waiting message. If it is being sent at this moment, the new one is sent as well."""
+        if (event := self._event(number)) is not None and event.state == WAITING:
+            self._events.restate(event, {**event.facts, _FACT: _stored(message)})
+
+    def withdraw(self, number: int) -> None:
+        """Deletes a message that is waiting or has failed, because it has become pointless. No observer is called."""
+        if (event := self._event(number)) is not None and event.state != DONE:
+            self._events.delete(event)
+
+    def sweep(self) -> bool:
+        """Deletes the messages that failed more than KEEP_FAILED_MS ago. Returns True if there may be more."""
+        if not self._registry.counts(MAIL)["failed"]:
+            return False
+        rows = self._state.db.execute(
+            "SELECT id FROM events INDEXED BY events_by_version WHERE version = 0 AND state = 'failed' AND due_ms <= ? "
+            "ORDER BY id LIMIT ?", (self._state.now_ms - KEEP_FAILED_MS, EXPIRE_AT_ONCE)).fetchall()
+        for number, in rows:
+            self.withdraw(number)
+        return len(rows) == EXPIRE_AT_ONCE
+
+    def _event(self, number: int) -> Event | None:
+        event = self._events.get(number) if number else None
+        return event if event is not None and event.rule == MAIL else None
+
+    def _changed(self, event: Event, state: str, error: str) -> None:
+        message = message_of(event)
+        if observer := self.observers.get(message.about.partition(":")[0]):
+            observer(message, state, error)
+        if state == DONE:
+            self._events.restate(event, {name: fact for name, fact in event.facts.items() if name != _FACT})
+
+
+def _stored(message: Message) -> dict[str, Any]:
+    return {**message._asdict(), "sealed": message.sealed.hex()}

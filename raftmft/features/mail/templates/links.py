@@ -1,0 +1,7 @@
+"""The messages about share links and request links."""
+
+from __future__ import annotations
+
+from raftmft.features.mail.letter import Template
+
+TEMPLATES: dict[str, Template] = {}
