@@ -21,7 +21,7 @@ function Form({ onSubmit, children }) {
   return html`<form ref=${form} onSubmit=${onSubmit}>${children}</form>`;
 }
 
-function PasswordStep({ oidcError, onSignedIn, onMustChange }) {
+function PasswordStep({ credentials, oidcError, onSignedIn, onMustChange }) {
   const { error, isBusy, attempt } = useAttempt();
   const methods = useAnswer("/api/sign-in");
   async function signIn(values) {
@@ -33,12 +33,14 @@ function PasswordStep({ oidcError, onSignedIn, onMustChange }) {
     }
     await onSignedIn();
   }
+  useEffect(() => void (credentials && attempt(() => signIn(credentials))()), []);
   return html`
     <${Card} title="Sign in">
       <${Form} onSubmit=${attempt(signIn)}>
         <${Field} label="User name" name="user" autocomplete="username" autocapitalize="none" spellcheck=${false}
-          required />
-        <${Field} label="Password" name="password" type="password" autocomplete="current-password" required />
+          value=${credentials?.user} required />
+        <${Field} label="Password" name="password" type="password" autocomplete="current-password"
+          value=${credentials?.password} required />
         ${codeField({ hint: "Only if you use an authenticator app." })}
         ${!isBusy && errorNotice(error ?? oidcError)}
         <button class="primary" aria-disabled=${isBusy}>Sign in</button>
@@ -86,13 +88,15 @@ function CodeStep({ onSignedIn, onCancel }) {
     <//>`;
 }
 
-export function SignIn({ onSignedIn }) {
-  const [{ oidc, entered }, setStep] = useState({ oidc: new URLSearchParams(location.search).get("oidc") });
+/** `credentials`, which is `{user, password}`, is submitted at once. If it is refused, the form shows it. */
+export function SignIn({ credentials, onSignedIn }) {
+  const [{ oidc, given, entered }, setStep] =
+    useState({ oidc: new URLSearchParams(location.search).get("oidc"), given: credentials });
   useEffect(() => history.replaceState(null, "", `/${location.hash}`), []);
   const common = { onSignedIn, onCancel: () => setStep({}) };
   if (entered) return html`<${NewPasswordStep} entered=${entered} ...${common} />`;
   if (oidc === "code") return html`<${CodeStep} ...${common} />`;
   return html`
     <${PasswordStep} oidcError=${OIDC_ERRORS.get(oidc)} onMustChange=${(values) => setStep({ entered: values })}
-      ...${common} />`;
+      credentials=${given} ...${common} />`;
 }
