@@ -32,6 +32,7 @@ from raftmft.core.members.commands import *
 from raftmft.core.pulls.commands import *
 from raftmft.core.restore.commands import *
 from raftmft.core.retention.commands import *
+from raftmft.core.revocation.commands import *
 from raftmft.core.rules.actions.commands import *
 from raftmft.core.rules.commands import *
 from raftmft.core.web_accounts.commands import *

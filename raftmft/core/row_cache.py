@@ -24,7 +24,7 @@ USUALLY_EMPTY = ("ages", "downloads", "fresh", "held", "partials", "policies", "
 _TRIGGERS = [
     # (table, event, condition, call)
     ("sessions", "INSERT", "1", "forget_principal(new.id)"),
-    ("sessions", "UPDATE OF id, member, address, uid", "1", "forget_principals()"),
+    ("sessions", "UPDATE OF id, member, address, uid, method", "1", "forget_principals()"),
     ("sessions", "DELETE", "1", "forget_principal(old.id)"),
     ("users", "INSERT", "1", "forget_principals()"),
     ("users", "UPDATE OF uid, name, read_only, enabled", "1", "forget_principals()"),

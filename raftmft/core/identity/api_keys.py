@@ -108,6 +108,13 @@ class ApiKeys:
         if self._settings.level >= WEB_ACCESS:
             self._state.db.execute("DELETE FROM api_keys WHERE uid = ?", (uid,))
 
+    def delete_all_of(self, user: str, actor: str) -> list[str]:
+        """Deletes the keys of a user whose sessions are revoked, and returns their names."""
+        keys = self.of_user(user)
+        for key in keys:
+            self._audit.admin(self._delete(user, key.id), actor=actor)
+        return [key.name for key in keys]
+
     def _use(self, uid: int, key_id: str) -> str:
         """Records a login with a key, and returns its description for the audit log. Raises Refuse."""
         rows = self._rows("k.id = ?", key_id)

@@ -23,7 +23,7 @@ from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES, WEB_ACCESS, Han
 from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import VISITOR_METHOD, Principal, session_of
+from raftmft.core.identity.access.permissions import IS_REVOKED, REVOKED, VISITOR_METHOD, Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import (
@@ -81,6 +81,11 @@ class SessionRow:
     started_ms: int
     client: str = ""
     protocol: str = SFTP
+
+    @property
+    def is_revoked(self) -> bool:
+        """Whether the session is only waiting for its end (`Sessions.revoke_all_of`)."""
+        return self.method.endswith(REVOKED)
 
 
 class LastLogin(NamedTuple):
@@ -421,6 +426,27 @@ class Sessions:
         for (session,) in rows:
             self._leave(session_of(self._state, session), "session_killed", why)
         return [row[0] for row in rows]
+
+    def revoke_all_of(self, uid: int) -> Ids:
+        """Revokes a user's sessions, except those of pull jobs, and returns their ids. Requires feature level 13.
+
+        It ends a bounded number. The others can do no more than those of a disabled user, until their members have
+        disconnected them or `end_revoked` has ended them.
+        """
+        db, which = self._state.db, f"uid = ? AND protocol != '{PULL}' AND NOT {IS_REVOKED}"
+        sessions = [session for session, in db.execute(f"SELECT id FROM sessions WHERE {which} ORDER BY id", (uid,))]
+        db.execute(f"UPDATE sessions SET method = method || ? WHERE {which}", (REVOKED, uid))
+        if self.end_revoked():
+            self._state.next_sweep_ms = self._state.now_ms
+        return sessions
+
+    def end_revoked(self) -> bool:
+        """Ends some of the revoked sessions. Returns True if there may be more. Requires feature level 13."""
+        rows = self._state.db.execute(f"SELECT id FROM sessions INDEXED BY sessions_revoked WHERE {IS_REVOKED} "
+                                      "ORDER BY id LIMIT ?", (MAX_EXPIRED_AT_ONCE,)).fetchall()
+        for (session,) in rows:
+            self._leave(session_of(self._state, session), "session_killed", "access revoked")
+        return len(rows) == MAX_EXPIRED_AT_ONCE
 
     def end_by_source(self, source: str, why: str) -> Ids:
         """Ends the sessions that began with a credential that is being revoked, and returns their ids."""

@@ -151,6 +151,7 @@ _TOTALS = (
 )
 
 _BY_EMAIL = "CREATE INDEX terms_by_email ON terms (lower(json_extract(fields, '$.email')), name)"
+_REVOKED_SESSIONS = "CREATE INDEX sessions_revoked ON sessions (id) WHERE method GLOB '* (revoked)'"
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
@@ -169,5 +170,5 @@ LAYOUTS = {
     WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
-    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _BY_EMAIL)),
+    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL)),
 }

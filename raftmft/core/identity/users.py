@@ -238,6 +238,16 @@ class Users:
         why = "password changed" if has_new_password else "password must be changed"
         return self._sessions.end_by_password(uid, why) + self.end_sign_ins(uid, why)
 
+    # --- for revocation/handler.py -------------------------------------------------------------------------------
+    def revoke_credentials(self, user: UserRow, password_hash: str | None, actor: str) -> None:
+        """Removes all keys, sets the password unless it is None, and fails the logins in progress. Ends no session."""
+        for key in self.keys(user.name):
+            self.remove_key(UserKeyRemove(user.name, key.fingerprint, actor))
+        if password_hash is not None:
+            self._state.db.execute("UPDATE users SET password_hash = ? WHERE uid = ?",
+                                   (_checked_hash(password_hash), user.uid))
+        self._bump(user.uid)
+
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
         now_ms = self._state.now_ms
         if limits.expires_ms and limits.expires_ms <= now_ms:

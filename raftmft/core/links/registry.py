@@ -58,6 +58,15 @@ class ShareLinkRegistry:
             self._records.record(link, f"link {link.id} deleted with its owner")
             self._delete(link)
 
+    def revoke_all_of(self, uid: int, actor: str) -> list[int]:
+        """Deletes a user's links, and returns their IDs. The caller revokes the user's sessions, and so the visitors'.
+        """
+        links = list(self._records.select("uid = ? ORDER BY id", uid))
+        for link in links:
+            self._records.record(link, f"link {link.id} revoked by {clipped(actor) or 'an administrator'}")
+            self._delete(link)
+        return [link.id for link in links]
+
     def _create(self, command: ShareLinkCreate) -> dict[str, Any]:
         state, kind = self._state, command.kind
         owner = (writer if kind == REQUEST else reader)(state, command.session)

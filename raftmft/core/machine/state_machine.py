@@ -72,6 +72,8 @@ from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
 from raftmft.core.retention.restore.handlers import RestoreHandlers
 from raftmft.core.retention.user_trash import UserTrash
+from raftmft.core.revocation.handler import Revocation
+from raftmft.core.revocation.inventory import AccessInventory
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
@@ -184,6 +186,8 @@ class Machine:
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
                             Archives(state, fs.namespace, audit))
+        self.access = AccessInventory(context, self.profiles, identity, web_accounts.sign_ins, self.share_links.records)
+        handlers |= Revocation(context, identity, web_accounts, self.share_links.registry).handlers
 
         # A series bypasses the layers, so it must not admit a command on which one of them would act.
         self._series: dict[type[Command], Series] = {
@@ -520,6 +524,8 @@ class Machine:
                 more += [self.mail.outbox.sweep(), self.mail.limits.sweep()]
             more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
             more.append(self.namespace.sent_names.sweep())
+            if self.settings.level >= levels.CONFINED_LINKS:
+                more.append(self.sessions.end_revoked())
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

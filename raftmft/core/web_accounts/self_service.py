@@ -23,7 +23,7 @@ from raftmft.core.identity.commands import UserKeyAdd, UserKeyRemove
 from raftmft.core.identity.credentials.commands import UserTotp
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line, with_limits
 from raftmft.core.identity.credentials.totp import Totp, check_step
-from raftmft.core.identity.users import MAX_KEYS, UserRow, Users
+from raftmft.core.identity.users import MAX_KEYS, KeyRow, UserRow, Users
 from raftmft.core.options import ON, SELF_SERVICE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
@@ -71,9 +71,10 @@ class SelfService:
 
     def owner(self, session: int) -> Owner:
         """Returns who may see the account in this session. Raises Refuse for a session of an API key or a link."""
-        user, sign_in = self._users.get(session_of(self._state, session).user), self._sign_ins.of_session(session)
+        who = session_of(self._state, session)
+        user, sign_in = self._users.get(who.user), self._sign_ins.of_session(session)
         assert user is not None
-        if not user.enabled:
+        if not who.enabled:
             raise Refuse(Code.DISABLED, "the user is disabled")
         row = self._state.db.execute("SELECT protocol, source FROM sessions WHERE id = ?", (session,)).fetchone()
         if sign_in is None and tuple(row) != (HTTPS, ""):
@@ -146,16 +147,11 @@ class SelfService:
         key = next((key for key in self._users.keys(user.name) if key.fingerprint == command.fingerprint), None)
         if key is None:
             raise Refuse(Code.NOT_FOUND, "you have no key with this fingerprint")
-        which, restrictions = (user.uid, key.fingerprint), (",".join(key.sources), key.expires_ms)
-        chosen = db.execute("SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ? AND "
-                            "NOT is_imposed", which).fetchone()
-        db.execute("DELETE FROM own_keys WHERE uid = ? AND fingerprint = ?", which)
-        if any(restrictions) and restrictions != chosen:
+        if self.remember_restrictions(user.uid, key):
             (imposed,) = db.execute("SELECT count(*) FROM own_keys WHERE uid = ? AND is_imposed",
                                     (user.uid,)).fetchone()
-            if imposed >= MAX_IMPOSED:
+            if imposed > MAX_IMPOSED:
                 raise Refuse(Code.LIMIT, "you cannot remove any more restricted keys; ask an administrator")
-            db.execute("INSERT INTO own_keys VALUES (?,?,?,?,1)", (*which, *restrictions))
         return self._users.remove_key(UserKeyRemove(user.name, key.fingerprint, user.name))
 
     def _key_owner(self, session: int) -> UserRow:
@@ -182,6 +178,17 @@ class SelfService:
         return {"sessions": ended + self._sign_ins.end_all_of(user.uid, "second factor changed", keep=sign_in)}
 
     # --- for other handlers --------------------------------------------------------------------------------------
+    def remember_restrictions(self, uid: int, key: KeyRow) -> bool:
+        """Keeps what an administrator has imposed on a key that is being removed, and returns whether there is any."""
+        db, which, restrictions = self._state.db, (uid, key.fingerprint), (",".join(key.sources), key.expires_ms)
+        chosen = db.execute("SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ? AND "
+                            "NOT is_imposed", which).fetchone()
+        db.execute("DELETE FROM own_keys WHERE uid = ? AND fingerprint = ?", which)
+        is_imposed = any(restrictions) and restrictions != chosen
+        if is_imposed:
+            db.execute("INSERT INTO own_keys VALUES (?,?,?,?,1)", (*which, *restrictions))
+        return is_imposed
+
     def with_confirmation(self, inner: Handler) -> Handler:
         """Wraps the handler of a command with which a session's user creates another credential."""
         def handler(command: Any) -> dict[str, Any]:

@@ -78,6 +78,10 @@ class UserSignIns:
         """Returns the sign-in that a session belongs to, or None."""
         return next(iter(self._rows(f"id = {_OF_SESSION}", session)), None)
 
+    def count_of(self, uid: int, now_ms: int) -> int:
+        """Returns the number of a user's sign-ins that are valid at `now_ms`."""
+        return len(self._rows(f"{_IS_VALID} AND uid = ?2", now_ms, uid))
+
     def next_expiry_ms(self, now_ms: int) -> int | None:
         """Returns when the next sign-in reaches its maximum lifetime, or None.
 
@@ -152,6 +156,10 @@ class UserSignIns:
     def end_all_of(self, uid: int, why: str, keep: UserSignInRow | None = None) -> Ids:
         """Ends the user's sign-ins, except `keep`, and returns the sessions that ended."""
         return self._end([row for row in self._rows("uid = ? ORDER BY id", uid) if row != keep], why)
+
+    def delete_all_of(self, uid: int) -> None:
+        """Deletes the sign-ins of a user whose sessions are revoked."""
+        self._state.db.execute("DELETE FROM user_sign_ins WHERE uid = ?", (uid,))
 
     def with_sign_out(self, kill: Handler) -> Handler:
         """Wraps the handler of SessionKill, so that a killed session's browser cannot simply start another."""

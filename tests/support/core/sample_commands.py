@@ -114,7 +114,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.RestoreOrigin("id", 5, ("d",)),
     c.ClusterPause("/b", "s", 5, 6), c.ClusterResume(True, True, "a"),
     c.Refound("restore", SPEC, 5, "id", "b", "k", b"h", b"c", "ssh-ed25519 A", b"v"),
-    c.LogoSet(b"\x89PNG", "a"),
+    c.LogoSet(b"\x89PNG", "a"), c.UserRevoke("n", "h", "a"),
     c.ConfigSet("k", "v", "a"), c.BanAdd("::/0", 5, "r", "a"), c.BanRemove("::/0", "a"), c.SessionKill(5, "a"),
     c.AdminTokenAdd("n", "r", "h", "a"), c.AdminTokenRemove("n", "a"),
     c.UserCaAdd("n", "k", "a"), c.UserCaRemove("n", "a"), c.UserCaRevoke("n", "serial 1", True, "a"))}

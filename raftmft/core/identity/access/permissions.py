@@ -10,6 +10,9 @@ from raftmft.core.state import Refuse, State
 
 VISITOR_METHOD = "link "
 """Begins the login method of a session that a visitor of a share link has. Its `source` names the link."""
+REVOKED = " (revoked)"
+"""Is appended to the login method of a session that is revoked, but has not ended yet. Its user counts as disabled."""
+IS_REVOKED = f"method GLOB '*{REVOKED}'"
 
 
 class Principal(NamedTuple):
@@ -68,7 +71,7 @@ class Quota(NamedTuple):
                 f"{free} are free{held}; {advice}")
 
 
-_WHO = f"""SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled,
+_WHO = f"""SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled AND NOT {IS_REVOKED},
     substr(s.method, 1, {len(VISITOR_METHOD)}) = '{VISITOR_METHOD}'
     FROM sessions s JOIN users u ON u.uid = s.uid WHERE s.id = ?"""
 

@@ -109,7 +109,7 @@ class HttpsLogins:
         user = None if session is None else machine.users.get(session.user)
         if session is None or user is None or not user.enabled or request.credential not in (0, user.credential):
             return False
-        return not denial_reason(machine, user.name, session.address, HTTPS)
+        return not session.is_revoked and not denial_reason(machine, user.name, session.address, HTTPS)
 
     def _check_open(self, request: LogInByCredential) -> None:
         """Refuses a login before any work. A connection that is older than an automatic ban can still send requests."""

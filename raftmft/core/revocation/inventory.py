@@ -1,0 +1,82 @@
+"""Lists everything that gives access to an account. A new kind of credential belongs here and in handler.py."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftmft.core.command import BASELINE, WEB_ACCESS
+from raftmft.core.identity.access.fields import CERTIFICATES, USER
+from raftmft.core.identity.access.permissions import IS_REVOKED, VISITOR_METHOD
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.identity.sessions import PULL_METHOD
+from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.links.records import ShareLinkRecords
+from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.core.web_accounts.sign_ins import UserSignIns
+from raftmft.core.wiring import Context
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """The ways into one account, as if it were enabled. What has expired is not counted.
+
+    UserRevoke ends what the first group of fields counts. `sessions` omits those of links' visitors and of pull jobs.
+    """
+
+    sessions: int = 0
+    sign_ins: int = 0
+    ssh_keys: int = 0
+    api_keys: int = 0
+    links: int = 0
+
+    has_password: bool = False
+    directory: str = ""
+    """The LDAP directory, whose password and keys are accepted."""
+    ftps_certificates: int = 0
+    """The client certificates that the user lists. FTPS needs the password as well."""
+    user_cas: int = 0
+    """The authorities that can sign an SSH certificate for the user."""
+    has_single_sign_on: bool = False
+    is_bound: bool = False
+    """Whether single sign-on accepts only one identity."""
+
+    def own(self) -> dict[str, int]:
+        """Returns the counts that are not 0 of what a user can see or end, and a new password does not end."""
+        counts = {"sessions": self.sessions, "ssh_keys": self.ssh_keys, "api_keys": self.api_keys, "links": self.links}
+        return {kind: count for kind, count in counts.items() if count}
+
+
+class AccessInventory:
+    """Reads the `Access` of an account, at any feature level."""
+
+    def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain, sign_ins: UserSignIns,
+                 links: ShareLinkRecords) -> None:
+        self._state, self._settings = context.state, context.settings
+        self._profiles, self._identity, self._sign_ins, self._links = profiles, identity, sign_ins, links
+
+    def of(self, name: str, now_ms: int) -> Access:
+        """Returns what gives access to the user's account at this time. Nothing does if there is no such user."""
+        user, profiles = self._identity.users.get(name), self._profiles
+        if user is None:
+            return Access()
+        terms = profiles.catalog.terms(USER, name)
+        directory = terms.get("directory", "")
+        has_provider = self._sign_ins.provider.get() is not None
+        return Access(
+            sessions=self._count(f"sessions WHERE uid = ? AND method != '{PULL_METHOD}' AND NOT {IS_REVOKED} AND "
+                                 f"method NOT GLOB '{VISITOR_METHOD}*'", user.uid),
+            sign_ins=self._sign_ins.count_of(user.uid, now_ms),
+            ssh_keys=sum(not 0 < key.expires_ms <= now_ms for key in self._identity.users.keys(name)),
+            api_keys=sum(not key.is_expired(now_ms) for key in self._identity.api_keys.of_user(name)),
+            links=sum(1 for _ in self._links.active(now_ms, name)),
+            has_password=bool(user.password_hash) and not directory,
+            directory=directory,
+            ftps_certificates=len(terms[CERTIFICATES].split(",")) if terms.get(CERTIFICATES) else 0,
+            user_cas=self._count("user_cas") if profiles.allows_protocol(name, SFTP) else 0,
+            has_single_sign_on=has_provider and profiles.allows_protocol(name, HTTPS),
+            is_bound=bool(self._count("user_subjects WHERE uid = ?", user.uid, level=WEB_ACCESS)))
+
+    def _count(self, source: str, *values: object, level: int = BASELINE) -> int:
+        if self._settings.level < level:
+            return 0
+        return int(self._state.db.execute(f"SELECT count(*) FROM {source}", values).fetchone()[0])
