@@ -10,7 +10,8 @@ MAX_ADDRESS_CHARS = 254
 _ATOM = r"[\w!#$%&'*+/=?^`{|}~-]+"
 _ADDRESS = re.compile(rf"(?=[^@]{{1,64}}@){_ATOM}(\.{_ATOM})*@[\w-]+(\.[\w-]+)*", re.ASCII)
 _QUOTED_NAME = re.compile(r'"[^"]*"\s*(?=<)')
-_INVISIBLE = dict.fromkeys([*range(0x200B, 0x2010), *range(0x202A, 0x202F), 0x2060, 0xFEFF])
+_OUTLOOK_LINK = re.compile(r"<mailto:[^<>]*>(?=>)", re.IGNORECASE)
+_INVISIBLE = dict.fromkeys([0xAD, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF])
 
 
 def is_address(text: str) -> bool:
@@ -31,17 +32,18 @@ def addresses_of(text: str) -> list[str]:
     """
     addresses: list[str] = []
     unquoted_name = ""
-    for item in re.split(r"[,;\r\n]", _QUOTED_NAME.sub("", text.translate(_INVISIBLE))):
+    text = _QUOTED_NAME.sub("", _OUTLOOK_LINK.sub("", text.translate(_INVISIBLE)))
+    for item, separator in re.findall(r"([^,;\r\n]*)([,;\r\n]?)", text):
         name, bracket, rest = item.strip().partition("<")
         if bracket:  # a mail program may omit the quotes of "Lee, Ann"
             words = [word for word in name.split() if "@" in word and word.strip("'()").lower() not in rest.lower()]
             words, unquoted_name = [*words, rest.removesuffix(">").strip()], ""
-        elif name and "@" not in name and not unquoted_name:
+        elif name and "@" not in name and not unquoted_name and separator == ",":
             words, unquoted_name = [], name
         else:
             words = [*filter(None, [unquoted_name]), *name.split()]
         addresses += map(_bare, words)
-    return [*addresses, *map(_bare, filter(None, [unquoted_name]))]
+    return addresses
 
 
 def address_of(text: str) -> str:
@@ -52,10 +54,19 @@ def address_of(text: str) -> str:
     return addresses[0]
 
 
-def _bare(word: str) -> str:
-    local, _, domain = re.sub("(?i)^mailto:", "", word).rpartition("@")
+def folded_address(text: str) -> str:
+    """Returns a bare address in lowercase ASCII, or "" if the text is anything else."""
     try:
-        address = f"{local}@{_ascii_domain(domain.lower())}"
+        return _bare(text.translate(_INVISIBLE)).lower()
+    except ValueError:
+        return ""
+
+
+def _bare(word: str) -> str:
+    unquoted = word[1:-1] if word[:1] in ("'", '"') and word.endswith(word[0]) else word
+    local, _, domain = re.sub("(?i)^mailto:", "", unquoted).rpartition("@")
+    try:  # the conversion takes quadratic time
+        address = f"{local}@{_ascii_domain(domain.lower())}" if len(domain) <= MAX_ADDRESS_CHARS else ""
     except UnicodeError:
         address = ""
     if not is_address(address):
