@@ -152,6 +152,7 @@ _TOTALS = (
 
 _BY_EMAIL = "CREATE INDEX terms_by_email ON terms (lower(json_extract(fields, '$.email')), name)"
 _REVOKED_SESSIONS = "CREATE INDEX sessions_revoked ON sessions (id) WHERE method GLOB '* (revoked)'"
+_BY_LOWER_NAME = "CREATE INDEX users_by_lower_name ON users (lower(name))"
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
@@ -170,5 +171,5 @@ LAYOUTS = {
     WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
-    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL)),
+    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME)),
 }

@@ -17,6 +17,7 @@ from raftmft.core.paging import paged
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
+from raftmft.text.mail_addresses import folded_address
 
 COLUMNS = ("enabled", "read_only", "quota_bytes", "max_sessions", "password_hash")
 """The fields that have their own column in the `users` table."""
@@ -88,6 +89,21 @@ class Catalog:
         return [name for name, in self.rows(
             "SELECT name FROM terms INDEXED BY terms_by_email WHERE lower(json_extract(fields, '$.email')) = ? AND "
             "+kind = ? ORDER BY name LIMIT ?", address.lower(), USER, limit)]
+
+    def user_for_sign_in(self, text: str) -> str | None:
+        """Returns the user whom a name or address means on the web, or None if there is none or it is ambiguous.
+
+        An exact name wins. Then come names that are this address in any letter case, and then the users' `email`. Do
+        not call this in `apply`, because the ASCII form of a domain may depend on the version of Python.
+        """
+        if self.has(USER, text):
+            return text
+        if self.level < CONFINED_LINKS or not (address := folded_address(text)):
+            return None
+        names = [name for name, in self.rows(
+            "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) IN (?, ?) LIMIT 2",
+            address, text.lower())] or self.users_with_email(address, 2)
+        return names[0] if len(names) == 1 else None
 
     def grants(self, kind: str, name: str) -> list[Fields]:
         """Returns the grants of a group, or those given directly to a user."""

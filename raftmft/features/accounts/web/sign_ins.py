@@ -15,6 +15,7 @@ import trio
 
 from raftmft.core import levels
 from raftmft.core.command import WEB_ACCESS, Command
+from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import Login
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
@@ -34,6 +35,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
 from raftmft.node.services.https.logins import Verified
 from raftmft.node.workers.workers import Worker
+from raftmft.text.mail_addresses import folded_address
 from raftmft.wire.worker.accounts import SignInByPassword, SignOut
 from raftmft.wire.worker.https_logins import PASSWORD, UNAUTHENTICATED, UNAVAILABLE
 from raftmft.wire.worker.routing import handles
@@ -60,6 +62,22 @@ class SignIns:
             self._logins.record_refusal(user, address, "address banned", HTTPS)
             raise Rejected(Code.PERMISSION, "this address is banned")
 
+    async def account(self, typed: str, address: str) -> str:
+        """Returns the name under which to check and count a sign-in with this name or email address.
+
+        The user need not exist. Call it after a barrier.
+        """
+        catalog, directories = self._state.machine.catalog, self._logins.directories
+        name = self._logins.known_as(typed)
+        if (user := catalog.user_for_sign_in(name)) is None:
+            # The spellings of an unknown address count together too, or the delays would reveal which are known.
+            folded = folded_address(name)
+            is_ldap_name = directories.is_responsible_for(directories.account(name))
+            return directories.account(name) if not folded or is_ldap_name or catalog.has(USER, folded) else folded
+        if user != name and await directories.has_newcomer(in_directory := directories.account(name), address):
+            return in_directory
+        return user
+
     async def issue(self, commit: Callable[[str], Awaitable[int]]) -> str:
         """Returns a new cookie, after `commit(ticket)` has stored its sign-in and returned the sign-in's id."""
         secret, ticket = make_secret(self._state.machine.settings.cluster_id)
@@ -83,7 +101,8 @@ class SignIns:
     async def _sign_in(self, _: Worker, request: SignInByPassword) -> str:
         self.check_open(request.user, request.address)
         for _attempt in range(CREDENTIAL_ATTEMPTS):
-            user = self._logins.known_as(request.user)
+            await self._epoch.barrier()
+            user = await self.account(request.user, request.address)
             verdict = await self._logins.check(user, request.password, request.address, HTTPS)
             if verdict.credential and verdict.needs_code and not request.code:
                 self._logins.refused(user, request.address, NO_SECOND_FACTOR, HTTPS)

@@ -75,9 +75,10 @@ class SingleSignOn:
         provider = await self._provider()
         with self._asking_provider(address):
             claims = await self._flow.finish(provider, request.sealed, request.query)
-            user, subject = self._account(user_in(claims, provider)), str(claims["sub"])
+            name, subject = composed(clipped(user_in(claims, provider))), str(claims["sub"])
             if not subject.isprintable():  # a lone surrogate could be neither looked up nor stored
                 raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
+        user = await self._sign_ins.account(name, address)
         credential = await self._admitted(user, address, provider.since, subject)
         if self._logins.codes.is_needed(user):
             confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since}
@@ -122,10 +123,6 @@ class SingleSignOn:
             self._failures.say("a user's single sign-on failed: %s", refusal)
             raise (Rejected(Code.PERMISSION, _REFUSED) if refusal.code == Code.PERMISSION
                    else Rejected(UNAVAILABLE, _FAILED)) from None
-
-    def _account(self, name: str) -> str:
-        """Returns the account for the name in a claim, which is spelled as for a login."""
-        return self._logins.directories.account(self._logins.known_as(composed(clipped(name))))
 
     def _uid(self, user: str) -> int | None:
         row = self._state.machine.users.get(user)

@@ -104,6 +104,13 @@ class Directories:
             return Vouched(NOBODY)
         raise NotApplied(f"no LDAP directory answered within {LOGIN_LIMIT_S:.0f} s")
 
+    async def has_newcomer(self, user: str, address: str) -> bool:
+        """Whether a directory knows this name, which has no account yet. During an outage, the answer is no."""
+        if self._state.machine.users.get(user) is None and self.is_responsible_for(user):
+            with suppress(NotApplied):
+                return (await self.authenticate(user, None, address)).entry != NOBODY
+        return False
+
     async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
         """Creates the account or updates its groups and keys, and returns its credential number.
 

@@ -14,7 +14,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.totp import MAX_TRIES
-from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
+from raftmft.core.levels import CONFINED_LINKS, EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -140,6 +140,32 @@ async def test_a_code_that_is_not_checked_counts_like_a_wrong_password(tmp_path:
         node.ok(c.TotpTry("id-n1", node.number, "ann", ADDRESS, credential))
     assert await count_after(code=code(seed)) == 3
     assert (await node.refusals())[-1].startswith("too many wrong one-time codes")
+
+
+async def test_an_address_signs_in_in_any_letter_case_where_it_is_unambiguous(tmp_path: Path) -> None:
+    node = Node(tmp_path, CONFINED_LINKS)
+    node.ok(c.ConfigSet("guess.ban_after", "0"))
+    emails = {"Bob@x.example": "", "job": "bob@x.example", "Eve@x.example": "", "eve@x.example": "",
+              "eve": "eve@x.example", "a": "desk@x.example", "b": "Desk@x.example", "idn": "i@xn--mller-kva.example"}
+    for name, email in emails.items():
+        node.ok(c.UserAdd(name, HASH))
+        node.set(name, email=email)
+    node.set("ann", email="Ann@x.example")
+    for typed, user in {"aNN@X.example": "ann", "Ann": None, "bob@x.example": "Bob@x.example", "EVE@x.example": None,
+                        "Eve@x.example": "Eve@x.example", "desk@x.example": None, "I@Müller.example": "idn"}.items():
+        answer = await node.sign_in(typed)
+        assert await node.user_of(answer) == user if user else answer == ("unauthenticated", sign_ins.REFUSED), typed
+    assert not (await node.logins.check("Ann@x.example", "right", ADDRESS)).credential  # SFTP
+
+
+async def test_all_spellings_of_an_address_count_together_whether_or_not_it_is_known(tmp_path: Path) -> None:
+    node = Node(tmp_path, CONFINED_LINKS)
+    node.ok(c.ConfigSet("guess.ban_after", "100"))
+    node.set("ann", email="ann@x.example")
+    for typed in ("ann", "ann@x.example", "ANN@x.example", "nobody@x.example", "Nobody@X.example"):
+        await node.sign_in(typed, "wrong")
+    await node.logins._failed_logins._unreported.finish()
+    assert [row[1:3] for row in node.machine.brute_force.attempts(9)] == [("ann", 3), ("nobody@x.example", 2)]
 
 
 async def test_a_forged_cookie_is_refused_without_waiting(tmp_path: Path, autojump_clock: trio.abc.Clock) -> None:
