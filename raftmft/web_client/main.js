@@ -51,7 +51,7 @@ function SignedIn({ me, onChanged, signOut }) {
         <a href="#/${key}" aria-current=${key === name ? "page" : null}>${icon(page.icon)}${page.label}</a>`)}
     </nav>
     <div class="who">
-      ${text(me.user)}
+      ${text(me.display_name || me.user)}
       <button onClick=${attempt(() => (uploads.isUnfinished() ? setAsking(true) : signOut()))}>Sign out</button>
     </div>`;
   return html`

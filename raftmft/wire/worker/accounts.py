@@ -81,6 +81,8 @@ class Account:
     """A session's user, and what that session may change."""
 
     user: str
+    display_name: str
+    email: str
     method: str
     has_password: bool
     """Whether the user has a password, here or in a directory."""

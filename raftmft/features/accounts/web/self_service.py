@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 import trio
 
+from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, USER
 from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
@@ -54,8 +55,10 @@ class SelfService:
         except Refuse:
             is_owner = False
         is_permitted, is_local = is_owner and rules.is_on, rules.is_local(user.name)
+        terms = machine.catalog.terms(USER, user.name)
         return m.Account(
-            user.name, session.method, has_password=bool(user.password_hash) or not is_local,
+            user.name, terms.get(DISPLAY_NAME, ""), terms.get(EMAIL, ""), session.method,
+            has_password=bool(user.password_hash) or not is_local,
             has_second_factor=machine.totp.get(user.name) is not None,
             is_second_factor_required=rules.is_totp_required(user), has_self_service=is_permitted,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
