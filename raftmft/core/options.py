@@ -212,6 +212,7 @@ PUBLIC_URL_KEY = "https.public_url"
 HTTPS_PROXIES_KEY = "https.trusted_proxies"
 SITE_NAME_KEY = "https.site_name"
 USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
+PASSWORD_RESET_KEY = "https.password_reset"
 FTP_PLAIN_KEY, FTP_ACTIVE_KEY, FTP_REUSE_KEY = "ftp.plain_networks", "ftp.active_mode", "ftp.require_session_reuse"
 FTP_CAS_KEY, FTP_CERTIFICATES_KEY = "ftp.client_cas", "ftp.require_client_certificate"
 FTP_ADDRESS_KEY, FTP_NUL_KEY = "ftp.public_address", "ftp.ascii_allows_nul"
@@ -343,6 +344,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(SELF_SERVICE_KEY, "word", ON, "on or off",
            "whether users can change their own password, SSH keys and second factor, and create API keys",
            _one_of(ON, OFF), level=WEB_ACCESS),
+    Option(PASSWORD_RESET_KEY, "word", OFF, "on or off",
+           "whether the sign-in page offers to mail a link for a forgotten password; this needs a mail server and "
+           "https.public_url", _one_of(ON, OFF), level=CONFINED_LINKS),
     Option(LINK_DAYS_KEY, "int", "30", "a whole number, 1 to 3650",
            "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
            "links", _whole(1, 3650), level=WEB_ACCESS),

@@ -7,6 +7,7 @@ import { number, size, time } from "./shared/format.js";
 import { action, counted, edit, listed, merged, sentence } from "./shared/phrases.js";
 import { AUTHORITY } from "./texts/authority.js";
 import { FORMS } from "./texts/forms.js";
+import { INVITATIONS } from "./texts/invitations.js";
 import { OVERVIEW } from "./texts/overview.js";
 import { REPORTS } from "./texts/reports.js";
 import { RULES } from "./texts/rules.js";
@@ -580,6 +581,7 @@ export const T = merged(
   USERS,
   ...FEATURES.map((feature) => feature.TEXTS),
   AUTHORITY,
+  INVITATIONS,
   RULES,
   REPORTS,
   OVERVIEW,

@@ -9,6 +9,7 @@ import click
 
 from raftmft.cli.accounts.api_key import api_key
 from raftmft.cli.accounts.importing.command import import_users
+from raftmft.cli.accounts.invitations import invite, uninvite
 from raftmft.cli.accounts.totp import totp
 from raftmft.cli.accounts.user_oidc import oidc
 from raftmft.cli.backup.recreation import restore_user
@@ -34,6 +35,8 @@ def user() -> None:
 
 user.add_command(api_key)
 user.add_command(totp)
+user.add_command(invite)
+user.add_command(uninvite)
 user.add_command(oidc)
 user.add_command(import_users)
 user.add_command(restore_user)

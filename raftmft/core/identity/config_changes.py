@@ -115,11 +115,17 @@ class ConfigChanges:
         user = self._users.get(command.user)
         if user is None or user.credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
-        self._set(USER, user.name, {"password_hash": command.password_hash, "must_change_password": False})
-        self._namespace.profiles.forget(user.name)
+        self.set_own(user.name, {"password_hash": command.password_hash, "must_change_password": False})
         self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, at login",
                            address=clipped(command.address))
         return {"credential": user.credential + 1}
+
+    def set_own(self, name: str, fields: Fields) -> list[int]:
+        """Sets fields on a user's own behalf, and returns the sessions that ended. The caller audits the change."""
+        self._ended = []
+        self._set(USER, name, fields)
+        self._namespace.profiles.forget(name)
+        return self._ended
 
     def _check_unchanged(self, key: str, fields: Fields) -> None:
         """A new value that was derived from the old one gives that as `expected`, so that no other change is lost."""

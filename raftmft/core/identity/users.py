@@ -16,7 +16,7 @@ from raftmft.core.command import EXPECTED_FILES, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
-from raftmft.core.identity.access.fields import USER, Fields
+from raftmft.core.identity.access.fields import EMAIL, USER, Fields
 from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
 from raftmft.core.identity.credentials.key_restrictions import KeyRestrictions, parse_key_line
 from raftmft.core.identity.sessions import Ids, Sessions
@@ -87,6 +87,8 @@ class Users:
         self.end_sign_ins: Callable[[int, str], Ids] = lambda uid, why: []
         """Ends a user's sign-ins to the web client, and returns the sessions that ended."""
         self.forget_web_account: Callable[[int], None] = lambda uid: None
+        self.end_password_tokens: Callable[[int], int] = lambda uid: 0
+        """Ends a user's invitation and password resets, and returns their number."""
         self._state, self._namespace, self._sessions, self._audit = state, namespace, sessions, audit
         self.handlers: Handlers = {
             UserAdd: self.add, UserSet: self.set, UserRemove: self.remove, UserKeyAdd: self.add_key,
@@ -157,6 +159,7 @@ class Users:
         self._audit.admin(f"user set {user.name}: {words or 'nothing'}", actor=command.actor)
         ended = self._sessions.end_by_password(user.uid, "password changed") if "password_hash" in columns else []
         if "password_hash" in columns or command.enabled is False:
+            self.end_password_tokens(user.uid)
             ended += self.end_sign_ins(user.uid, "user disabled" if command.enabled is False else "password changed")
         return {"sessions": ended} if ended else {}
 
@@ -167,6 +170,7 @@ class Users:
         sessions = self._sessions.end_all_of(user.uid, "user removed")
         self._sessions.forget_last_login(user.uid)
         self.forget_web_account(user.uid)
+        self.end_password_tokens(user.uid)
         self.forget_api_keys(user.uid)
         self.on_remove(user.name, user.uid)
         self._partials.drop_all(uid=user.uid)
@@ -230,6 +234,8 @@ class Users:
             for line, fingerprint, limits in map(parse_key_line, fields["keys"]):  # accepts expired keys from exports
                 db.execute("INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
                            (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
+        if not is_new and (fields.get("enabled") is False or "password_hash" in fields or self._moves(name, fields)):
+            self.end_password_tokens(uid)
         if fields.get("enabled") is False:
             return self._sessions.end_all_of(uid, "user disabled") + self.end_sign_ins(uid, "user disabled")
         has_new_password = not is_new and fields.keys() & {"password_hash", "directory"}
@@ -247,6 +253,11 @@ class Users:
             self._state.db.execute("UPDATE users SET password_hash = ? WHERE uid = ?",
                                    (_checked_hash(password_hash), user.uid))
         self._bump(user.uid)
+
+    def _moves(self, name: str, fields: Fields) -> bool:
+        """Returns whether the fields give the user another address or LDAP directory."""
+        terms = self._namespace.profiles.catalog.terms
+        return any(fields[key] != terms(USER, name).get(key, "") for key in fields.keys() & {EMAIL, "directory"})
 
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
         now_ms = self._state.now_ms

@@ -79,6 +79,8 @@ from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.sqlite_errors import describe, is_same_on_all_members, log_sql_error
 from raftmft.core.state import Mark, Refuse, State
+from raftmft.core.web_accounts.commands import UserSignIn
+from raftmft.core.web_accounts.password_tokens import PasswordTokens
 from raftmft.core.web_accounts.wiring import WebAccountsDomain
 from raftmft.core.wiring import Context, combine
 from raftmft.errors import ProgramTooOld, RaftmftError
@@ -149,6 +151,9 @@ class Machine:
 
         web_accounts = WebAccountsDomain(context, self.catalog, identity)
         handlers |= web_accounts.handlers
+        self.password_tokens = PasswordTokens(context, self.profiles, identity, self.mail, handlers[UserSignIn])
+        handlers |= self.password_tokens.handlers
+        handlers[Refound] = self.password_tokens.with_end_of_all(handlers[Refound])
         self.backups = Backups(context, members.registry)
         self.pause = RestorePause(context, rules, self.retention, self._abandon_jobs)
         self.restore = RestoreSource(context)
@@ -521,7 +526,7 @@ class Machine:
             if self.settings.level >= levels.PULL_JOBS:
                 more.append(self._pulls.records.sweep())
             if self.settings.level >= levels.CONFINED_LINKS:
-                more += [self.mail.outbox.sweep(), self.mail.limits.sweep()]
+                more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep()]
             more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
             more.append(self.namespace.sent_names.sweep())
             if self.settings.level >= levels.CONFINED_LINKS:

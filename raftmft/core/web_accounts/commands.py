@@ -6,7 +6,7 @@ Unless a docstring says otherwise, the value of an outcome is {"sessions": [ids 
 
 from __future__ import annotations
 
-from raftmft.core.command import WEB_ACCESS, Command, Frees, command
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command, Frees, command
 
 
 @command(270, WEB_ACCESS)
@@ -109,3 +109,54 @@ class UserUnbind(Command):
 
     name: str
     actor: str = ""
+
+
+@command(535, CONFINED_LINKS, Frees.NEVER)
+class UserInvite(Command):
+    """Replaces a user's tokens (password_tokens.py) with an invitation. `member` mails it, unless `sealed` is empty.
+
+    Value: {"sent_to": the address or "", "not_sent": why it cannot be mailed or "", "expires_ms": int}.
+    """
+
+    name: str
+    token_hash: str
+    sealed: bytes
+    ttl_ms: int
+    member: str
+    actor: str = ""
+
+
+@command(536, CONFINED_LINKS, Frees.NEVER)
+class UserInvitationWithdraw(Command):
+    """Ends a user's invitation and password resets. Value: {}."""
+
+    name: str
+    actor: str = ""
+
+
+@command(537, CONFINED_LINKS, Frees.NEVER)
+class PasswordResetRequest(Command):
+    """Adds a token for a password reset that the client at `address` has asked for, and mails it. Value: {}."""
+
+    name: str
+    token_hash: str
+    sealed: bytes
+    member: str
+    address: str
+
+
+@command(538, CONFINED_LINKS)
+class PasswordTokenRedeem(Command):
+    """Uses up a token, and sets its user's password, if the user's `credential` is still current.
+
+    A user with a second factor needs the `step` of a code, and gets a sign-in with `ticket`.
+    """
+
+    token_hash: str
+    password_hash: str
+    member: str
+    epoch: int
+    address: str
+    credential: int
+    step: int = 0
+    ticket: str = ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import WEB_ACCESS
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_11 = (
@@ -23,8 +23,18 @@ _LEVEL_11 = (
         is_imposed INTEGER NOT NULL, PRIMARY KEY (uid, fingerprint)) WITHOUT ROWID""",
     "CREATE TABLE own_totp (uid INTEGER PRIMARY KEY)",
 )
+_TOKENS = (
+    # See password_tokens.py.
+    """CREATE TABLE password_tokens (
+        hash TEXT PRIMARY KEY, kind TEXT NOT NULL, uid INTEGER NOT NULL, created_by TEXT NOT NULL,
+        expires_ms INTEGER NOT NULL, sent_to TEXT NOT NULL, mail_state TEXT NOT NULL, event INTEGER NOT NULL)
+        WITHOUT ROWID""",
+    "CREATE INDEX password_tokens_by_user ON password_tokens (uid)",
+    "CREATE INDEX password_tokens_by_expiry ON password_tokens (expires_ms)",
+)
 
 LAYOUTS = {
+    CONFINED_LINKS: Layout(_TOKENS, [Table("password_tokens", "hash")]),
     WEB_ACCESS: Layout(_LEVEL_11, [
         Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),
         Table("own_keys", "uid, fingerprint"), Table("own_totp", "uid")]),

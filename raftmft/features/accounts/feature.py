@@ -13,6 +13,7 @@ from raftmft.features.accounts import access_document, export
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.bans import BansApi
 from raftmft.features.accounts.api.directories import DirectoriesApi
+from raftmft.features.accounts.api.invitations import InvitationsApi
 from raftmft.features.accounts.api.previews import AccountPreviews
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.accounts.api.sharing import SharingApi
@@ -73,6 +74,7 @@ class AccountsFeature(Feature):
         return [*UsersApi(state, epoch, kinds).operations(), *sheet.operations(),
                 *TotpApi(node.logins.codes).operations(), *ApiKeysApi(state, epoch).operations(),
                 *SessionsApi(state, epoch).operations(), *SharingApi(state, epoch, kinds).operations(),
+                *InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls).operations(),
                 *DirectoriesApi(state, epoch, node.logins.directories).operations(),
                 *AccountPreviews(state, epoch, kinds).operations()]
 

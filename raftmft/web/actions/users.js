@@ -1,5 +1,6 @@
 // Actions on users, their credentials and sessions, on user CAs and on bans.
 
+import { invited } from "../pages/invitations.js";
 import { field, fieldsOf, file, flag, manager, needed, operator, password, secret, ttl, whole } from "./fields.js";
 
 const ofUser = (more) => fieldsOf("user", { first: ["keys", password, "must_change_password", "groups"], ...more });
@@ -20,6 +21,10 @@ export const USERS = {
   userEnable: manager("PATCH /users/{name}", "user enable {name}", { body: { enabled: true } }),
   userRemove: manager("DELETE /users/{name}", "user remove {name}", { confirm: "name", leadsTo: "users",
     impact: "user-remove?name" }),
+  userInvite: manager("POST /users/{name}/invitation", "user invite {name}", {
+    fields: [field("ttl", "--ttl {}"), field("as_link", "--link", { ...flag, sentAs: "link" })], result: [],
+    show: invited }),
+  userUninvite: manager("DELETE /users/{name}/invitation", "user uninvite {name}"),
   keyAdd: manager("POST /users/{name}/keys", "user key add {name} FILE", {
     fields: [needed("key", "", file), field("from", "--from {}"),
       field("expires", "--expires {}", { type: "datetime-local" })] }),

@@ -9,6 +9,7 @@ import {
   badge, buttons, code, emptyState, facts, Filter, href, Input, link, List, Loaded, pageActions, PagedTable, section,
   Table, when,
 } from "../widgets.js";
+import { invitationFact } from "./invitations.js";
 import { folderLink, Grants, groupLinks, limit, quota, termsOf, used } from "./terms.js";
 
 export function Users({ query: { text: contains, after } }) {
@@ -42,7 +43,7 @@ export function User({ query: { name = "?", at } }) {
       ${facts({ state: badge(user.state), last_login: when(user.last_login),
         ...(user.last_address && { last_address: user.last_address }), has_password, has_totp, read_only, sessions,
         groups: groupLinks(user.groups), files, used_bytes: used(user.used_bytes, user),
-        quota_bytes: quota(user.quota_bytes), ...termsOf(user) })}
+        quota_bytes: quota(user.quota_bytes), ...termsOf(user), ...invitationFact(user) })}
       <p class="links">
         ${link(T.pages.sheet, "sheet", { name })}
         ${seesAll && link(T.pages.transfers, "transfers", { user: name })}
@@ -50,7 +51,8 @@ export function User({ query: { name = "?", at } }) {
         ${link(T.pages.sessions, "sessions", { text: name })}
         ${seesAll && link(T.pages.audit, "audit", { user: name })}
       </p>
-      ${pageActions(buttons(["userSet", "totpEnable", has_totp && "totpDisable",
+      ${pageActions(buttons(["userSet", !user.directory && "userInvite", user.invitation && "userUninvite",
+        "totpEnable", has_totp && "totpDisable",
         user.enabled ? "userDisable" : "userEnable", "userRemove"], user, name))}
       ${section(T.labels.keys, buttons(["keyAdd"], { name }, name))}
       <${Table} label=${T.labels.keys} rows=${user.keys} empty=${emptyState(...T.empty.keys)} select=${{

@@ -35,7 +35,7 @@ from tests.support.node.document_world import Cluster
 SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 HOOK = "rules: {hook: {on: upload, actions: ['webhook url=https://example.com/%s secret=@%s']}}"
 NOT_CONFIGURATION = {
-    "user_sign_ins", "own_keys", "own_totp",
+    "user_sign_ins", "password_tokens", "own_keys", "own_totp",
     "clock", "certificates", "tokens", "outcomes", "sessions", "opens", "inodes", "dentries", "uploads", "sources",
     "last_logins", "ended_sessions", "failure_batches", "failed_uploads",
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",

@@ -57,6 +57,8 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.ProtocolLoginRefused("m", (("a", "u", "wrong password", 2),), "https"),
     c.UserSignIn("m", 1, "u", "a", "oidc", 2, 3, "t", 4, "s"), c.UserSignOut("t", "why"), c.UserSignInsExpire(),
     c.UserConfirm(1, 2), c.OwnPasswordSet(1, 2, "h", "t"), c.OwnKeyAdd(1, "k"), c.OwnKeyRemove(1, "f"),
+    c.UserInvite("u", "h", b"s", 5, "m", "a"), c.UserInvitationWithdraw("u", "a"),
+    c.PasswordResetRequest("u", "h", b"s", "m", "a"), c.PasswordTokenRedeem("h", "p", "m", 1, "a", 2, 3, "t"),
     c.OwnTotpSet(1, b"s", 2), c.UserProviderSet("i", "c", b"s", "openid", "email", "root"), c.UserUnbind("u", "root"),
     c.ShareLinkCreate(1, "share", (b"a",), "t", 2, "$h", ("a@b",), 3), c.ShareLinkRevoke(1, 2, "root"),
     c.ShareLinkDownload(1, (b"a",), (2, 3)), c.ShareLinkDelivered(1, None), c.ShareLinkTry(1),

@@ -1,7 +1,48 @@
-"""The messages about accounts."""
+"""The messages about accounts. core/web_accounts/password_tokens.py queues them."""
 
 from __future__ import annotations
 
-from raftmft.features.mail.letter import Template
+from raftmft.core.web_accounts.password_tokens import INVITATION, PASSWORD_CHANGED, RESET
+from raftmft.features.mail.letter import Button, Draft, Letter, Template, time_text
 
-TEMPLATES: dict[str, Template] = {}
+
+def path_of(kind: str, token: str) -> str:
+    """Returns the path of a token's page. A browser sends the part after "#" neither to a proxy nor as a Referer."""
+    return f"/#/{kind}/{token}"
+
+
+def _invitation(draft: Draft) -> Letter:
+    path, name = path_of(INVITATION, draft.secret), f"Your user name is {draft.values['user']}."
+    if draft.values["has_password"]:
+        return Letter(
+            f"Choose a new password for {draft.site}",
+            [f"An administrator has sent you a link to choose a new password for {draft.site}.", name],
+            button=Button("Choose a new password", path),
+            closing=[_validity(draft), "Your current password remains valid until you use the link."])
+    return Letter(
+        f"Your invitation to {draft.site}",
+        [f"You have been invited to {draft.site}, where you can exchange files. Choose a password to begin.", name],
+        button=Button("Choose a password", path),
+        closing=[_validity(draft), "If you did not expect this invitation, you can ignore it."])
+
+
+def _reset(draft: Draft) -> Letter:
+    return Letter(
+        f"Reset your password for {draft.site}",
+        [f"Someone has asked to reset your password for {draft.site}.", f"Your user name is {draft.values['user']}."],
+        button=Button("Choose a new password", path_of(RESET, draft.secret)),
+        closing=[_validity(draft), "If you did not ask for this, ignore this message. Your password stays the same."])
+
+
+def _password_changed(draft: Draft) -> Letter:
+    return Letter(
+        f"Your password for {draft.site} was changed",
+        [f"The password of the user {draft.values['user']} at {draft.site} was changed on "
+         f"{time_text(draft.values['time_ms'])}.", "If you did not do this, tell your administrator at once."])
+
+
+def _validity(draft: Draft) -> str:
+    return f"The link works once, until {time_text(draft.expires_ms)}."
+
+
+TEMPLATES: dict[str, Template] = {INVITATION: _invitation, RESET: _reset, PASSWORD_CHANGED: _password_changed}

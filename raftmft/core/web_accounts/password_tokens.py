@@ -1,0 +1,288 @@
+"""The tokens with which people choose a password: invitations and password resets. Requires feature level 13.
+
+A token is random, and the state has only its hash. Its message carries it in sealed form until the mail server has
+accepted that. Looking at a token changes nothing. Only setting the password uses it up, and since `apply` decides that,
+it works once in the whole cluster.
+
+All tokens of a user end together, with their waiting messages: when the password, the address or the LDAP directory
+changes, when the user is disabled or removed, and with a new invitation. A new reset ends none, because anyone can ask
+for one, and must not be able to invalidate the link that the owner is about to use. The limits on mail bound their
+number. A restore or recovery ends all tokens, because they may have been used since the state was saved.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from raftmft.core.command import CONFINED_LINKS, Handler, Handlers
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import EMAIL, USER, moment_ms
+from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.users import UserRow
+from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.mail.limits import HOUR_MS, Limit
+from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.server import stored_server
+from raftmft.core.mail.wiring import MailDomain
+from raftmft.core.options import MAIL_USER_KEY, ON, PASSWORD_RESET_KEY, PUBLIC_URL_KEY
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS
+from raftmft.core.rules.events import WAITING
+from raftmft.core.state import Refuse
+from raftmft.core.web_accounts import commands as c
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+INVITATION, RESET, PASSWORD_CHANGED = "invitation", "reset", "password-changed"
+"""The names of the mail templates. The first two are also the kinds of tokens, and pages of the web client."""
+INVITATION_MS, MAX_INVITATION_MS, RESET_MS = 7 * 24 * HOUR_MS, 30 * 24 * HOUR_MS, HOUR_MS
+RESETS_OF_USER, RESETS_TO_ADDRESS = 3, 6
+"""The limits for one hour. Several users can share an address."""
+EXPIRE_AT_ONCE = 500
+NOT_VALID = "this link is no longer valid: it has expired, has been used, or has been replaced"
+_ABOUT = "password-token"
+
+
+class TokenRow(NamedTuple):
+    """A token. `sent_to` and `mail_state`, which is the state of its message's event, are "" if it was not mailed."""
+
+    hash: str
+    kind: str
+    user: str
+    created_by: str
+    expires_ms: int
+    sent_to: str
+    mail_state: str
+
+
+class PasswordTokens:
+    """Issues, redeems and ends tokens. `sign_in` is the handler of UserSignIn."""
+
+    def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain, mail: MailDomain,
+                 sign_in: Handler) -> None:
+        self._state, self._settings, self._options, self._audit = context
+        self._profiles, self._identity, self._sign_in = profiles, identity, sign_in
+        self._outbox, self._limits = mail.outbox, mail.limits
+        guarded = identity.managers.guarded
+        self.handlers: Handlers = {
+            c.UserInvite: guarded(self._invite), c.UserInvitationWithdraw: guarded(self._withdraw),
+            c.PasswordResetRequest: self._request_reset, c.PasswordTokenRedeem: self._redeem}
+        identity.users.end_password_tokens = self.end_all_of
+        mail.outbox.observers[_ABOUT] = self._mail_changed
+
+    def of_user(self, uid: int, now_ms: int) -> list[TokenRow]:
+        """Returns the user's tokens that have not expired."""
+        return self._rows("uid = ? AND expires_ms > ? ORDER BY expires_ms, hash", uid, now_ms)
+
+    def usable(self, token_hash: str, now_ms: int) -> tuple[TokenRow, UserRow]:
+        """Returns a token and its user. Raises Refuse unless it can set the password now."""
+        if self._settings.is_paused:
+            raise Refuse(Code.CONFLICT, "passwords cannot be set at the moment; try again later, or ask an "
+                                        "administrator")
+        for token in self._rows("hash = ? AND expires_ms > ?", token_hash, now_ms):
+            user = self._user(token.user)
+            is_allowed = token.kind == INVITATION or self.is_reset_on
+            if is_allowed and not self.account_problem(user, now_ms):
+                return token, user
+        raise Refuse(Code.NOT_FOUND, NOT_VALID)
+
+    @property
+    def is_reset_on(self) -> bool:
+        """Whether the administrator allows password resets."""
+        return bool(self._options.get(PASSWORD_RESET_KEY) == ON)
+
+    @property
+    def is_reset_offered(self) -> bool:
+        """Whether password resets are allowed, and their messages can be sent."""
+        return self.is_reset_on and not self._settings.is_paused and not self.mail_problem()
+
+    def mail_problem(self) -> str:
+        """Returns which setting is missing for messages with a link, or ""."""
+        if stored_server(self._settings) is None:
+            return "the cluster has no mail server; set one with raftmft mail set"
+        if not self._options.get(PUBLIC_URL_KEY):
+            return f"a link in mail needs the option {PUBLIC_URL_KEY}; set it with raftmft config set"
+        return ""
+
+    def account_problem(self, user: UserRow, now_ms: int) -> str:
+        """Returns why the user could not sign in with a password that a token has set, or ""."""
+        name, terms = user.name, self._profiles.of(user.name).own
+        if terms.get("directory"):
+            return f"the password of {name} is managed in the LDAP directory {terms['directory']}; set it there"
+        if not user.enabled:
+            return f"the user {name} is disabled; run raftmft user enable first"
+        if terms.get("expires") and now_ms >= moment_ms(terms["expires"]):
+            return f"the account of {name} has expired; extend it with raftmft user set --expires"
+        if not self._profiles.allows_protocol(name, HTTPS):
+            return (f"the user {name} may not use the web client; add https to the protocols of the user and of the "
+                    "groups that set any, for example with raftmft user set --protocols sftp,https")
+        return ""
+
+    def reset_problem(self, user: UserRow, now_ms: int) -> str:
+        """Returns why the user gets no message for a password reset now, or ""."""
+        if not self.is_reset_offered:
+            return "password resets are not available"
+        if problem := self.account_problem(user, now_ms) or self._unreachable(user):
+            return problem
+        if not user.password_hash:
+            return f"the user {user.name} has no password; to give it one, run raftmft user invite"
+        return next((limit.refusal for limit in self._reset_limits(user) if self._limits.wait_ms(limit, now_ms)), "")
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def _invite(self, command: c.UserInvite) -> dict[str, Any]:
+        user, now_ms = self._user(command.name), self._state.stamp_ms
+        if problem := self.account_problem(user, now_ms):
+            raise Refuse(Code.CONFLICT, problem)
+        if not 0 < command.ttl_ms <= MAX_INVITATION_MS:
+            raise Refuse(Code.INVALID, f"an invitation must be valid for 1s to {MAX_INVITATION_MS // (24 * HOUR_MS)}d")
+        not_sent = ""
+        if command.sealed:
+            not_sent = "the cluster is paused" if self._settings.is_paused else self._unreachable(user)
+        address = self._address_of(user) if command.sealed and not not_sent else ""
+        if address:
+            self._count_invitation(address, command.actor)
+        self.end_all_of(user.uid)
+        token = TokenRow(command.token_hash, INVITATION, user.name, clipped(command.actor), now_ms + command.ttl_ms,
+                         address, "")
+        self._add(token, user, command.sealed, command.member)
+        self._audit.admin(f"user invite {user.name}: {f'mail to {address}' if address else 'link'}",
+                          actor=command.actor)
+        return {"sent_to": address, "not_sent": not_sent, "expires_ms": token.expires_ms}
+
+    def _count_invitation(self, address: str, actor: str) -> None:
+        limits = [self._limits.of_address(INVITATION, address)]
+        if self._identity.managers.part_of(actor) is not None:
+            most = self._options.get(MAIL_USER_KEY)
+            limits.append(Limit(f"manager {actor}", most, 24 * HOUR_MS, f"a manager can mail {most} invitations a day"))
+        try:
+            for limit in limits:
+                self._limits.take(limit)
+        except Refuse as refusal:
+            raise Refuse(Code.LIMIT, f"{refusal}, or get the link with --link") from None
+
+    def _withdraw(self, command: c.UserInvitationWithdraw) -> dict[str, Any]:
+        user = self._user(command.name)
+        if not self.of_user(user.uid, self._state.stamp_ms):
+            raise Refuse(Code.NOT_FOUND, f"the user {user.name} has no pending invitation; see raftmft user show")
+        self.end_all_of(user.uid)
+        self._audit.admin(f"user uninvite {user.name}", actor=command.actor)
+        return {}
+
+    def _request_reset(self, command: c.PasswordResetRequest) -> dict[str, Any]:
+        user, now_ms = self._user(command.name), self._state.stamp_ms
+        if problem := self.reset_problem(user, now_ms):
+            raise Refuse(Code.PERMISSION, problem)
+        self._check_client(user, command.address)
+        for limit in self._reset_limits(user):
+            self._limits.take(limit)
+        token = TokenRow(command.token_hash, RESET, user.name, "", now_ms + RESET_MS, self._address_of(user), "")
+        self._add(token, user, command.sealed, command.member)
+        self._audit.record("admin", user=user.name, target=f"password reset requested: mail to {token.sent_to}",
+                           member=command.member, address=clipped(command.address))
+        return {}
+
+    def _redeem(self, command: c.PasswordTokenRedeem) -> dict[str, Any]:
+        token, user = self.usable(command.token_hash, self._state.stamp_ms)
+        self._check_client(user, command.address)
+        if user.credential != command.credential:
+            raise Refuse(Code.CONFLICT, "your account was changed meanwhile; try again")
+        if not command.password_hash:
+            raise Refuse(Code.INVALID, "the new password is empty")
+        fields = {"password_hash": command.password_hash, "must_change_password": False}
+        ended = self._identity.config_changes.set_own(user.name, fields)
+        self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, by {token.kind}",
+                           member=command.member, address=clipped(command.address))
+        if self._identity.totp.get(user.name) is not None:
+            try:  # A refused code undoes the whole entry, which leaves the token and the password as they were.
+                ended += self._sign_in(c.UserSignIn(
+                    command.member, command.epoch, user.name, command.address, "password+totp", user.credential + 1,
+                    command.step, command.ticket))["sessions"]
+            finally:
+                self._profiles.forget(user.name)
+        if user.password_hash:
+            self._notify(user, command.member)
+        return {"sessions": ended}
+
+    def _notify(self, user: UserRow, member: str) -> None:
+        """Queues the notice of a changed password, if that is possible. The change does not depend on it."""
+        address = self._address_of(user)
+        if not address or stored_server(self._settings) is None or self._outbox.is_full:
+            return
+        if not self._limits.wait_ms(limit := self._limits.of_address(PASSWORD_CHANGED, address)):
+            self._limits.take(limit)
+            values = {"user": user.name, "time_ms": self._state.stamp_ms}
+            self._outbox.add(Message(PASSWORD_CHANGED, address, user.name, values), member)
+
+    # --- for other handlers --------------------------------------------------------------------------------------
+    def end_all_of(self, uid: int) -> int:
+        """Deletes the user's tokens, withdraws their messages, and returns the number of tokens."""
+        return self._end("uid = ?", uid)
+
+    def with_end_of_all(self, refound: Handler) -> Handler:
+        """Wraps the handler of Refound, so that no token outlives a restore or recovery."""
+        def handler(command: Any) -> dict[str, Any]:
+            value = refound(command)
+            self._end("1")
+            return value
+        return handler
+
+    def sweep(self) -> bool:
+        """Deletes expired tokens, and returns True if there may be more. An unsent message remains, as a failure."""
+        return EXPIRE_AT_ONCE == self._state.db.execute(
+            "DELETE FROM password_tokens WHERE hash IN (SELECT hash FROM password_tokens WHERE expires_ms <= ? "
+            "ORDER BY expires_ms, hash LIMIT ?)", (self._state.stamp_ms, EXPIRE_AT_ONCE)).rowcount
+
+    def _add(self, token: TokenRow, user: UserRow, sealed: bytes, member: str) -> None:
+        event = 0
+        if token.sent_to:
+            values = {"user": user.name, "has_password": bool(user.password_hash)}
+            event = self._outbox.add(Message(token.kind, token.sent_to, user.name, values, sealed, token.expires_ms,
+                                             f"{_ABOUT}:{token.hash}"), member)
+        self._state.db.execute("INSERT INTO password_tokens VALUES (?,?,?,?,?,?,?,?)", (
+            token.hash, token.kind, user.uid, token.created_by, token.expires_ms, token.sent_to,
+            WAITING if event else "", event))
+
+    def _end(self, condition: str, *values: object) -> int:
+        if self._settings.level < CONFINED_LINKS:
+            return 0
+        db = self._state.db
+        events = db.execute(f"SELECT event FROM password_tokens WHERE {condition}", values).fetchall()
+        for event, in sorted(events):
+            self._outbox.withdraw(event)
+        db.execute(f"DELETE FROM password_tokens WHERE {condition}", values)
+        return len(events)
+
+    def _mail_changed(self, message: Message, state: str, _error: str) -> None:
+        self._state.db.execute("UPDATE password_tokens SET mail_state = ? WHERE hash = ?",
+                               (state, message.about.partition(":")[2]))
+
+    def _rows(self, condition: str, *values: object) -> list[TokenRow]:
+        if self._settings.level < CONFINED_LINKS:
+            return []
+        return [TokenRow(*row) for row in self._state.db.execute(
+            "SELECT hash, kind, name, created_by, expires_ms, sent_to, mail_state FROM password_tokens "
+            f"CROSS JOIN users USING (uid) WHERE {condition}", values)]
+
+    def _user(self, name: str) -> UserRow:
+        if (user := self._identity.users.get(name)) is None:
+            raise Refuse(Code.NO_USER, missing(USER, name))
+        return user
+
+    def _address_of(self, user: UserRow) -> str:
+        return str(self._profiles.of(user.name).own.get(EMAIL, ""))
+
+    def _unreachable(self, user: UserRow) -> str:
+        no_address = f"the user {user.name} has no email address; set one with raftmft user set --email"
+        return self.mail_problem() or ("" if self._address_of(user) else no_address)
+
+    def _reset_limits(self, user: UserRow) -> tuple[Limit, Limit]:
+        return (Limit(f"reset of {user.uid}", RESETS_OF_USER, HOUR_MS, "too many resets were requested for this user"),
+                self._limits.of_address(RESET, self._address_of(user), RESETS_TO_ADDRESS))
+
+    def _check_client(self, user: UserRow, address: str) -> None:
+        """The node checks the login hours, because they depend on its time zones."""
+        if self._identity.bans.match(parse_host(address), self._state.now_ms) is not None:
+            raise Refuse(Code.PERMISSION, "address banned")
+        if why := self._profiles.of(user.name).denial_reason(address, self._state.stamp_ms):
+            raise Refuse(Code.PERMISSION, why)

@@ -1,0 +1,66 @@
+"""A node with invitations and password resets, over a real state machine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from raftmft.core import commands as c
+from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.mail.outbox import SEALED_AS, Message
+from raftmft.features.accounts.api.invitations import InvitationsApi
+from raftmft.features.mail.letter import Draft, Letter
+from raftmft.features.mail.templates import TEMPLATES
+from raftmft.node.auth.logins import Logins, hash_password
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.vault import Vault
+from tests.support.node.api_world import MEMBERS, Client, World
+
+PUBLIC_URL, OWN_URL = "https://files.example.org", "https://n1.example.org:8443"
+OLD_HASH = hash_password("old")
+
+
+class Site(World):
+    """ann has the password "old" and an address, and newcomer has only an address. Mail can be queued."""
+
+    def __init__(self, folder: Path, level: int = CONFINED_LINKS) -> None:
+        self.now_ms = now_ms()
+        super().__init__(folder)
+        for member in MEMBERS:
+            self.ok(c.MemberBoot(member.id, b"n", "1", level))
+        self.ok(c.FeatureRaise(level))
+        self.ok(c.ConfigSet("login.protocols", "all"))
+        self.ok(c.UserAdd("ann", OLD_HASH))
+        if level >= CONFINED_LINKS:
+            self.ok(c.ConfigSet("https.public_url", PUBLIC_URL))
+            self.ok(c.MailServerSet('{"server": "mail.example.org"}'))
+            self.change("set", "user", "ann", email="ann@example.org")
+            self.change("add", "user", "newcomer", email="new@example.org")
+        self.logins, self.vault = Logins(self.state, self, "id-n1", self.key), Vault(self.state, self, self.key)
+        self.https_urls = {"id-n1": OWN_URL, "id-n2": "https://a.example.org"}
+        self.api = Client(InvitationsApi(self.machine, self, self.vault, "id-n1", lambda: self.https_urls).operations())
+
+    def key(self) -> bytes:
+        return bytes(32)
+
+    def change(self, verb: str, kind: str, name: str, **fields: Any) -> None:
+        self.ok(c.Arrange(encode([Change(verb, kind, name, fields)])))
+
+    async def invite(self, user: str = "ann", **body: Any) -> Any:
+        return await self.api.do("POST", f"/api/v1/users/{user}/invitation", body)
+
+    def tokens(self) -> int:
+        return int(self.machine._db.execute("SELECT count(*) FROM password_tokens").fetchone()[0])
+
+    def waiting(self) -> list[Message]:
+        """The queued messages, oldest first."""
+        numbers = self.machine._db.execute("SELECT id FROM events ORDER BY id").fetchall()
+        return [message for number, in numbers if (message := self.machine.mail.outbox.waiting(number))]
+
+    def letter(self, message: Message) -> Letter:
+        secret = message.sealed and self.vault.open(SEALED_AS, message.sealed)
+        return TEMPLATES[message.template](Draft(message.values, secret.decode(), message.expires_ms, "Acme"))
+
+    def mailed_token(self, position: int = -1) -> str:
+        return self.letter(self.waiting()[position]).button.path.rpartition("/")[2]
