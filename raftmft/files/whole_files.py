@@ -14,7 +14,7 @@ from raftmft.core.fs.archives import MAX_ARCHIVED_AT_ONCE
 from raftmft.core.fs.commands import ArchivedFile, Precondition
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.outcome import Code
-from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
+from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import ReadFile
 from raftmft.files.lookup import Slash
@@ -189,6 +189,10 @@ class WholeFiles:
     async def versions(self, path: bytes) -> list[KeptItem]:
         """Returns the previous versions of a file, newest first."""
         return await self._lookup.ask(messages.ListVersions(self._session, await self._begin(path)))
+
+    async def retention(self, path: bytes) -> RetentionTerms:
+        """Returns what is kept of the files at and below a path."""
+        return await self._lookup.ask(messages.ShowRetention(self._session, await self._begin(path)))
 
     async def find_kept(self, version: int) -> KeptContent:
         """Returns a deleted file or a previous version that the user may see."""

@@ -18,7 +18,8 @@ const PAGES = {
   files: { label: "Files", icon: "dir", Page: FilesPage, setsTitle: true },
   links: { label: "Links", icon: "share", Page: lazy(() => import("./links/page.js"), "LinksPage"),
            isOffered: (me) => me.links?.length > 0 },
-  trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage") },
+  trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage"),
+           isOffered: (me) => me.has_trash },
   storage: { label: "Storage", icon: "storage", Page: lazy(() => import("./files/storage.js"), "StoragePage") },
   account: { label: "Account", icon: "user", Page: lazy(() => import("./account/page.js"), "AccountPage") },
 };

@@ -121,7 +121,7 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
     confirm(page, "Rename")
     assert downloaded(page, page.get_by_role("link", name=MARKUP).click) == b"rates"
 
-    act(page, "Archive", "Delete")
+    expect(act(page, "Archive", "Delete")).to_contain_text("stay in the trash for 30 days. You can restore them")
     confirm(page, "Delete")
     expect(page.get_by_role("link", name="Archive")).to_have_count(0)
     api.post("/files/Shipments/Archive/old.csv?action=mkdir&parents").raise_for_status()
@@ -254,7 +254,7 @@ def test_a_long_folder_renders_few_rows_and_the_keyboard_reaches_all(tab):
     expect(names(page).last).to_have_text("n11999")
 
 
-def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, node, api, tmp_path):
+def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, node, tab, api, tmp_path):
     (tmp_path / "users.json").write_text(json.dumps(CONFIGURATION))
     node.run("apply", "-f", str(tmp_path / "users.json"))
     node.run("user", "set", "partner", "--password-stdin", input=b"sesame\n")
@@ -265,9 +265,10 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
         path.write_bytes(bytes(size))
     with client_tab(browser, node.https_url()) as page:
         sign_in(page, "partner", "sesame")
+        expect(page.get_by_role("link", name="Trash")).to_have_count(0)
         page.get_by_role("link", name="manuals").click()
         button(page, "Actions for guide.pdf").click()
-        expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Download", "Versions"])
+        expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Download"])
         check_accessibility(page, "menu", "phone")
         page.keyboard.press("Escape")
         expect(page.locator(".page-head button")).to_have_count(0)
@@ -279,6 +280,10 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
         check_accessibility(page, "drop box", "desktop")
         picture(page, "web-client-drop-box")
     assert b"order-1042.csv" in node.run("file", "list", "/:inbox").stdout
+
+    tab.goto("/#/files/manuals")  # unlike this user's home, the folder has no trash
+    expect(act(tab, "guide.pdf", "Delete")).to_contain_text("This cannot be undone")
+    confirm(tab, "Delete permanently")
 
 
 def create_link(page, name, action, fields):

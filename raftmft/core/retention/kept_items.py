@@ -35,3 +35,16 @@ class KeptContent(NamedTuple):
     digest: str
     mode: int
     mtime: int
+
+
+class RetentionTerms(NamedTuple):
+    """What is kept of the files at and below a path. The defaults apply without a policy."""
+
+    trash_seconds: int = 0
+    """How long a deleted file stays in the trash, or 0 if a deletion is permanent."""
+    has_size_limit: bool = False
+    """Whether trash is purged earlier when the kept content exceeds a size."""
+    can_restore: bool = False
+    """Whether the user has the rights to put back everything that the user may delete there."""
+    has_versions: bool = False
+    """Whether files can have previous versions."""

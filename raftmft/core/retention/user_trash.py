@@ -18,16 +18,16 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.commands import CopyKept
-from raftmft.core.fs.namespace import FILE, Namespace
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import reader, writer
-from raftmft.core.identity.access.rights import LIST, READ, need
+from raftmft.core.identity.access.rights import DELETE, LIST, MKDIR, READ, WRITE, need
 from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import RESTORABLE_MS
-from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
+from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
 from raftmft.core.state import Refuse, State
 
 MAX_SCANNED = 1000
@@ -56,7 +56,34 @@ class UserTrash:
 
         The page may be empty although more follows. A file that is back at its path is omitted.
         """
-        view = self._view(session)
+        return self._page(self._view(session), after, limit)
+
+    def has_trash(self, user: str) -> bool:
+        """Returns whether deleted files can appear in the user's trash, or some may still be in it."""
+        view = self._namespace.view(user)
+        trees = {rule.mount.tree for rule in view.rules.values() if rule.rights & (LIST | READ) == LIST | READ}
+        policies = [policy for tree in trees if (policy := self._policies.get(tree))]
+        if any(policy.trash_ms for policy in policies):
+            return True
+        return any(policy.kept_files for policy in policies) and any(self._page(view, None, 1))
+
+    def terms(self, session: int, path: Path) -> RetentionTerms:
+        """Returns what is kept at a path. Mounts below it do not count, because a deletion never enters them."""
+        who = reader(self._state, session)
+        view = self._namespace.view(who.user)
+        resolved = self._namespace.find(view, path)
+        mount = resolved.rule.mount
+        if not resolved.rights or (policy := self._policies.get(mount.tree)) is None:
+            return RetentionTerms()
+        below = [rule for rule in view.rules.values() if rule.mount == mount and rule.rights & DELETE
+                 and rule.path[: len(resolved.path)] == resolved.path]
+        needed = LIST | READ | WRITE | (MKDIR if resolved.kind == DIRECTORY else 0)
+        has_rights = not who.read_only and all(rule.rights & needed == needed for rule in (resolved.rule, *below))
+        return RetentionTerms(policy.trash_ms // 1000, has_size_limit=bool(policy.max_kept_bytes),
+                              can_restore=has_rights and bool(policy.trash_ms),
+                              has_versions=bool(policy.trash_ms or policy.kept_files))
+
+    def _page(self, view: View, after: Position | None, limit: int) -> tuple[list[KeptItem], Position | None]:
         trees = sorted(tree for tree in {mount.tree for mount in view.mounts.values()} if self._policies.get(tree))
         rows = heapq.merge(*(self._trash_of(tree, after or _START) for tree in trees), reverse=True)
         items: list[KeptItem] = []

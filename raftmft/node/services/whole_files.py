@@ -8,7 +8,7 @@ from typing import TypeVar
 from raftmft.core import commands as c
 from raftmft.core.fs.descriptions import Description
 from raftmft.core.fs.unfinished import MAX_LISTED, UnfinishedUpload
-from raftmft.core.retention.kept_items import KeptContent, KeptItem
+from raftmft.core.retention.kept_items import KeptContent, KeptItem, RetentionTerms
 from raftmft.core.state import Refuse
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.runtime.epoch import Epoch
@@ -83,6 +83,11 @@ class WholeFiles:
     def _versions(self, worker: Worker, request: messages.ListVersions, reply: Responder[list[KeptItem]]) -> None:
         session = own_session(worker, request.session)
         self._query(reply, lambda: self._machine.user_trash.versions(session, request.path))
+
+    @handles
+    def _terms(self, worker: Worker, request: messages.ShowRetention, reply: Responder[RetentionTerms]) -> None:
+        session = own_session(worker, request.session)
+        self._query(reply, lambda: self._machine.user_trash.terms(session, request.path))
 
     @handles
     def _find_kept(self, worker: Worker, request: messages.FindKept, reply: Responder[KeptContent]) -> None:

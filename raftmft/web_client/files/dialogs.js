@@ -10,6 +10,7 @@ import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../
 import { useLoaded } from "../shared/requests.js";
 import { errorNotice, icon, iconButton, loading, text, toast } from "../widgets.js";
 import { fileUrl, filtered, loadFolder, sorted } from "./listing.js";
+import { deletionOutcome, useRetention } from "./retention.js";
 
 const PARALLEL_REQUESTS = 3;
 const MAX_LISTED_FAILURES = 5;
@@ -97,13 +98,14 @@ function useBatch(folder, entries) {
 export function DeleteDialog({ folder, entries, onClose }) {
   const { run, status } = useBatch(folder, entries);
   const remove = ({ path, type }) => api("DELETE", fileUrl("", path) + (type === "directory" ? "?recursive" : ""));
+  const retention = useRetention(entries.length === 1 && entries[0].type !== "link" ? entries[0].path : folder.path);
+  const outcome = retention.value && deletionOutcome(entries, retention.value);
+  const unknown = retention.error && "This may be permanent. The server could not be asked whether there is a trash.";
   return html`
-    <${FormDialog} title="Delete ${described(entries)}?" submit="Delete" danger onClose=${onClose}
+    <${FormDialog} title="Delete ${described(entries)}?" danger disabled=${!outcome && !unknown} onClose=${onClose}
+      submit=${outcome?.isPermanent ? "Delete permanently" : "Delete"}
       onSubmit=${() => run(remove, `Deleted ${described(entries)}.`)}>
-      <p>
-        ${entries.some(({ type }) => type === "directory") && "A folder is deleted with everything in it. "}
-        You can restore deleted files only if your administrator has enabled the trash for this folder.
-      </p>
+      <p role="status">${outcome?.message ?? unknown ?? "Checking whether this can be undone…"}</p>
       ${status}
     <//>`;
 }

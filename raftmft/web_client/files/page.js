@@ -9,6 +9,7 @@ import { emptyState, icon, lazy } from "../widgets.js";
 import { DeleteDialog, MoveDialog, NewFolderDialog, RenameDialog } from "./dialogs.js";
 import { FolderEntries, FolderHead, folderProblem, useFolder } from "./list.js";
 import { stat } from "./listing.js";
+import { useHasVersions } from "./retention.js";
 
 const LinkDialog = lazy(() => import("../links/dialog.js"), "LinkDialog");
 const VersionsDialog = lazy(() => import("./trash.js"), "VersionsDialog");
@@ -32,12 +33,13 @@ function useArrivals(folder) {
 /** A page does not see why a download has failed. If the sign-in has ended, this request shows the sign-in page. */
 const checkSignIn = () => stat("", "/").catch(() => {});
 
-export function FilesPage({ me }) {
+export function FilesPage({ me, onChanged }) {
   const folder = useFolder("");
   const { path, may } = folder;
   const [dialog, setDialog] = useState();
   useTitle(path === "/" ? ROOT_NAME : nameOf(path));
   useArrivals(folder);
+  const hasVersions = useHasVersions(path, me, onChanged);
   useEvent("hashchange", () => setDialog());
   const open = (Dialog, props) => () => setDialog({ Dialog, props });
 
@@ -50,7 +52,7 @@ export function FilesPage({ me }) {
       entry.type === "directory" && link("request", "empty", "Request files"),
       entry && may("rename") && { icon: "rename", label: "Rename", run: open(RenameDialog, { entry }) },
       may("rename") && { icon: "move", label: "Move", run: open(MoveDialog, { entries, rootName: ROOT_NAME }) },
-      entry.type === "file" && may("read")
+      entry.type === "file" && may("read") && hasVersions
         && { icon: "history", label: "Versions", run: open(VersionsDialog, { entry }), isOnlyInMenu: true },
       may("delete") && { icon: "trash", label: "Delete", danger: true, run: open(DeleteDialog, { entries }) },
     ].filter(Boolean);

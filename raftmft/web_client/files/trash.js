@@ -96,7 +96,7 @@ export function TrashPage() {
     ${shown.length > limit && html`
       <p><button onClick=${() => setLimit(limit + ROWS_PER_STEP)}>Show more</button></p>`}`;
   const empty = () => emptyState("trash", "The trash is empty",
-    "Deleted files appear here if your administrator has enabled the trash for their folder.");
+    "When you delete a file, you are told whether it goes to the trash.");
   return html`
     <h1 tabindex="-1">Trash</h1>
     <p class="intro">A restored file returns to the folder from which it was deleted.</p>
@@ -132,8 +132,7 @@ export function VersionsDialog({ folder, entry, onClose }) {
           </tr>`)}
       </tbody>
     </table></div>`;
-  const none = () => html`
-    <p>This file has no earlier versions. They are kept if your administrator has enabled that for this folder.</p>`;
+  const none = () => html`<p>This file has no earlier versions.</p>`;
   return html`
     <${Dialog} title="Versions of “${entry.name}”" wide onClose=${onClose}>
       ${errorNotice(error) ?? (!value ? loading() : value.versions.length ? table() : none())}

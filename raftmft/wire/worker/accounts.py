@@ -91,6 +91,7 @@ class Account:
     has_self_service: bool
     can_change_password: bool
     can_change_keys: bool
+    has_trash: bool
     links: list[str]
 
 

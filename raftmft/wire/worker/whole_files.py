@@ -8,7 +8,7 @@ from raftmft.core.command import Path
 from raftmft.core.fs.commands import ArchivedFile, Precondition
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.manifest import Manifest
-from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
+from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
 from raftmft.wire.worker.message import Request, message
 from raftmft.wire.worker.names import Entry
 
@@ -85,6 +85,14 @@ class ListTrash(Request[TrashPage]):
 @message("kept.versions")
 class ListVersions(Request[list[KeptItem]]):
     """Returns the previous versions of a file."""
+
+    session: int
+    path: Path
+
+
+@message("kept.terms")
+class ShowRetention(Request[RetentionTerms]):
+    """Returns what is kept of the files at and below a path."""
 
     session: int
     path: Path

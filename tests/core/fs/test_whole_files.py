@@ -8,6 +8,7 @@ from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.identity.access.rights import words_of
 from raftmft.core.outcome import Code
 from raftmft.core.retention import user_trash
+from raftmft.core.retention.kept_items import RetentionTerms
 from raftmft.core.state import Refuse
 from tests.support.core.machine_world import content, path
 
@@ -150,6 +151,38 @@ def test_the_trash_shows_what_the_user_may_list_and_read_now(w, monkeypatch):
     upload = w.begin(w.ann, "loot")["upload"]
     for name in ("f/d/c", "g/b", "own"):
         assert w.refused(c.CopyKept(w.ann, upload, versions[name], content(10))) == Code.NOT_FOUND
+
+
+def test_the_terms_are_those_of_the_mount_and_of_the_rights_below_the_path(w):
+    def terms(name):
+        return w.machine.user_trash.terms(w.ann, path(name))
+
+    w.put(w.ann, "f/a")
+    w.policy("/:f", trash_s=86_400, max_kept_bytes=1 << 30)
+    w.policy("/:g", versions=2)
+    assert terms("") == RetentionTerms()
+    assert terms("f/d") == RetentionTerms(86_400, has_size_limit=True, can_restore=True, has_versions=True)
+    assert terms("g").trash_seconds == 3600, "versions imply a short trash"
+    w.grant("user ann", "pick-up", path="/d")
+    assert [terms(name).can_restore for name in ("f", "f/d", "f/a", "g")] == [False, False, True, True]
+    w.grant("user ann", "none", "g")
+    assert terms("g") == RetentionTerms()
+
+
+def test_a_user_has_a_trash_while_files_can_appear_in_it_or_are_still_there(w):
+    has_trash = w.machine.user_trash.has_trash
+    assert not has_trash("ann")
+    w.policy(trash_s=60)
+    assert has_trash("ann")
+    w.limit("drop-box")
+    assert not has_trash("ann") and has_trash("bob")
+
+    w.put(w.bob, "g/old")
+    w.wait(120)
+    w.policy("/:g", expire_s=60)  # what a new policy expires stays restorable, even without a trash
+    assert trash(w, w.ann) == ["g/old"] and has_trash("ann")
+    w.grant("user ann", "none", "g", path="/old")
+    assert not has_trash("ann")
 
 
 def test_a_subdirectory_shows_only_its_own_trash_and_versions(w):

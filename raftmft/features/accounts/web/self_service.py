@@ -62,6 +62,7 @@ class SelfService:
             has_second_factor=machine.totp.get(user.name) is not None,
             is_second_factor_required=rules.is_totp_required(user), has_self_service=is_permitted,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
+            has_trash=machine.user_trash.has_trash(user.name),
             can_change_keys=is_permitted and is_local, links=machine.share_links.records.kinds_of(user.name))
 
     @handles

@@ -136,6 +136,14 @@ UNFINISHED = operation(
 DISCARD = operation("Discard an unfinished upload", {204: "It was discarded, and its space is free."},
                     parameters=[_ID], tags=["files"])
 
+RETENTION = operation(
+    "Show what is kept of deleted and replaced files at a path",
+    {200: answer("The terms of the home or folder that contains the path.", object_of(
+        trash_seconds={**INTEGER, "description": "How long deleted files are kept. With 0, a deletion is permanent."},
+        has_size_limit={**BOOLEAN, "description": "Whether a full trash is purged earlier."},
+        can_restore={**BOOLEAN, "description": "Whether the user may put back what the user deletes there."},
+        has_versions={**BOOLEAN, "description": "Whether files can have previous versions."}))},
+    parameters=[parameter("path", "query", "The path of a file or directory.", is_required=True)], tags=["trash"])
 TRASH = operation(
     "List the deleted files in the user's view, newest first",
     {200: answer("A page, which may be short although `next` is set.", object_of(next=_NEXT, items=array_of(object_of(

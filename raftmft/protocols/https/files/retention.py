@@ -37,6 +37,11 @@ async def list_versions(request: Request, scope: Scope) -> Response:
          "replaced": iso_time(item.time_ms // 1000)} for item in items]})
 
 
+async def show_terms(request: Request, scope: Scope) -> Response:
+    """Returns what is kept of the files at and below ?path=."""
+    return json_response((await WholeFiles(scope.files).retention(request.query_path("path")))._asdict())
+
+
 async def restore_deleted(request: Request, scope: Scope) -> Response:
     """Puts a deleted file back. It replaces a file that has taken its name only with ?overwrite."""
     return await _restore(request, scope, replace=bool(intent.overwrite_of(request)))

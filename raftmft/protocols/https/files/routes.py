@@ -37,6 +37,7 @@ def routes(site: Site) -> list[Route]:
         Route("GET", "/api/space", served(space.free_space), operations.SPACE),
         Route("GET", "/api/unfinished", served(space.list_unfinished), operations.UNFINISHED),
         Route("DELETE", "/api/unfinished/{id}", served(space.discard_unfinished), operations.DISCARD),
+        Route("GET", "/api/retention", served(retention.show_terms), operations.RETENTION),
         Route("GET", "/api/trash", served(retention.list_trash), operations.TRASH),
         Route("POST", "/api/trash/{id}/restore", served(retention.restore_deleted), operations.RESTORE_DELETED),
         Route("GET", "/api/versions", served(retention.list_versions), operations.VERSIONS),
