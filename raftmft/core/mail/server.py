@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from raftmft.core.command import Handlers
 from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.outcome import Code
+from raftmft.core.rules.events import Events
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
@@ -30,10 +31,10 @@ def stored_server(settings: Settings) -> StoredServer | None:
 
 
 class MailServerStore:
-    """Applies MailServerSet."""
+    """Applies MailServerSet. New settings may end an outage, so the waiting messages are retried."""
 
-    def __init__(self, context: Context) -> None:
-        self._settings, self._audit = context.settings, context.audit
+    def __init__(self, context: Context, events: Events) -> None:
+        self._settings, self._audit, self._events = context.settings, context.audit, events
         self.handlers: Handlers = {MailServerSet: self._set}
 
     def _set(self, command: MailServerSet) -> dict[str, Any]:
@@ -44,4 +45,6 @@ class MailServerStore:
         self._settings.put(_SPEC, command.spec)
         self._settings.put(_SEALED, command.sealed if command.spec else b"")
         self._audit.admin(f"mail {what}", actor=command.actor)
+        if command.spec:
+            self._events.hasten_mail()
         return {}

@@ -15,4 +15,4 @@ class MailDomain:
     def __init__(self, context: Context, rules: RulesDomain) -> None:
         self.outbox = Outbox(context, rules)
         self.limits = MailLimits(context)
-        self.handlers = MailServerStore(context).handlers
+        self.handlers = MailServerStore(context, rules.events).handlers

@@ -248,6 +248,12 @@ class Events:
         self.stirred.add((member, MAIL))
         return number
 
+    def hasten_mail(self) -> None:
+        """Makes the messages that wait for a retry due. Their turns go on, so an attempt in progress still counts."""
+        self._state.db.execute("UPDATE events INDEXED BY events_by_version SET due_ms = 0 WHERE version = ? AND "
+                               "state = 'waiting' AND attempts > 0", (MAIL_RULE.version,))
+        self.stirred.update((member, MAIL) for member in self.owners())
+
     def restate(self, event: Event, facts: Facts) -> None:
         """Replaces an event's facts. This ends the turn, so an attempt that has used the old ones does not count."""
         self._state.db.execute("UPDATE events SET facts = ?, turn = turn + 1 WHERE id = ?", (_encode(facts), event.id))

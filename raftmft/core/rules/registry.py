@@ -84,6 +84,11 @@ class RuleRegistry:
         """Whether there is any rule, or the feature level has the built-in rule MAIL."""
         return self.exist or self._settings.level >= CONFINED_LINKS
 
+    @property
+    def may_have_work(self) -> bool:
+        """Whether there is any rule, or a message is waiting."""
+        return self.exist or self._settings.get("mail_waiting", 0) > 0
+
     def of_events(self, name: str) -> Rule | None:
         """Like `all.get`, but also finds the built-in rule MAIL."""
         return MAIL_RULE if name == MAIL and self._settings.level >= CONFINED_LINKS else self.all.get(name)

@@ -21,6 +21,7 @@ from raftmft.core.levels import AUTOMATION, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.connections import endpoints
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import specs, steps
 from raftmft.features.rules.actions import push
 from raftmft.features.rules.actions.base import TEST_EVENT, Job, Kind, Options, UnknownHostKey
@@ -149,7 +150,7 @@ class ActionTester:
             "path": f"/{_NAME}", "file": f"/{_USER}/{_NAME}", "size": len(SAMPLE), "digest": blake3(SAMPLE).hexdigest(),
             "detail": SAMPLE.decode().strip()})
         return Job(key, {**facts, "member": self._settings.name}, machine, self._settings, _sample, _no_write,
-                   transfers=self._transfers,
+                   transfers=self._transfers, mailer=Mailer(machine, self._vault, self._settings),
                    endpoint=partial(endpoints.endpoint_of, machine=machine, vault=self._vault, settings=self._settings))
 
 

@@ -21,6 +21,7 @@ from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.events import Event
 from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import results, specs
 from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.files import exists_of, target_of
@@ -49,6 +50,7 @@ class Services:
     settings: Settings
     volume: results.Volume = lambda: (0, 0)
     transfers: Transfers | None = None
+    mailer: Mailer | None = None
 
 
 def content_for_retry(machine: Machine, event: Event) -> Manifest:
@@ -128,7 +130,7 @@ class Attempt:
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
                     self._set_answer, self._services.transfers,
                     partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
-                            settings=self._services.settings)))
+                            settings=self._services.settings), self._services.mailer))
                 self._set_answer(answer or "")
             elif "to" in self._options:
                 await self._services.contents.require(file.content, file.facts["file"])

@@ -26,8 +26,8 @@ LOST_SHOWN_MS = 24 * 3_600_000
 def rule_checks(state: ReplicatedState, settings: Settings | None) -> ItemChecks[BrokenRule]:
     """Returns the checks that find the broken rules."""
     machine = state.machine
-    return ItemChecks("rules", "rule", state, (c.RuleSet, c.ConnectionSet, c.ConfigSet), lambda: machine.rules.all,
-                      lambda: RuleChecker(machine, settings).if_broken)
+    return ItemChecks("rules", "rule", state, (c.RuleSet, c.ConnectionSet, c.ConfigSet, c.MailServerSet),
+                      lambda: machine.rules.all, lambda: RuleChecker(machine, settings).if_broken)
 
 
 def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], now_ms: int) -> list[Entry]:

@@ -1,4 +1,4 @@
-"""Performs the actions of the events that this member owns.
+"""Performs the actions of the events that this member owns, which include the cluster's own mail.
 
 Every attempt starts with a read barrier, so that a member that is partitioned or lagging does not repeat an action. The
 outcome of an action is committed before the next action starts. If the member dies before that commit, the action is
@@ -18,7 +18,9 @@ from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
+from raftmft.core.rules.store import MAIL
 from raftmft.errors import RaftmftError
+from raftmft.features.mail.attempt import MessageAttempt
 from raftmft.features.rules.attempt import Attempt, Services
 from raftmft.logs.lines import fields
 from raftmft.node.egress.answers import sanitized
@@ -68,7 +70,7 @@ class Delivery:
                     all_at = trio.current_time() + max(self.look_every_s, len(names) / RULES_PER_S)
                 async for name in walk.over(names, QUERY_COST):
                     await self._start_due(name, nursery)
-                is_owner = self._machine.rules.exist and self._me in events.owners()
+                is_owner = self._machine.rules.may_have_work and self._me in events.owners()
                 with trio.move_on_at(all_at if is_owner else float("inf")):
                     await self._wake.wait()
 
@@ -77,9 +79,9 @@ class Delivery:
             self._ended = trio.Event()
             await self._ended.wait()
         events = self._machine.events
-        if not events.due(self._me, name, now_ms(), 1):
+        if not events.due(self._me, name, now_ms(), 1) or (rule := self._machine.rules.of_events(name)) is None:
             return
-        running, most = self._running.setdefault(name, set()), self._machine.rules.all[name].spec["parallel"]
+        running, most = self._running.setdefault(name, set()), rule.spec["parallel"]
         for number in events.due(self._me, name, now_ms(), most) if len(running) < most else ():
             if number not in running and len(running) < most:
                 running.add(number)
@@ -129,7 +131,7 @@ class Delivery:
             if earlier := self._machine.events.failed_before(event):
                 raise Failed(f"this empty file may be the marker of event {earlier}, which has failed; retry both "
                              f"events, or drop event {earlier} first", final=True)
-            attempt = Attempt(self._services, event)
+            attempt = self._attempt_at(event)
             await attempt.run()
             return EventAttempt(event.id, event.turn, "", 0, attempt.label, attempt.answer, attempt.input_step)
         except (Failed, RaftmftError, OSError) as error:
@@ -149,6 +151,13 @@ class Delivery:
                         extra=fields(index=event.facts["index"]))
             return failure
         return replace(failure, delay_ms=max(delay_ms(event.attempts + 1), least_ms))
+
+    def _attempt_at(self, event: Event) -> Attempt | MessageAttempt:
+        services = self._services
+        if event.rule != MAIL:
+            return Attempt(services, event)
+        assert services.mailer is not None
+        return MessageAttempt(self._machine, services.vault, services.mailer, event)
 
     async def _report(self, event: Event, step: EventAttempt) -> None:
         """Commits the outcome, retrying while the event's turn lasts, so that an election causes no second delivery."""

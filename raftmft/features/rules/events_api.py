@@ -108,7 +108,7 @@ class EventsApi:
 
     async def _check_rule(self, given: dict[str, Any]) -> None:
         await self._epoch.barrier()
-        if "rule" in given and given["rule"] not in self._machine.rules.all:
+        if "rule" in given and self._machine.rules.of_events(given["rule"]) is None:
             raise Rejected(Code.NOT_FOUND, missing("rule", given["rule"]))
 
     def _known(self, number: int) -> Event:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from raftmft.features.audit.feature import AuditFeature
 from raftmft.features.base import Feature, Node
-from raftmft.features.rules import attention, document, impact
+from raftmft.features.mail.feature import MailFeature
+from raftmft.features.rules import attention, document, impact, mail_servers
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
@@ -65,9 +67,13 @@ class RulesFeature(Feature):
         self.inspector = InspectionRunner(node.me, node.state, node.epoch, node.vault, node.contents, node.settings,
                                           lambda: [member.id for member in view.storing() if view.alive(member.id)])
         self.inspector.on_result = node.outages.inspected
+        mail = node.features.get(MailFeature)
+        mail.mailer.link_action = partial(mail_servers.link_action, self._machine)
+        mail.rules_using = mail_servers.rules_using_cluster_server
         self._delivery = Delivery(node.me, node.state, Services(
             self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
-            lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers))
+            lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers,
+            mail.mailer))
         self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.dead, node.certificate_expiries)
 
     def tasks(self) -> list[Task]:

@@ -141,6 +141,11 @@ class Action(NamedTuple):
         """The options that are secret and not empty."""
         return {option: value for option, value in self.given.items() if option in self.kind.secrets and value}
 
+    @property
+    def uses_cluster_mail(self) -> bool:
+        """Whether the action sends mail through the cluster's server."""
+        return self.name in ("mail", "report") and not self.given.get("server")
+
     def changed(self, options: Mapping[str, str]) -> Action:
         """Returns the action with other values for these options."""
         return Action(self.name, {**self.given, **options})

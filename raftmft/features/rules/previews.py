@@ -52,9 +52,9 @@ class RulePreviews(Previews):
         number, rule = call.query.get("id"), call.query.get("rule")
         if (number is None) == (rule is None):
             raise BadRequest("give either an event's id or a rule")
-        if rule is not None:
-            require_rule(self._machine, rule)
-        elif self._machine.events.get(call.query["id"]) is None:
+        if rule is not None and self._machine.rules.of_events(rule) is None:
+            raise Rejected(Code.NOT_FOUND, missing("rule", rule))
+        if number is not None and self._machine.events.get(number) is None:
             raise Rejected(Code.NOT_FOUND, missing("event", str(number)))
         return await self._scan(event_drop, number, rule, call.query.get("waiting", False))
 

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.mail.server import stored_server
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.features.connections.problems import problems_of
@@ -80,6 +81,8 @@ class RuleChecker:
             program = command.words_of(options["run"])[0]
             if {program, os.path.dirname(program) + "/"}.isdisjoint(self._settings.commands):
                 yield f"{clipped(program)} is not in commands in the {FILE_NAME} of {self._settings.name}"
+        if action in ("mail", "report") and not options.get("server") and not stored_server(self._machine.settings):
+            yield "it names no server, and the cluster has none; run raftmft mail set"
         if options.get("connection"):
             yield from self._connection_problems(options["connection"])
         for host, port in _servers(options):

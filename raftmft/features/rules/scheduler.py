@@ -69,7 +69,7 @@ class RuleScheduler:
         machine = self._machine
         if not machine.tombstones.is_empty() and machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
             await self._epoch.execute(TombstonesExpire(now))
-        if not machine.rules.exist:
+        if not machine.rules.may_have_work:
             return
         await self._reassign_events(lost_members(self._dead(), self._driver.status().contacts))
         if machine.settings.is_paused:  # What is still true when the cluster is resumed is reported then.

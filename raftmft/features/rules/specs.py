@@ -120,6 +120,9 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
     if level < CONFINED_LINKS and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
         raise ValueError(f"the placeholder sent_name: {not_yet(CONFINED_LINKS, level)}")
+    if level < CONFINED_LINKS and action.uses_cluster_mail:
+        raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(CONFINED_LINKS, level)}",
+                      "server")
     if level < PULL_JOBS and "connection" in action.given:
         raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
     if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):

@@ -13,7 +13,7 @@ import trio
 import trustme
 
 from raftmft.core.names import text_of
-from raftmft.core.options import HOSTS_KEY, OPTIONS
+from raftmft.core.options import HOSTS_KEY, OPTIONS, SITE_NAME_KEY
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Job
 from raftmft.features.rules.actions.kinds import KINDS
 from raftmft.node.host.settings import Settings
@@ -31,7 +31,7 @@ def server_tls(name: str = "127.0.0.1") -> ssl.SSLContext:
 
 
 def machine(allowed: str = "", *members: object) -> Any:
-    return SimpleNamespace(options={HOSTS_KEY: OPTIONS[HOSTS_KEY].parse(allowed)},
+    return SimpleNamespace(options={HOSTS_KEY: OPTIONS[HOSTS_KEY].parse(allowed), SITE_NAME_KEY: "Files"},
                            members=SimpleNamespace(list=lambda: members))
 
 
@@ -44,7 +44,8 @@ def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.
 
     text = text_of(name)
     facts = {**dict.fromkeys(PLACEHOLDERS, ""), "event": "upload", "key": "k-7", "rule": "r", "user": "acme",
-             "name": text, "path": f"/acme/{text}", "file": f"/acme/{text}", "size": len(data), "index": 7}
+             "name": text, "path": f"/acme/{text}", "file": f"/acme/{text}", "size": len(data), "index": 7,
+             "time": "2026-01-31T08:00:00.000Z"}
     return Job("k-7", facts, machine(allowed), Settings("a", "a", **settings), content, write)
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules.actions.forms import Form
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.config.common.spelling import flag_of
@@ -88,6 +89,7 @@ class Job:
     set_answer: Callable[[str], None] = _discard_answer
     transfers: Transfers | None = None
     endpoint: Callable[[str], Awaitable[Endpoint]] = _no_endpoint
+    mailer: Mailer | None = None
 
 
 @dataclass(frozen=True, slots=True)

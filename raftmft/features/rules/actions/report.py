@@ -12,6 +12,7 @@ from email.mime.text import MIMEText
 
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.rules.triggers import SCHEDULE
+from raftmft.features.mail.render import MAX_SUBJECT_CHARS
 from raftmft.features.rules.actions import mail
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, fill
 from raftmft.features.rules.actions.forms import CHOICE, LINES, Form, Input
@@ -38,7 +39,7 @@ def _check(options: Options) -> None:
 
 def _describe(options: Options, _facts: Facts) -> str:
     return (f"mail the report of the last {options['period']} on {options['partner']} to {options['to']} via "
-            f"{options['server']}")
+            f"{mail.server_text(options)}")
 
 
 def _destination(options: Options, facts: Facts) -> str:
@@ -75,7 +76,7 @@ async def _send(options: Options, job: Job, prefix: str) -> str:
     table.add_header("Content-Disposition", "attachment", filename=formats.filename_of(report, partner, "csv"))
     message.attach(table)
     subject = fill(options["subject"], job.facts, str).strip() or f"{formats.title_of(report)}: {partner}"
-    return await mail.deliver(options, job, clipped(prefix + subject, mail.MAX_SUBJECT_CHARS), message)
+    return await mail.deliver(options, job, clipped(prefix + subject, MAX_SUBJECT_CHARS), message)
 
 
 async def _perform(options: Options, job: Job) -> str:

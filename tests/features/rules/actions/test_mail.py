@@ -20,7 +20,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:Session.login_data")
 async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: Any) -> None:
     post = Post(listen)
     for name in (*NAMES, b"long" * 60):
-        await post.send(name, subject="{{name}}")
+        await post.send(name, subject="{{name}}", body="name: {{name}}\n")
         message = post.got[-1]
         assert message["Subject"] == text_of(name) and f"name: {text_of(name)}\n" in message.get_content()
         assert "Bcc" not in message and message["Message-ID"] == post.got[0]["Message-ID"]

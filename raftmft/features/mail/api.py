@@ -1,0 +1,123 @@
+"""Admin API operations for the cluster's mail server."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from raftmft.core.identity.admins.commands import AdminDid
+from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.mail.commands import MailServerSet
+from raftmft.core.mail.server import stored_server
+from raftmft.core.options import LINK_MAIL_KEY, PUBLIC_URL_KEY
+from raftmft.core.outcome import Code
+from raftmft.core.rules.events import STATES
+from raftmft.core.rules.store import MAIL
+from raftmft.errors import RaftmftError
+from raftmft.features.mail import model, problems
+from raftmft.features.mail.letter import Button, Letter
+from raftmft.features.mail.mailer import NO_SERVER, PAUSED, Mailer, site_of
+from raftmft.node.api.fields import Field, fields_of, read_resource, validating
+from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.api.pasted import refuse_file_reference
+from raftmft.node.egress.errors import Failed
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Sealer
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.text.mail_addresses import address_of
+
+MAX_TESTS = 4
+_SERVER = {**dict.fromkeys(model.MailServer.fields(), str), "secrets": [str]}
+_MAIL = {"server": (_SERVER, None), "public_url": str, "link_rule": str, "blocked_hosts": [str],
+         "messages": dict.fromkeys(STATES, int), "problems": [str]}
+_BODY = (*fields_of(model.MailServer),
+         *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_SECRET_CHARS)
+           for name, text in model.SECRETS.items()))
+
+
+class MailApi:
+    """The operations behind `raftmft mail`."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings) -> None:
+        self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
+        self._tests = 0
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        mail = f"{V1}/mail"
+        return [
+            Operation("GET", mail, "Show the mail server and the numbers of messages", self._show, _MAIL, OPERATOR),
+            Operation("PATCH", mail, "Set the given fields of the mail server; another server or login needs the "
+                      "secrets again", self._set, _MAIL, body=_BODY),
+            Operation("DELETE", mail, "Remove the mail server", self._remove, {}),
+            Operation("POST", f"{mail}/test", "Send a test message from this member", self._test,
+                      {"ok": bool, "answer": str, "member": str},
+                      body=(Field("to", "text", "the recipient's address", required=True),)),
+        ]
+
+    async def _show(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        machine = self._machine
+        stored, counts = stored_server(machine.settings), machine.rules.counts(MAIL)
+        return {"server": stored and stored.spec, "public_url": machine.options.get(PUBLIC_URL_KEY),
+                "link_rule": machine.options.get(LINK_MAIL_KEY), "blocked_hosts": list(problems.blocked_hosts(machine)),
+                "messages": {state: counts[state] for state in STATES}, "problems": list(self._problems())}
+
+    def _problems(self) -> Iterator[str]:
+        yield from problems.of_server(self._machine, self._vault)
+        if stored_server(self._machine.settings) and not self._machine.options.get(PUBLIC_URL_KEY):
+            yield problems.NO_URL
+
+    async def _set(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        if (level := self._machine.settings.level) < CONFINED_LINKS:
+            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+        for name in model.SECRETS:
+            refuse_file_reference(call, name, "raftmft mail set")
+        before, fields = stored_server(self._machine.settings), read_resource(model.MailServer, call.body)
+        with validating():
+            given = {name: model.read_secret(name, call.body[name]) for name in model.SECRETS if name in call.body}
+            spec = model.changed(before.spec if before else {}, fields, given)
+        if before is not None and not given.keys() >= set(spec["secrets"]):
+            given = model.secrets_of(before, self._vault) | given
+        secrets = {name: given[name] for name in spec["secrets"]}
+        sealed = await self._vault.seal(model.SEALED_AS, json.dumps(secrets).encode()) if secrets else b""
+        await self._epoch.value(MailServerSet(json.dumps(spec), sealed, call.actor))
+        return await self._show(call)
+
+    async def _remove(self, call: Call) -> Any:
+        await self._require_server()
+        return await self._epoch.value(MailServerSet("", actor=call.actor))
+
+    async def _test(self, call: Call) -> Any:
+        with validating():
+            to = address_of(call.body["to"])
+        await self._require_server()
+        if self._machine.settings.is_paused:
+            raise Rejected(Code.CONFLICT, PAUSED)
+        if self._tests >= MAX_TESTS:
+            raise Rejected(TOO_OFTEN, f"{MAX_TESTS} tests are running on this member; try again when one has ended")
+        self._tests += 1
+        try:
+            await self._epoch.value(AdminDid(f"mail test to {to}", call.actor))
+            return {**await self._send_test(to), "member": self._settings.name}
+        finally:
+            self._tests -= 1
+
+    async def _send_test(self, to: str) -> dict[str, Any]:
+        site, has_url = site_of(self._machine), self._machine.options.get(PUBLIC_URL_KEY)
+        letter = Letter(f"Test message from {site}", [f"An administrator has sent this test. {site} can send mail."],
+                        button=Button(f"Open {site}", "/") if has_url else None)
+        mailer = Mailer(self._machine, self._vault, self._settings)  # It has no token yet, so the secret is tested too.
+        try:
+            return {"ok": True, "answer": await mailer.send("test", letter, to)}
+        except (Failed, RaftmftError) as error:
+            return {"ok": False, "answer": str(error).encode(errors="replace").decode()}
+
+    async def _require_server(self) -> None:
+        await self._epoch.barrier()
+        if stored_server(self._machine.settings) is None:
+            raise Rejected(Code.NOT_FOUND, NO_SERVER)

@@ -1,0 +1,117 @@
+"""Chooses the server for a message, logs in, and sends it."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+from urllib.parse import urlsplit
+
+import trio
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.mail.server import stored_server
+from raftmft.core.options import LINK_MAIL_KEY, PUBLIC_URL_KEY, SITE_NAME_KEY
+from raftmft.features.mail import model, render, smtp
+from raftmft.features.mail.letter import Letter
+from raftmft.features.mail.oauth import AccessTokens, token_url_of
+from raftmft.features.mail.recipients import Recipients
+from raftmft.node.egress.errors import Failed
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Sealer
+from raftmft.text.display import clipped
+
+Options = Mapping[str, Any]
+"""The settings of a server with its secrets, under the names of model.py."""
+MAX_SEND_S = 60.0
+LINK_TEMPLATES = "link-"
+NO_SERVER = "the cluster has no mail server; an administrator must set one with raftmft mail set"
+NO_URL = f"mail cannot contain a link until an administrator sets the option {PUBLIC_URL_KEY}"
+NO_RULE = f"the option {LINK_MAIL_KEY} names no rule with a mail action; an administrator must correct or unset it"
+PAUSED = "the cluster is paused after a restore and sends no mail; run raftmft resume"
+
+
+def site_of(machine: Machine) -> str:
+    """Returns the name under which the cluster appears in mail."""
+    return str(machine.options.get(SITE_NAME_KEY) or urlsplit(machine.options.get(PUBLIC_URL_KEY)).hostname
+               or "raftmft")
+
+
+class Mailer:
+    """Sends mail from this member.
+
+    The feature of rules sets `link_action`. It returns the options of the mail action that links.mail_rule selects, or
+    None if there is none. They include the password only if it gets the vault.
+    """
+
+    def __init__(self, machine: Machine, vault: Sealer, settings: Settings) -> None:
+        self._machine, self._vault, self._settings = machine, vault, settings
+        self._tokens = AccessTokens(machine, settings)
+        self.link_action: Callable[[Sealer | None], Options | None] = lambda vault: None
+
+    def obstacle(self, template: str, *, has_button: bool = True) -> str:
+        """Returns why the messages of a template cannot be sent, or "" if they can."""
+        try:
+            self.server_for(template, with_secrets=False)
+        except Failed as failure:
+            return str(failure)
+        return NO_URL if has_button and not self._machine.options.get(PUBLIC_URL_KEY) else ""
+
+    def server_for(self, template: str, *, with_secrets: bool = True) -> Options:
+        """Returns the server for the messages of a template. Raises Failed, and as Vault.open."""
+        if not (template.startswith(LINK_TEMPLATES) and self._machine.options.get(LINK_MAIL_KEY)):
+            return self.cluster_server(with_secrets=with_secrets)
+        if (action := self.link_action(self._vault if with_secrets else None)) is None:
+            raise Failed(NO_RULE)
+        return action if action["server"] else self.cluster_server(action["from"], with_secrets=with_secrets)
+
+    def cluster_server(self, sender: str = "", *, with_secrets: bool = True) -> Options:
+        """Returns the cluster's server, optionally with another sender. Raises Failed, and as Vault.open."""
+        if (stored := stored_server(self._machine.settings)) is None:
+            raise Failed(NO_SERVER)
+        spec = stored.spec
+        return {**spec, **(model.secrets_of(stored, self._vault) if with_secrets else {}),
+                "from": sender or spec["from"], "user": spec["user"] or (spec["from"] if token_url_of(spec) else "")}
+
+    async def send(self, template: str, letter: Letter, to: str, *, key: str = "", secret: str = "") -> str:
+        """Sends a letter now, and returns the server's reply. Raises Failed or RaftmftError.
+
+        Only a refusal of the recipient or the content is final. The same `key` gives the same Message-ID. The `secret`
+        and the letter's code never appear in the reply or an error.
+        """
+        options, site = self.server_for(template), site_of(self._machine)
+        if not (origin := self._machine.options.get(PUBLIC_URL_KEY)) and letter.button:
+            raise Failed(NO_URL)
+        message = render.with_headers(
+            render.content_of(letter, site, origin), key or secrets.token_hex(16),
+            clipped(render.plain(letter.subject), render.MAX_SUBJECT_CHARS), options["from"], [to],
+            name=render.name_of(letter, site), reply_to=letter.reply_to)
+        recipients = Recipients([to], "")
+        with trio.move_on_after(MAX_SEND_S) as limit:
+            await self.transmit(options, message, recipients, [secret, letter.code])
+        if recipients.confirmation:
+            return f"SMTP {recipients.confirmation}"
+        if limit.cancelled_caught:
+            raise Failed(f"{options['server']} did not finish within {MAX_SEND_S:.0f} s; check its port and encryption")
+        raise Failed(f"{options['server']} {recipients.summary()}", final=bool(recipients.refused))
+
+    async def transmit(self, options: Options, message: bytes, recipients: Recipients,
+                       tokens: Sequence[str] = ()) -> None:
+        """Like smtp.send, but its errors are never final, because an administrator can correct the settings."""
+        if self._machine.settings.is_paused:
+            raise Failed(PAUSED)
+        uses_oauth = bool(token_url_of(options))
+        may_be_revoked = uses_oauth and bool(self._tokens.cached(options))
+        while True:
+            access_token = await self._tokens.get(options) if uses_oauth else ""
+            server = replace(smtp.Server.of(options), access_token=access_token)
+            try:
+                return await smtp.send(self._machine, self._settings, server, message, recipients, tokens=tokens,
+                                       checks_sender=True)
+            except smtp.SessionRefused as refusal:
+                self._tokens.forget(access_token)
+                if not (may_be_revoked and refusal.final):
+                    hint = "check the login and the sender's address" if refusal.final else "see its log"
+                    raise Failed(f"{refusal}; {hint}") from None
+                may_be_revoked = False
