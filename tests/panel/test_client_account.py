@@ -22,6 +22,28 @@ def use_provider(page, provider, name):
     page.get_by_role("link", name="Continue").click()
 
 
+def recovery_codes(page):
+    return page.get_by_role("list", name="Recovery codes").get_by_role("listitem")
+
+
+def enroll(page, *looks):
+    """Completes the enrollment step, and returns the recovery codes."""
+    seed = page.locator(".seed code").inner_text()
+    assert seed.replace(" ", "") in page.get_by_role("link", name="Open in an app").get_attribute("href")
+    if looks:
+        check_accessibility(page, "enrollment", *looks)
+    page.get_by_label("One-time code").fill(code(seed))
+    button(page, "Turn on and sign in").click()
+    with page.expect_download() as download:
+        button(page, "Download").click()
+    codes = recovery_codes(page).all_inner_texts()
+    assert download.value.path().read_text().split()[-10:] == codes
+    if looks:
+        check_accessibility(page, "recovery-codes", *looks)
+    button(page, "Continue").click()
+    return codes
+
+
 def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
     lone.run("user", "add", "ann", "--password-stdin", "--must-change-password", "--protocols", "https", input=b"first")
     with Provider("127.0.0.2") as provider, client_tab(browser, lone.https_url()) as page:
@@ -71,7 +93,10 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         expect(page.get_by_role("img", name="QR code")).not_to_have_js_property("naturalWidth", 0)
         check_accessibility(page, "second-factor", "desktop")
         page.get_by_label("One-time code").fill(code(seed))
-        confirm(page, "Turn on")
+        button(page, "Turn on").click()
+        expect(recovery_codes(page)).to_have_count(10)
+        first_codes = recovery_codes(page).all_inner_texts()
+        confirm(page, "Done")
 
         button(page, "Sign out").click()
         use_provider(page, provider, "nobody")
@@ -84,3 +109,34 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         button(page, "Turn off").click()
         confirm(page, "Turn off")
         expect(button(page, "Set up second factor")).to_be_visible()
+
+        # A group's requirement signs the user out, and the user enrolls after single sign-on.
+        lone.run("group", "add", "staff", "--totp-required")
+        lone.run("group", "member", "add", "staff", "ann")
+        page.reload()
+        use_provider(page, provider, "ann")
+        codes = enroll(page)
+        assert not set(codes) & set(first_codes)
+        button(page, "Sign out").click()
+        enter(page, User_name="ann", Password="third")
+        button(page, "Use a recovery code").click()
+        page.keyboard.type(codes[0].upper())
+        page.keyboard.press("Enter")
+        page.get_by_role("link", name="Account").click()
+        expect(page.get_by_text("9 left.")).to_be_visible()
+        expect(button(page, "Turn off")).to_have_count(0)
+        button(page, "Create new codes").click()
+        button(page, "Create codes").click()
+        confirm(page, "Done")
+        expect(page.get_by_text("10 left.")).to_be_visible()
+
+        # After an administrator's reset, the user changes the password and enrolls again.
+        lone.run("user", "totp", "disable", "ann")
+        lone.run("user", "set", "ann", "--must-change-password")
+        page.reload()
+        enter(page, User_name="ann", Password="third")
+        page.keyboard.press("Enter")
+        enter(page, New_password="fourth", Repeat_the_new_password="fourth")
+        page.keyboard.press("Enter")
+        enroll(page, "phone")
+        expect(button(page, "Sign out")).to_be_visible()

@@ -87,7 +87,7 @@ class Login(Command):
 
     `credential` is the user's credential number at the time of the check. `key` is the public key or certificate that
     the client used, in SSH wire format (credentials/key_authorization.py). `step` is the time step of the one-time
-    code, or 0 if there was none (credentials/totp.py).
+    code, or 0 if there was none (credentials/totp.py). From feature level 13, a negative one names a recovery code.
 
     Rejections include STALE_CREDENTIAL if the credential number has changed, PERMISSION for the address or key,
     NO_USER, DISABLED, LIMIT, and CONFLICT if the code was already used.

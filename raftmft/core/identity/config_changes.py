@@ -21,6 +21,7 @@ from raftmft.core.identity.access.fields import (
     OPTION,
     SECTIONS,
     SUBDIRECTORY,
+    TOTP_REQUIRED,
     USER,
     Change,
     Fields,
@@ -32,7 +33,7 @@ from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
-from raftmft.core.levels import PULL_JOBS, SAFE_TRASH, not_yet
+from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS, SAFE_TRASH, not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.options import Options
@@ -55,6 +56,8 @@ class ConfigChanges:
         self._staging, self._set_option, self._audit = staging, set_option, audit
         self._catalog, self._removal = namespace.profiles.catalog, removal
         self._ended: list[int] = []
+        self.sign_out_unenrolled: Callable[[str, str], list[int]] = lambda kind, name: []
+        """Signs out a user, or the members of a group, if they must enroll. Returns the sessions that ended."""
         self.handlers: Handlers = {Arrange: self.arrange, PasswordChange: self.change_password}
 
     def arrange(self, command: Arrange) -> dict[str, Any]:
@@ -208,6 +211,9 @@ class ConfigChanges:
                        (kind, name, json.dumps(non_default, sort_keys=True)))
         if kind == GROUP:
             self._managers.index(name)
+        may_require_factor = (kind == USER and fields.get("groups")) or (kind == GROUP and fields.get(TOTP_REQUIRED))
+        if may_require_factor and not is_new and self._catalog.level >= CONFINED_LINKS:
+            self._ended += self.sign_out_unenrolled(kind, name)
 
     def _set_groups(self, user: str, groups: list[str]) -> None:
         self._state.db.execute("DELETE FROM memberships WHERE user = ?", (user,))

@@ -262,6 +262,7 @@ class Sessions:
                 raise Refuse(Code.PERMISSION, decision.problem)
             description = clipped(f"{method} {decision.description}")
         if not source:  # a link or an API key needs no code, and must not excuse guesses at the user's password
+            self._totp.check_enrolled(command.user)
             self._totp.use(uid, command.step)
             self._brute_force.forgive(command.address, command.user)
         state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms) "

@@ -153,6 +153,9 @@ _TOTALS = (
 _BY_EMAIL = "CREATE INDEX terms_by_email ON terms (lower(json_extract(fields, '$.email')), name)"
 _REVOKED_SESSIONS = "CREATE INDEX sessions_revoked ON sessions (id) WHERE method GLOB '* (revoked)'"
 _BY_LOWER_NAME = "CREATE INDEX users_by_lower_name ON users (lower(name))"
+# See credentials/recovery_codes.py.
+_RECOVERY_CODES = """CREATE TABLE recovery_codes (
+        uid INTEGER NOT NULL, number INTEGER NOT NULL, hash TEXT NOT NULL, PRIMARY KEY (uid, number)) WITHOUT ROWID"""
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
@@ -171,5 +174,6 @@ LAYOUTS = {
     WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
-    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME)),
+    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES), [
+        Table("recovery_codes", "uid, number")]),
 }

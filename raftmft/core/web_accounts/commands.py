@@ -160,3 +160,23 @@ class PasswordTokenRedeem(Command):
     credential: int
     step: int = 0
     ticket: str = ""
+
+
+@command(545, CONFINED_LINKS)
+class UserEnroll(UserSignIn):
+    """A UserSignIn that also stores the second factor that a group requires. Rejected if the user has one.
+
+    `sealed` is the seed, confirmed by the code of `seed_step`. `step` is 0.
+    """
+
+    sealed: bytes = b""
+    seed_step: int = 0
+    recovery_hashes: tuple[str, ...] = ()
+
+
+@command(546, CONFINED_LINKS, Frees.NEVER)
+class OwnRecoveryCodesSet(Command):
+    """Replaces the user's recovery codes with those that have these SHA-256 hashes. Value: {}."""
+
+    session: int
+    hashes: tuple[str, ...]

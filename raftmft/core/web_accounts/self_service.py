@@ -1,12 +1,12 @@
-"""Changes that users make to their own password, SSH keys and second factor.
+"""Changes that users make to their own password, SSH keys, second factor and recovery codes.
 
 A change needs an HTTPS session that began with the password, or that belongs to a sign-in whose user has authenticated
 within RECENT_MS. A stolen cookie or an unattended browser therefore cannot be turned into lasting access.
 
 A user cannot undo what an administrator has set:
 
-- A second factor that an administrator turned on may be replaced, but not removed. `own_totp` lists the users who
-  turned theirs on themselves.
+- A second factor that an administrator turned on, or that a group requires, may be replaced, but not removed.
+  `own_totp` lists the users who turned theirs on themselves.
 - The restrictions of a key return if the user removes the key and adds it again. `own_keys` remembers them
   (`is_imposed`), and also the restrictions that users chose themselves, to tell the two apart.
 """
@@ -22,7 +22,7 @@ from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.identity.commands import UserKeyAdd, UserKeyRemove
 from raftmft.core.identity.credentials.commands import UserTotp
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line, with_limits
-from raftmft.core.identity.credentials.totp import Totp, check_step
+from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.users import MAX_KEYS, KeyRow, UserRow, Users
 from raftmft.core.options import ON, SELF_SERVICE_KEY
 from raftmft.core.outcome import Code
@@ -52,7 +52,8 @@ class SelfService:
         self._catalog, self._users, self._totp, self._sign_ins = catalog, users, totp, sign_ins
         self.handlers: Handlers = {
             c.UserConfirm: self._confirm, c.OwnPasswordSet: self._set_password, c.OwnKeyAdd: self._add_key,
-            c.OwnKeyRemove: self._remove_key, c.OwnTotpSet: self._set_totp}
+            c.OwnKeyRemove: self._remove_key, c.OwnTotpSet: self._set_totp,
+            c.OwnRecoveryCodesSet: self._set_recovery_codes}
         users.forget_web_account = self._forget
 
     @property
@@ -65,7 +66,10 @@ class SelfService:
         return not self._catalog.terms(USER, user).get("directory")
 
     def is_totp_required(self, user: UserRow) -> bool:
-        """Returns whether the user has a second factor that an administrator turned on."""
+        """Returns whether an administrator turned the user's second factor on, or a group requires one."""
+        return self._is_totp_imposed(user) or self._totp.is_required_by_group(user.name)
+
+    def _is_totp_imposed(self, user: UserRow) -> bool:
         is_own = self._state.db.execute("SELECT 1 FROM own_totp WHERE uid = ?", (user.uid,)).fetchone() is not None
         return not is_own and self._totp.get(user.name) is not None
 
@@ -163,19 +167,26 @@ class SelfService:
     def _set_totp(self, command: c.OwnTotpSet) -> dict[str, Any]:
         db = self._state.db
         user, sign_in = self.confirmed(command.session, self._state.stamp_ms)
-        is_required = self.is_totp_required(user)
-        if not command.sealed and is_required:
+        is_imposed = self._is_totp_imposed(user)
+        if not command.sealed and self.is_totp_required(user):
             raise Refuse(Code.PERMISSION, "an administrator requires your second factor; you can only replace it")
         if not command.sealed and self._totp.get(user.name) is None:
             raise Refuse(Code.NOT_FOUND, "you have no second factor")
         ended = self._totp.set(UserTotp(user.name, command.sealed, user.name)).get("sessions", [])
         db.execute("DELETE FROM own_totp WHERE uid = ?", (user.uid,))
         if command.sealed:
-            check_step(command.step, 0, self._state.stamp_ms)
-            db.execute("UPDATE totp SET step = max(step, ?) WHERE uid = ?", (command.step, user.uid))
-            if not is_required:
+            self._totp.confirm(user.uid, command.step)
+            if not is_imposed:
                 db.execute("INSERT INTO own_totp VALUES (?)", (user.uid,))
         return {"sessions": ended + self._sign_ins.end_all_of(user.uid, "second factor changed", keep=sign_in)}
+
+    def _set_recovery_codes(self, command: c.OwnRecoveryCodesSet) -> dict[str, Any]:
+        user = self.confirmed(command.session, self._state.stamp_ms).user
+        if self._totp.get(user.name) is None:
+            raise Refuse(Code.NOT_FOUND, "you have no second factor; set one up first")
+        self._totp.recovery.replace(user.uid, command.hashes)
+        self._audit.admin(f"user totp recovery codes created {user.name}", actor=user.name)
+        return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def remember_restrictions(self, uid: int, key: KeyRow) -> bool:
@@ -209,6 +220,7 @@ class SelfService:
 
     def _forget(self, uid: int) -> None:
         """Deletes what is stored about a user who is being removed."""
+        self._totp.recovery.delete(uid)
         if self._settings.level >= WEB_ACCESS:
             for table in ("own_keys", "own_totp", "user_subjects", "user_sign_ins"):
                 self._state.db.execute(f"DELETE FROM {table} WHERE uid = ?", (uid,))

@@ -16,6 +16,7 @@ from raftmft.core.command import WEB_ACCESS, Handler, Handlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import ProtocolLogin, SessionKill
+from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.sessions import Ids, Sessions
 from raftmft.core.identity.users import Users
 from raftmft.core.options import USER_IDLE_KEY
@@ -59,9 +60,9 @@ class UserSignInRow(NamedTuple):
 class UserSignIns:
     """The sign-ins of all users, and the handlers that start and end them. There are none below feature level 11."""
 
-    def __init__(self, context: Context, users: Users, sessions: Sessions) -> None:
+    def __init__(self, context: Context, users: Users, sessions: Sessions, totp: Totp) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._users, self._sessions = users, sessions
+        self._users, self._sessions, self._totp = users, sessions, totp
         self.provider = UserProvider(self._state, self._settings, self._audit)
         self.handlers: Handlers = {
             c.UserSignIn: self._sign_in, c.UserSignOut: self._sign_out, c.UserSignInsExpire: self._expire,
@@ -99,15 +100,23 @@ class UserSignIns:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _sign_in(self, command: c.UserSignIn) -> dict[str, Any]:
+        return self.admit(self.authenticate(command), command, command.method)
+
+    def authenticate(self, command: c.UserSignIn) -> int:
+        """Accepts the credentials of a sign-in, and returns the uid. Raises Refuse."""
         uid = self._sessions.authenticate(ProtocolLogin(
             command.member, command.epoch, command.user, command.address, command.method, command.credential,
             step=command.step, protocol=HTTPS))
         if command.provider:
             self.provider.bind(uid, command.user, command.provider, command.subject)
+        return uid
+
+    def admit(self, uid: int, command: c.UserSignIn, method: str) -> dict[str, Any]:
+        """Starts and audits a sign-in after `authenticate`, and returns the value of its outcome. Raises Refuse."""
         ended = self._expire(c.UserSignInsExpire())["sessions"]
         oldest = self._rows("uid = ? ORDER BY id DESC LIMIT -1 OFFSET ?", uid, MAX_SIGN_INS - 1)
         ended += self._end(oldest, "too many sign-ins")
-        method = clipped(command.method, 64)
+        method = clipped(method, 64)
         self.begin(uid, command.ticket, method)
         self._audit.record("admin", user=command.user, target=f"web sign-in by {method}", member=command.member,
                            address=clipped(command.address))
@@ -143,7 +152,8 @@ class UserSignIns:
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def begin(self, uid: int, ticket: str, method: str) -> None:
-        """Stores the sign-in of a user who has authenticated in this entry."""
+        """Stores the sign-in of a user who has authenticated in this entry. Raises Refuse if the user must enroll."""
+        self._totp.check_enrolled(self._state.db.execute("SELECT name FROM users WHERE uid = ?", (uid,)).fetchone()[0])
         now_ms = self._state.stamp_ms
         self._state.db.execute("INSERT INTO user_sign_ins VALUES (?,?,?,?,?,?,?)", (
             self._state.index, ticket, uid, method, now_ms, self._idle_end_ms(), now_ms + LONGEST_MS))

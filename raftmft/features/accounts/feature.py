@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import WEB_ACCESS
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
 from raftmft.core.identity.commands import Arrange, PlanStep
-from raftmft.features.accounts import access_document, export
+from raftmft.features.accounts import access_document, enrollment, export
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.bans import BansApi
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -31,6 +31,7 @@ from raftmft.features.base import Feature, Node
 from raftmft.node.api.attention import Entry, count_of
 from raftmft.node.api.operations import Operation
 from raftmft.node.auth.directory.model import DirectoryInFile, DirectoryModel
+from raftmft.node.config.plan import Plan
 from raftmft.node.config.sections import Omission, Section
 from raftmft.node.config.tenants import MODELS, Grant, UserInFile
 from raftmft.node.runtime.tasks import Task
@@ -53,7 +54,10 @@ class AccountsFeature(Feature):
     exported_tables = ("users", "user_keys", "totp", "terms", "folders", "memberships", "grants")
     omissions = (Omission("api_keys", "API keys of users",
                           "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
-                          "create new ones with raftmft user api-key create", WEB_ACCESS),)
+                          "create new ones with raftmft user api-key create", WEB_ACCESS),
+                 Omission("recovery_codes", "recovery codes of users",
+                          "SELECT DISTINCT name FROM recovery_codes JOIN users USING (uid)",
+                          "on another cluster, the users create new ones on their Account page", CONFINED_LINKS))
     forms = {**MODELS, "grant": Grant, "directory": DirectoryModel}
     gauges = GAUGES
     omitted_secrets = staticmethod(export.secrets_of_tenants)
@@ -72,7 +76,7 @@ class AccountsFeature(Feature):
         state, epoch, kinds = node.state, node.epoch, node.features.kinds
         sheet = SheetApi(self._machine, epoch, node.host_keys.list, node.ports.urls, node.ports.ftp_members.collect)
         return [*UsersApi(state, epoch, kinds).operations(), *sheet.operations(),
-                *TotpApi(node.logins.codes).operations(), *ApiKeysApi(state, epoch).operations(),
+                *TotpApi(self._machine, node.logins.codes).operations(), *ApiKeysApi(state, epoch).operations(),
                 *SessionsApi(state, epoch).operations(), *SharingApi(state, epoch, kinds).operations(),
                 *InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls).operations(),
                 *DirectoriesApi(state, epoch, node.logins.directories).operations(),
@@ -106,7 +110,6 @@ class SignInFeature(Feature):
         Omission("user_subjects", "identities that are bound to users",
                  "SELECT name FROM user_subjects JOIN users USING (uid)",
                  "another cluster binds each user at the first single sign-on", WEB_ACCESS))
-    plan = staticmethod(access_document.plan_all)
     omitted_secrets = staticmethod(export.secrets_of_providers)
 
     def __init__(self, node: Node) -> None:
@@ -114,8 +117,13 @@ class SignInFeature(Feature):
         state, epoch, logins, https = node.state, node.epoch, node.logins, node.https_services
         self._sign_ins = sign_ins = SignIns(state, epoch, logins)
         https.logins.verifiers[SIGN_IN] = sign_ins.verify
-        https.handlers += [sign_ins, SelfService(state, epoch, logins, sign_ins, node.vault),
+        https.handlers += [sign_ins, SelfService(state, epoch, logins, sign_ins),
                            SingleSignOn(state, epoch, logins, sign_ins, node.vault, node.keys.present)]
+
+    @staticmethod
+    def plan(plan: Plan) -> None:
+        access_document.plan_all(plan)
+        enrollment.warn_in_plan(plan)
 
     def tasks(self) -> list[Task]:
         return [Task("web-sign-ins", self._sign_ins.run)]

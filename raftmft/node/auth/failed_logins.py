@@ -21,10 +21,11 @@ from raftmft.node.runtime.errors import Rejected
 NO_SECOND_FACTOR, MALFORMED_CODE = "password without second factor", "no one-time code"
 UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
 """These count as failures, because otherwise the delays would reveal that the password was correct."""
+WRONG_RECOVERY_CODE = "wrong or used recovery code"
 WRONG_SECRET = "unknown credential: "
 """The prefix of the reason for a guessed API key or other token."""
 WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user",
-                   *UNCHECKED_CODE, NO_CERTIFICATE, FOREIGN_CERTIFICATE, NO_TLS})
+                   WRONG_RECOVERY_CODE, *UNCHECKED_CODE, NO_CERTIFICATE, FOREIGN_CERTIFICATE, NO_TLS})
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""

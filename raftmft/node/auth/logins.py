@@ -29,6 +29,7 @@ from raftmft.core.identity.commands import PasswordChange, ProtocolLogin, Protoc
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
+from raftmft.core.identity.credentials.totp import NOT_ENROLLED
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
 from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
@@ -156,7 +157,8 @@ class Logins:
         await self._epoch.barrier()
         user = self.directories.account(user)
         credential = await self._proven(user, password, address, protocol)
-        return Verdict(credential, self.codes.is_needed(user) if credential else self.codes.is_used)
+        is_refused = not credential or (protocol != HTTPS and self._state.machine.totp.is_outstanding(user))
+        return Verdict(credential, self.codes.is_used if is_refused else self.codes.is_needed(user))
 
     async def check_repeated(self, user: str, password: str, address: str) -> int:
         """Like `_proven`, for an HTTPS client, which sends its password with every request. Needs a barrier first."""
@@ -262,10 +264,13 @@ class Logins:
         try:
             if credential and self.directories.is_responsible_for(user):
                 credential = await self._still_vouched(user, address, credential, key)
+            if credential and protocol != HTTPS:
+                self._check_enrolled(user)
             if credential and self._limit_waiter is not None:
                 await self._limit_waiter(user, None)
             if code is not None:
-                step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
+                step = await self.codes.check(user, address, credential, code, protocol)
+                method += "+recovery-code" if step < 0 else "+totp"
             if credential:
                 if why := denial_reason(self._state.machine, user, address, protocol):
                     raise Rejected(Code.PERMISSION, why)
@@ -300,10 +305,16 @@ class Logins:
         if why := denial_reason(machine, user, address, command.protocol):
             raise Rejected(Code.PERMISSION, why)
         if not command.source:
+            self._check_enrolled(user)
             await self._renewed(user, address, command.credential, None)
         if self._limit_waiter is not None:
             await self._limit_waiter(user, command)
         return await self._epoch.value(command)
+
+    def _check_enrolled(self, user: str) -> None:
+        """Anticipates the refusal in `apply`, so that a user who must enroll is not asked for a new password first."""
+        if self._state.machine.totp.is_outstanding(user):
+            raise Rejected(Code.PERMISSION, NOT_ENROLLED)
 
     async def _renewed(self, user: str, address: str, credential: int, new: str | None) -> int:
         """Performs a required password change and returns the credential number to log in with.

@@ -24,8 +24,10 @@ from raftmft.cluster.certificates import SealBroken
 from raftmft.core.commands import TotpTry, UserTotp
 from raftmft.core.identity.credentials.totp import EARLY_LATE_STEPS, STEP_MS
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS
 from raftmft.logs.lines import fields
-from raftmft.node.auth.failed_logins import MALFORMED_CODE
+from raftmft.node.auth import recovery_codes
+from raftmft.node.auth.failed_logins import MALFORMED_CODE, WRONG_RECOVERY_CODE
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -55,19 +57,27 @@ class Codes:
         """Returns whether this user needs codes."""
         return self._state.machine.totp.get(user) is not None
 
-    async def check(self, user: str, address: str, credential: int, code: str) -> int:
+    async def check(self, user: str, address: str, credential: int, code: str, protocol: str = HTTPS) -> int:
         """Checks a code and returns its time step, which one login may use.
+
+        HTTPS also accepts a recovery code, whose step is negative.
 
         `credential` is the number that the first factor was verified against, or 0 if it was wrong. Raises Rejected
         with a one-line reason for the audit log, or another RaftmftError.
         """
         code = "".join(code.split())
-        if len(code) != DIGITS or not code.isascii() or not code.isdigit():
+        recovery = self._state.machine.totp.recovery
+        recovery_hash = recovery_codes.hash_of(code) if protocol == HTTPS and recovery.is_available else ""
+        if not recovery_hash and (len(code) != DIGITS or not code.isascii() or not code.isdigit()):
             raise Rejected(Code.INVALID, MALFORMED_CODE)  # for any first factor; it does not use up an attempt
         tried = await self._epoch.value(TotpTry(self._member, self._epoch.number, user, address, credential))
         row = self._state.machine.totp.get(user)
         if row is None:
             raise Rejected(Code.STALE_CREDENTIAL, "one-time codes were turned off meanwhile")
+        if recovery_hash:
+            if not (number := recovery.number_of(user, recovery_hash)):
+                raise Rejected(Code.PERMISSION, WRONG_RECOVERY_CODE)
+            return -number
         try:
             seed = self._vault.open(sealed_as(user), row.sealed)
         except SealBroken as error:
@@ -89,9 +99,13 @@ class Codes:
         await self._epoch.barrier()
         if self._state.machine.users.get(user) is None:
             raise Rejected(Code.NO_USER, f"there is no user '{user[:64]}'; see raftmft user list")
-        await self._epoch.value(UserTotp(user, await self._vault.seal(sealed_as(user), seed), actor))
+        await self._epoch.value(UserTotp(user, await self.seal(user, seed), actor))
         text = base64.b32encode(seed).decode().rstrip("=")
         return {"secret": text, "uri": uri(self._state.machine.settings.cluster, user, text)}
+
+    async def seal(self, user: str, seed: bytes) -> bytes:
+        """Encrypts a user's seed for the state."""
+        return await self._vault.seal(sealed_as(user), seed)
 
     async def disable(self, user: str, actor: str) -> dict[str, Any]:
         """Stops requiring codes for a user. Raises Rejected."""

@@ -1,11 +1,12 @@
-// The password and the second factor, on the account page.
+// The password, the second factor and its recovery codes, on the account page.
 
 import { api } from "../api.js";
-import { FormDialog } from "../dialog.js";
+import { Dialog, FormDialog } from "../dialog.js";
 import { Field, useAttempt } from "../fields.js";
 import { html, useState } from "../shared/preact.js";
 import { errorNotice, toast } from "../widgets.js";
-import { checkRepeated, codeField, newPasswordFields } from "./forms.js";
+import { checkRepeated, newPasswordFields } from "./forms.js";
+import { RecoveryCodes, SeedFields } from "./enrollment.js";
 import { Section } from "./section.js";
 
 const FACTOR = "/api/account/second-factor";
@@ -43,14 +44,31 @@ function aboutSecondFactor(me) {
     me.is_second_factor_required ? " An administrator requires this." : ""}`;
 }
 
+function aboutRecoveryCodes({ recovery_codes: left }) {
+  return `${left || "None"} left. If you lose your phone, each code lets you sign in once.`;
+}
+
 export function SecondFactor({ me, onChanged, change }) {
   const [seed, setSeed] = useState();
   const [isRemoving, setRemoving] = useState(false);
+  const [isRenewing, setRenewing] = useState(false);
+  const [codes, setCodes] = useState();
   const { error, isBusy, attempt } = useAttempt();
+  const hasRecovery = Number.isInteger(me.recovery_codes);
+  async function createCodes() {
+    try {
+      const created = await change("POST", "/api/account/recovery-codes");
+      setRenewing(false);
+      setCodes(created.recovery_codes);
+    } finally {
+      await onChanged();
+    }
+  }
   async function save({ code }) {
     await change("PUT", FACTOR, { secret: seed.secret, code });
-    await onChanged();
+    setSeed();
     toast("Your second factor is on.");
+    await (hasRecovery ? attempt(createCodes)() : onChanged());
   }
   async function remove() {
     await change("DELETE", FACTOR);
@@ -65,18 +83,21 @@ export function SecondFactor({ me, onChanged, change }) {
       <button class="danger" onClick=${() => setRemoving(true)}>Turn off</button>`}`;
   return html`
     <${Section} title="Second factor" about=${aboutSecondFactor(me)} buttons=${buttons}>${errorNotice(error)}<//>
+    ${me.has_second_factor && hasRecovery && html`
+      <${Section} title="Recovery codes" about=${aboutRecoveryCodes(me)} buttons=${me.has_self_service && html`
+        <button onClick=${() => setRenewing(true)}>Create new codes</button>`} />`}
+    ${isRenewing && html`
+      <${FormDialog} title="Create new recovery codes?" submit="Create codes" onSubmit=${createCodes}
+        onClose=${() => setRenewing(false)}>
+        <p>Any recovery codes that you have now will stop working.</p>
+      <//>`}
+    ${codes && html`
+      <${Dialog} title="Save your recovery codes" onClose=${() => setCodes()}>
+        <${RecoveryCodes} codes=${codes}><button class="primary" onClick=${() => setCodes()}>Done</button><//>
+      <//>`}
     ${seed && html`
       <${FormDialog} title="Set up second factor" submit="Turn on" onSubmit=${save} onClose=${() => setSeed()}>
-        <p>Scan this code with an authenticator app, or enter the secret there.</p>
-        <div class="seed">
-          <img src=${seed.picture} alt="QR code of the secret" />
-          <code>${seed.secret.match(/.{1,4}/g).join(" ")}</code>
-        </div>
-        <p>
-          Every SFTP login will need a code too, even with an SSH key, which can stop your scripts. API keys need no
-          code.
-        </p>
-        ${codeField({ hint: "The six digits that the app shows now.", required: true })}
+        <${SeedFields} seed=${seed} />
       <//>`}
     ${isRemoving && html`
       <${FormDialog} title="Turn off the second factor?" submit="Turn off" danger onSubmit=${remove}

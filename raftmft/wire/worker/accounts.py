@@ -14,6 +14,8 @@ OIDC_LIMIT_S = 600
 """How long a user has to sign in at the identity provider, and again to enter a one-time code."""
 WRONG_PASSWORD, WRONG_CODE = "wrong_password", "wrong_code"
 """The codes of rejections for a user who is already signed in."""
+MUST_ENROLL = "must_enroll"
+"""The code of the rejection of a sign-in that lacks only the second factor that a group requires."""
 
 
 @message("account.sign_in")
@@ -48,6 +50,8 @@ class OidcStep:
     sealed: str = field(default="", repr=False)
     """The encrypted state, which the browser presents at the next step."""
     cookie: str = field(default="", repr=False)
+    must_enroll: bool = False
+    """Whether the next step is EnrollByOidc instead of EnterOidcCode."""
 
 
 @message("account.oidc_begin")
@@ -93,6 +97,8 @@ class Account:
     can_change_keys: bool
     has_trash: bool
     links: list[str]
+    recovery_codes: int | None = None
+    """How many are left, or None if the cluster's feature level has none."""
 
 
 @message("account.show")
@@ -172,3 +178,48 @@ class RemoveSecondFactor(Request[None]):
     """Turns the user's one-time codes off."""
 
     session: int
+
+
+@message("account.recovery_codes")
+class CreateRecoveryCodes(Request[list[str]]):
+    """Replaces the user's recovery codes, and returns the new ones."""
+
+    session: int
+
+
+@message("account.first_seed")
+class OfferFirstSeed(Request[OfferedSeed]):
+    """Like OfferSeed, after a sign-in was rejected with MUST_ENROLL. `user` is only the label in the app."""
+
+    user: str
+
+
+@message("account.oidc_seed")
+class OfferOidcSeed(Request[OfferedSeed]):
+    """Like OfferSeed, after single sign-on has returned `must_enroll`."""
+
+    sealed: str = field(repr=False)
+
+
+@dataclass(slots=True)
+class Enrolled:
+    """A new sign-in. It has no `recovery_codes` if the user turned out not to need an enrollment."""
+
+    cookie: str = field(repr=False)
+    recovery_codes: list[str] = field(repr=False)
+
+
+@message("account.enroll")
+class EnrollByPassword(Request[Enrolled]):
+    """Signs in, and stores the seed `secret` as the user's first second factor. The sign-in's code must be for it."""
+
+    sign_in: SignInByPassword
+    secret: str = field(repr=False)
+
+
+@message("account.oidc_enroll")
+class EnrollByOidc(Request[Enrolled]):
+    """Like EnrollByPassword, for single sign-on."""
+
+    sign_in: EnterOidcCode
+    secret: str = field(repr=False)

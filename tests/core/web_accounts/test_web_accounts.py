@@ -3,7 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.identity.credentials.totp import STEP_MS
+from raftmft.core.identity.credentials.totp import NOT_ENROLLED, STEP_MS
 from raftmft.core.outcome import Code
 from raftmft.core.web_accounts.self_service import RECENT_MS
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS, MAX_SIGN_INS
@@ -223,3 +223,78 @@ def test_a_required_second_factor_can_be_replaced_but_not_removed(w):
     session = w.browser("later", step=w.step() + 1)
     w.ok(c.OwnTotpSet(session, b"new phone", w.step()))
     assert w.refused(c.OwnTotpSet(session, b"")) == Code.PERMISSION
+
+
+HASHES = tuple(f"{number:064x}" for number in range(10))
+
+
+def enrolling(w, ticket="t", sealed=b"seed"):
+    return c.UserEnroll(*w._login("ann", "password"), 0, ticket, 0, "", sealed, w.step(), HASHES)
+
+
+def recovery_step(w, position=0):
+    return -w.machine.totp.recovery.number_of("ann", HASHES[position])
+
+
+@pytest.mark.parametrize("command", [
+    change("set group all", totp_required=True), change("join user ann", group="strict"),
+    change("set user ann", groups=["all", "strict"])])
+def test_a_required_second_factor_ends_sign_ins_and_admits_only_api_keys_until_the_member_enrolls(w, command):
+    w.do("add group strict", totp_required=True)
+    w.ok(c.UserTotp("bob", b"seed"))
+    browser, basic = w.browser(), w.ok(w.logging_in(""))["session"]
+    enrolled = w.browser("of bob", "bob", step=w.step())
+    key = w.ok(c.ApiKeyAdd("ann", "job", HASHES[0]))["id"]
+    assert sorted(w.ok(command)["sessions"]) == [browser, basic] and not w.is_in()
+    assert w.machine.sessions.get(w.ann) and w.machine.sessions.get(enrolled)
+    for login in (w.signing_in("t"), w.logging_in(""), c.Login(*w._login("ann", "password"))):
+        assert w.apply(login).rejection.text == NOT_ENROLLED
+    w.ok(w.logging_in(f"api-key:{key}"))
+    w.ok(enrolling(w))
+    assert w.is_in() and w.refused(w.signing_in("again", step=w.step())) == Code.CONFLICT
+
+
+def test_an_enrollment_replaces_no_second_factor(w):
+    assert w.refused(enrolling(w)) == Code.STALE_CREDENTIAL, "no group requires one"
+    w.do("set group all", totp_required=True)
+    first, second = enrolling(w), enrolling(w, "other", b"other")
+    w.ok(first)
+    assert w.refused(second) == Code.STALE_CREDENTIAL and w.refused(enrolling(w, "other", b"other")) == Code.INVALID
+    assert w.machine.totp.get("ann").sealed == b"seed" and not w.is_in("other")
+
+
+def test_a_member_may_replace_the_second_factor_and_remove_it_only_after_leaving(w):
+    w.do("set group all", totp_required=True)
+    session = w.ok(w.logging_in(f"sign-in:{w.ok(enrolling(w))['id']}"))["session"]
+    assert w.refused(c.OwnTotpSet(session, b"")) == Code.PERMISSION
+    w.ok(c.OwnTotpSet(session, b"new", w.step()))
+    assert not recovery_step(w)
+    w.do("set group all", totp_required=False)
+    w.ok(c.OwnTotpSet(session, b""))
+    assert w.refused(c.OwnRecoveryCodesSet(session, HASHES)) == Code.NOT_FOUND
+
+
+def test_a_recovery_code_works_once_for_its_user_and_not_after_it_was_replaced(w):
+    w.do("set group all", totp_required=True)
+    w.ok(enrolling(w))
+    w.ok(c.UserTotp("bob", b"seed"))
+    first, second = recovery_step(w), recovery_step(w, 1)
+    assert w.refused(w.signing_in("of bob", "bob", step=first)) == Code.CONFLICT
+    session = w.browser("first", step=first)
+    assert "user totp recovery code used ann: 9 left" in [one["target"] for one in w.machine.audit.query(kind="admin")]
+    assert w.refused(w.signing_in("again", step=first)) == Code.CONFLICT
+    w.ok(c.OwnRecoveryCodesSet(session, HASHES))
+    assert w.refused(w.signing_in("second", step=second)) == Code.CONFLICT
+    w.now_ms += RECENT_MS + 1000
+    assert w.refused(c.OwnRecoveryCodesSet(session, HASHES)) == Code.STALE_CREDENTIAL
+
+
+@pytest.mark.parametrize(("command", "left"), [
+    (c.UserTotp("ann", b""), 0), (c.UserTotp("ann", b"other"), 0), (c.UserRemove("ann"), 0),
+    (c.UserTotp("ann", b"seed"), 10), (c.UserSet("ann", "new"), 10)])
+def test_recovery_codes_last_as_long_as_their_seed(w, command, left):
+    w.do("set group all", totp_required=True)
+    w.ok(enrolling(w))
+    uid = w.machine.users.get("ann").uid
+    w.ok(command)
+    assert w.machine.totp.recovery.count(uid) == left

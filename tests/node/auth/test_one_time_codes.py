@@ -194,7 +194,7 @@ async def test_seeds_outlive_the_cluster_key_and_are_sealed_with_the_newest(
 
 
 async def test_the_api_returns_a_seed_once(member: Member) -> None:
-    client = Client(TotpApi(member.logins.codes).operations())
+    client = Client(TotpApi(member.world.machine, member.logins.codes).operations())
     answer = await client.do("POST", "/api/v1/users/ann/totp", {})
     uri = urlsplit(answer["uri"])
     assert (uri.scheme, uri.netloc, unquote(uri.path)) == ("otpauth", "totp", "/test:ann")
@@ -210,6 +210,6 @@ async def test_the_api_returns_a_seed_once(member: Member) -> None:
     assert member.world.machine.totp.get("ann") is None
     assert (await client.refused("POST", "/api/v1/users/nobody/totp", {}))[0] == 404
     assert (await client.refused("POST", "/api/v1/users/ann/totp", {"secret": "?"}))[0] == 400
-    viewer = Client(TotpApi(member.logins.codes).operations(), bearer(VIEWER))
+    viewer = Client(TotpApi(member.world.machine, member.logins.codes).operations(), bearer(VIEWER))
     viewer.token = "secret"
     assert (await viewer.refused("POST", "/api/v1/users/ann/totp", {}))[0] == 403

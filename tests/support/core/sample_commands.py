@@ -56,6 +56,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.FtpLogin("m", 1, "u", "a", "password", 2, None, 0, "lftp", "ftps", "", True, "SHA256:00", "u"),
     c.ProtocolLoginRefused("m", (("a", "u", "wrong password", 2),), "https"),
     c.UserSignIn("m", 1, "u", "a", "oidc", 2, 3, "t", 4, "s"), c.UserSignOut("t", "why"), c.UserSignInsExpire(),
+    c.UserEnroll("m", 1, "u", "a", "oidc", 2, 0, "t", 4, "s", b"s", 5, ("h",)), c.OwnRecoveryCodesSet(1, ("h",)),
     c.UserConfirm(1, 2), c.OwnPasswordSet(1, 2, "h", "t"), c.OwnKeyAdd(1, "k"), c.OwnKeyRemove(1, "f"),
     c.UserInvite("u", "h", b"s", 5, "m", "a"), c.UserInvitationWithdraw("u", "a"),
     c.PasswordResetRequest("u", "h", b"s", "m", "a"), c.PasswordTokenRedeem("h", "p", "m", 1, "a", 2, 3, "t"),

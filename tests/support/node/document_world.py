@@ -58,7 +58,8 @@ class Cluster(World):
         simple = (UserCasApi, BansApi, ConfigApi, ExpectationsApi)
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
                   UsersApi(state, self, FEATURES), SharingApi(state, self, FEATURES),
-                  DocumentsApi(state, self, vault), RulesApi(state, self, vault, None), TotpApi(self.codes),
+                  DocumentsApi(state, self, vault), RulesApi(state, self, vault, None),
+                  TotpApi(self.machine, self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
                   ConnectionsApi(self.machine, self, vault, self.settings),
                   PullJobsApi(self.machine, self, None), PullRunsApi(self.machine, self, None),

@@ -15,6 +15,9 @@ checks it, and this module enforces three cluster-wide rules:
   one every TRY_EVERY_MS; a correct code refunds its attempt. An attacker who tries continuously for a year succeeds
   with a probability below 3%. An attempt requires the correct first factor, so unauthenticated clients cannot exhaust a
   user's attempts. Someone who has stolen the password can, but changing the password or keys resets the attempts.
+
+From feature level 13, a recovery code can replace a one-time code (recovery_codes.py), and a group can require a second
+factor from its members (web_accounts/enrollment.py).
 """
 
 from __future__ import annotations
@@ -24,8 +27,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
+from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.identity.access.fields import GROUP, TOTP_REQUIRED
 from raftmft.core.identity.credentials.commands import UserTotp, VaultMake
+from raftmft.core.identity.credentials.recovery_codes import RecoveryCodes
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -37,6 +42,7 @@ EARLY_LATE_STEPS = 1
 MAX_TRIES = 10
 TRY_EVERY_MS = 3_600_000
 NO_TRIES_LEFT = "too many wrong one-time codes; wait an hour, or change the user's password"
+NOT_ENROLLED = "a group requires a second factor, which the user must first set up in the web client"
 MAX_SEALED_BYTES = 512
 MAX_VAULT_BYTES = 64 << 10
 
@@ -54,6 +60,7 @@ class Totp:
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
+        self.recovery = RecoveryCodes(state, settings, audit)
         self.end_password_sessions: Callable[[int, str], list[int]] = lambda uid, why: []
         self.handlers: Handlers = {
             UserTotp: self.set, VaultMake: self.make_vault}
@@ -69,6 +76,16 @@ class Totp:
         """Whether any user needs one-time codes."""
         return self._state.db.execute("SELECT 1 FROM totp WHERE sealed <> x'' LIMIT 1").fetchone() is not None
 
+    def is_required_by_group(self, user: str) -> bool:
+        """Returns whether one of the user's groups requires a second factor."""
+        return self._settings.level >= CONFINED_LINKS and self._state.db.execute(
+            f"SELECT 1 FROM memberships CROSS JOIN terms ON kind = '{GROUP}' AND name = of_group WHERE user = ? AND "
+            f"json_extract(fields, '$.{TOTP_REQUIRED}')", (user,)).fetchone() is not None
+
+    def is_outstanding(self, user: str) -> bool:
+        """Returns whether a group requires a second factor that the user does not have yet."""
+        return self.is_required_by_group(user) and self.get(user) is None
+
     # --- apply ---------------------------------------------------------------------------------------------------
     def set(self, command: UserTotp) -> dict[str, Any]:
         """Sets or clears a user's seed. The last step is kept, so a used code stays invalid if the seed is restored."""
@@ -78,6 +95,8 @@ class Totp:
             raise Refuse(Code.NO_USER, f"there is no user {clipped(command.name, 64)}")
         if len(command.sealed) > MAX_SEALED_BYTES:
             raise Refuse(Code.INVALID, f"a sealed seed has at most {MAX_SEALED_BYTES} bytes")
+        if (present := self.get(command.name)) is not None and present.sealed != command.sealed:
+            self.recovery.delete(row[0])
         db.execute("INSERT INTO totp VALUES (?,?,0,0,0) ON CONFLICT (uid) DO UPDATE SET sealed = excluded.sealed",
                    (row[0], command.sealed))
         db.execute("UPDATE users SET credential = credential + 1 WHERE uid = ?", row)
@@ -118,9 +137,22 @@ class Totp:
             return
         if row is None or not step:
             raise Refuse(Code.INVALID, "one-time codes were turned on or off meanwhile; log in again")
-        check_step(step, row[0], self._state.stamp_ms)
-        self._state.db.execute("UPDATE totp SET step = ?, busy_ms = busy_ms - ? WHERE uid = ?",
+        if step < 0 and self.recovery.is_available:
+            self.recovery.use(uid, -step)
+        else:
+            check_step(step, row[0], self._state.stamp_ms)
+        self._state.db.execute("UPDATE totp SET step = max(step, ?), busy_ms = busy_ms - ? WHERE uid = ?",
                                (step, TRY_EVERY_MS, uid))
+
+    def confirm(self, uid: int, step: int) -> None:
+        """Marks the code that confirmed a new seed as used. Raises Refuse."""
+        check_step(step, 0, self._state.stamp_ms)
+        self._state.db.execute("UPDATE totp SET step = max(step, ?) WHERE uid = ?", (step, uid))
+
+    def check_enrolled(self, user: str) -> None:
+        """Raises Refuse if a group requires a second factor that the user does not have yet."""
+        if self.is_outstanding(user):
+            raise Refuse(Code.PERMISSION, NOT_ENROLLED)
 
 
 def busy_after_try(busy_ms: int, now_ms: int) -> int | None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.machine.state_machine import Machine
+from raftmft.features.accounts import enrollment
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.auth.totp import Codes
@@ -14,8 +16,8 @@ _NAME = Field("name", "text", "the user's name")
 class TotpApi:
     """Turns a user's one-time codes on and off."""
 
-    def __init__(self, codes: Codes) -> None:
-        self._codes = codes
+    def __init__(self, machine: Machine, codes: Codes) -> None:
+        self._machine, self._codes = machine, codes
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -24,12 +26,13 @@ class TotpApi:
         return [
             Operation("POST", one, "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
                       self._enable, {"secret": str, "uri": str}, OPERATOR, (_NAME,), body=(secret,), managers=True),
-            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, {}, OPERATOR,
-                      (_NAME,), managers=True),
+            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, enrollment.SHAPE,
+                      OPERATOR, (_NAME,), managers=True),
         ]
 
     async def _enable(self, call: Call) -> Any:
         return await self._codes.enable(call.path["name"], call.body.get("secret"), call.actor)
 
     async def _disable(self, call: Call) -> Any:
-        return await self._codes.disable(call.path["name"], call.actor)
+        value = await self._codes.disable(call.path["name"], call.actor)
+        return value | await enrollment.warnings_for(self._machine, users=[call.path["name"]])

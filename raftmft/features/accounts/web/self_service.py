@@ -5,26 +5,23 @@ The local state is current, because the session of each request has just been co
 
 from __future__ import annotations
 
-import base64
 import json
-import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import trio
 
 from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, USER
-from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
 from raftmft.core.web_accounts import commands as c
 from raftmft.features.accounts.api.users import described_key, key_line
+from raftmft.features.accounts.web import seeds
 from raftmft.features.accounts.web.sign_ins import SignIns
-from raftmft.node.auth import totp
+from raftmft.node.auth import recovery_codes
 from raftmft.node.auth.logins import Logins, hash_password, password_problem
 from raftmft.node.host.clock import now_ms
-from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected, value_of
 from raftmft.node.runtime.state import ReplicatedState
@@ -38,9 +35,9 @@ MAX_KEY_CHARS = 1 << 14
 class SelfService:
     """Answers the messages about a session's own account."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, sign_ins: SignIns, vault: Vault) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, sign_ins: SignIns) -> None:
         self._machine, self._epoch, self._logins = state.machine, epoch, logins
-        self._sign_ins, self._vault = sign_ins, vault
+        self._sign_ins = sign_ins
         self._threads = trio.CapacityLimiter(1)
 
     @handles
@@ -61,6 +58,7 @@ class SelfService:
             has_password=bool(user.password_hash) or not is_local,
             has_second_factor=machine.totp.get(user.name) is not None,
             is_second_factor_required=rules.is_totp_required(user), has_self_service=is_permitted,
+            recovery_codes=machine.totp.recovery.count(user.uid) if machine.totp.recovery.is_available else None,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
             has_trash=machine.user_trash.has_trash(user.name),
             can_change_keys=is_permitted and is_local, links=machine.share_links.records.kinds_of(user.name))
@@ -125,22 +123,21 @@ class SelfService:
     async def _offer_seed(self, _: Worker, request: m.OfferSeed) -> m.OfferedSeed:
         with _as_rejection():
             user = self._machine.self_service.confirmed(request.session, now_ms()).user
-        secret = base64.b32encode(secrets.token_bytes(totp.SEED_BYTES)).decode()
-        uri = totp.uri(self._machine.settings.cluster, user.name, secret)
-        return m.OfferedSeed(secret, uri, await trio.to_thread.run_sync(totp.qr_code, uri, limiter=self._threads))
+        return await self._sign_ins.offer_seed(user.name)
 
     @handles
     async def _set_second_factor(self, _: Worker, request: m.SetSecondFactor) -> None:
         with _as_rejection():
             user = self._machine.self_service.confirmed(request.session, now_ms()).user
-            seed = totp.seed_of(request.secret)
-        if len(seed) < totp.SEED_BYTES:
-            raise Rejected(Code.INVALID, f"the secret must have at least {totp.SEED_BYTES} bytes")
-        step = totp.step_of(seed, "".join(request.code.split()), now_ms() // STEP_MS)
-        if not step:
-            raise Rejected(m.WRONG_CODE, "the one-time code is incorrect; check your device's clock, and try again")
-        sealed = await self._vault.seal(totp.sealed_as(user.name), seed)
-        await self._epoch.value(c.OwnTotpSet(request.session, sealed, step))
+        confirmed = seeds.confirmed(request.secret, request.code)
+        sealed = await self._logins.codes.seal(user.name, confirmed.seed)
+        await self._epoch.value(c.OwnTotpSet(request.session, sealed, confirmed.step))
+
+    @handles
+    async def _create_recovery_codes(self, _: Worker, request: m.CreateRecoveryCodes) -> list[str]:
+        codes, hashes = recovery_codes.new_codes()
+        await self._epoch.value(c.OwnRecoveryCodesSet(request.session, hashes))
+        return codes
 
     @handles
     async def _remove_second_factor(self, _: Worker, request: m.RemoveSecondFactor) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -19,12 +20,15 @@ from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import Login
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
+from raftmft.core.identity.credentials.totp import NOT_ENROLLED
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
-from raftmft.core.web_accounts.commands import UserSignIn, UserSignInsExpire, UserSignOut
+from raftmft.core.web_accounts.commands import UserEnroll, UserSignIn, UserSignInsExpire, UserSignOut
 from raftmft.core.web_accounts.sign_ins import UserSignInRow
 from raftmft.errors import RaftmftError
+from raftmft.features.accounts.web import seeds
 from raftmft.node.api.tokens import Tokens, hash_of_token, make_secret, render
+from raftmft.node.auth import recovery_codes
 from raftmft.node.auth.directory.revocations import revoked_among
 from raftmft.node.auth.failed_logins import NO_SECOND_FACTOR
 from raftmft.node.auth.logins import CREDENTIAL_ATTEMPTS, Logins
@@ -36,7 +40,15 @@ from raftmft.node.runtime.tasks import note_run
 from raftmft.node.services.https.logins import Verified
 from raftmft.node.workers.workers import Worker
 from raftmft.text.mail_addresses import folded_address
-from raftmft.wire.worker.accounts import SignInByPassword, SignOut
+from raftmft.wire.worker.accounts import (
+    MUST_ENROLL,
+    EnrollByPassword,
+    Enrolled,
+    OfferedSeed,
+    OfferFirstSeed,
+    SignInByPassword,
+    SignOut,
+)
 from raftmft.wire.worker.https_logins import PASSWORD, UNAUTHENTICATED, UNAVAILABLE
 from raftmft.wire.worker.routing import handles
 
@@ -53,6 +65,7 @@ class SignIns:
         self._tokens = Tokens(b"", state, epoch.barrier)
         self._next_expiry_ms: float = math.inf
         self._waiting = trio.CancelScope()
+        self._qr_threads = trio.CapacityLimiter(1)
 
     def check_open(self, user: str, address: str) -> None:
         """Raises Rejected below the feature level, or for a banned address, whose older connections may be open."""
@@ -85,20 +98,57 @@ class SignIns:
 
     async def begin(self, user: str, address: str, method: str, credential: int, code: str | None,
                     new_password: str | None = None, provider: int = 0, subject: str = "") -> str:
-        """Completes a sign-in as `Logins.login` completes a login, and returns its cookie. Raises Rejected."""
+        """Completes a sign-in as `Logins.login` completes a login, and returns its cookie.
+
+        Raises Rejected, with MUST_ENROLL if all that the user lacks is a second factor that a group requires.
+        """
+        kind = partial(UserSignIn, provider=provider, subject=subject)
+        return await self._commit(kind, user, address, method, credential, code, new_password)
+
+    async def enroll(self, user: str, address: str, method: str, credential: int, seed: seeds.ConfirmedSeed,
+                     provider: int = 0, subject: str = "") -> Enrolled:
+        """Like `begin`, but also stores the user's first second factor. `user` is the account's stored name."""
+        codes, hashes = recovery_codes.new_codes()
+        kind = partial(UserEnroll, provider=provider, subject=subject, seed_step=seed.step, recovery_hashes=hashes,
+                       sealed=await self._logins.codes.seal(user, seed.seed))
+        return Enrolled(await self._commit(kind, user, address, method, credential, None, None), codes)
+
+    async def _commit(self, kind: Callable[..., Command], user: str, address: str, method: str, credential: int,
+                      code: str | None, new_password: str | None) -> str:
         async def commit(ticket: str) -> int:
             def command(login: Login) -> Command:
-                return UserSignIn(login.member, login.epoch, login.user, address, login.method, login.credential,
-                                  login.step, ticket, provider, subject)
+                return kind(login.member, login.epoch, login.user, address, login.method, login.credential, login.step,
+                            ticket)
 
             value = await self._logins.login(user, address, method, credential, code=code, new=new_password,
                                              sign_in=command)
             return int(value["id"])
 
-        return await self.issue(commit)
+        try:
+            return await self.issue(commit)
+        except Rejected as refusal:
+            if str(refusal) == NOT_ENROLLED:
+                raise Rejected(MUST_ENROLL, "you must set up a second factor first") from None
+            raise
+
+    async def offer_seed(self, user: str) -> OfferedSeed:
+        """Returns a new seed for one-time codes, without storing it."""
+        return await seeds.offer(self._state.machine.settings.cluster, user, self._qr_threads)
+
+    @handles
+    async def _offer_first_seed(self, _: Worker, request: OfferFirstSeed) -> OfferedSeed:
+        return await self.offer_seed(request.user)
 
     @handles
     async def _sign_in(self, _: Worker, request: SignInByPassword) -> str:
+        return (await self._by_password(request, None)).cookie
+
+    @handles
+    async def _enroll(self, _: Worker, request: EnrollByPassword) -> Enrolled:
+        return await self._by_password(request.sign_in, seeds.confirmed(request.secret, request.sign_in.code))
+
+    async def _by_password(self, request: SignInByPassword, seed: seeds.ConfirmedSeed | None) -> Enrolled:
+        """`seed` is ignored unless the user must enroll. An enrollment whose reply was lost can thus be repeated."""
         self.check_open(request.user, request.address)
         for _attempt in range(CREDENTIAL_ATTEMPTS):
             await self._epoch.barrier()
@@ -107,11 +157,15 @@ class SignIns:
             if verdict.credential and verdict.needs_code and not request.code:
                 self._logins.refused(user, request.address, NO_SECOND_FACTOR, HTTPS)
                 break
+            account, code = self._logins.directories.account(user), request.code if verdict.needs_code else None
             try:
-                return await self.begin(user, request.address, PASSWORD, verdict.credential,
-                                        request.code if verdict.needs_code else None, request.new_password)
+                if seed is not None and verdict.credential and self._state.machine.totp.is_outstanding(account):
+                    return await self.enroll(account, request.address, PASSWORD, verdict.credential, seed)
+                cookie = await self.begin(user, request.address, PASSWORD, verdict.credential, code,
+                                          request.new_password)
+                return Enrolled(cookie, [])
             except Rejected as refusal:
-                if refusal.code == MUST_CHANGE:
+                if refusal.code in (MUST_CHANGE, MUST_ENROLL):
                     raise
                 if refusal.code != Code.STALE_CREDENTIAL:
                     break

@@ -1,7 +1,8 @@
 """Signs existing users in through their OpenID Connect provider (core/web_accounts/provider.py).
 
 The provider replaces the password and nothing else. A user who has a second factor here must also enter a one-time
-code, and until then the confirmed identity is only sealed into a cookie. No node keeps any state between the steps.
+code, and one whose group requires a second factor must enroll. Until then, the confirmed identity is only sealed into a
+cookie. No node keeps any state between the steps.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
 from raftmft.core.web_accounts.sign_ins import OIDC
 from raftmft.features.accounts.model import USER_CLIENT_SECRET
+from raftmft.features.accounts.web import seeds
 from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.node.api.operations import TOO_OFTEN
 from raftmft.node.auth.claims import user_in
@@ -33,7 +35,19 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
 from raftmft.text.display import clipped
-from raftmft.wire.worker.accounts import OIDC_CALLBACK, BeginOidc, EnterOidcCode, FinishOidc, HasProvider, OidcStep
+from raftmft.wire.worker.accounts import (
+    MUST_ENROLL,
+    OIDC_CALLBACK,
+    BeginOidc,
+    EnrollByOidc,
+    Enrolled,
+    EnterOidcCode,
+    FinishOidc,
+    HasProvider,
+    OfferedSeed,
+    OfferOidcSeed,
+    OidcStep,
+)
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE
 from raftmft.wire.worker.routing import handles
 
@@ -80,17 +94,30 @@ class SingleSignOn:
                 raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
         user = await self._sign_ins.account(name, address)
         credential = await self._admitted(user, address, provider.since, subject)
+        confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since}
         if self._logins.codes.is_needed(user):
-            confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since}
             return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED))
         try:
             return OidcStep(cookie=await self._sign_ins.begin(
                 user, address, OIDC, credential, None, provider=provider.since, subject=subject))
-        except Rejected:
+        except Rejected as refusal:
+            if refusal.code == MUST_ENROLL:
+                return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED), must_enroll=True)
             raise Rejected(Code.PERMISSION, _REFUSED) from None
 
     @handles
     async def _enter_code(self, _: Worker, request: EnterOidcCode) -> OidcStep:
+        return OidcStep(cookie=(await self._with_code(request, None)).cookie)
+
+    @handles
+    async def _offer_seed(self, _: Worker, request: OfferOidcSeed) -> OfferedSeed:
+        return await self._sign_ins.offer_seed(self._flow.open(request.sealed, _CONFIRMED)["user"])
+
+    @handles
+    async def _enroll(self, _: Worker, request: EnrollByOidc) -> Enrolled:
+        return await self._with_code(request.sign_in, seeds.confirmed(request.secret, request.sign_in.code))
+
+    async def _with_code(self, request: EnterOidcCode, seed: seeds.ConfirmedSeed | None) -> Enrolled:
         address, confirmed = request.address, self._flow.open(request.sealed, _CONFIRMED)
         user, since, subject = confirmed["user"], confirmed["provider"], confirmed["subject"]
         self._sign_ins.check_open(user, address)
@@ -99,8 +126,10 @@ class SingleSignOn:
             raise Rejected(Code.PERMISSION, _REFUSED)
         credential = await self._admitted(user, address, since, subject)
         try:
-            return OidcStep(cookie=await self._sign_ins.begin(
-                user, address, OIDC, credential, request.code, provider=since, subject=subject))
+            if seed is not None and self._state.machine.totp.is_outstanding(user):
+                return await self._sign_ins.enroll(user, address, OIDC, credential, seed, since, subject)
+            return Enrolled(await self._sign_ins.begin(
+                user, address, OIDC, credential, request.code, provider=since, subject=subject), [])
         except Rejected:
             raise Rejected(UNAUTHENTICATED, _CODE_REFUSED) from None
 

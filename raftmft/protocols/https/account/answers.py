@@ -10,14 +10,14 @@ from raftmft.protocols.https.common.errors import RETRY_AFTER
 from raftmft.protocols.https.common.site import Reply, Site
 from raftmft.protocols.https.http.messages import HttpError
 from raftmft.text.wording import reworded
-from raftmft.wire.worker.accounts import OIDC_LIMIT_S, WRONG_CODE, WRONG_PASSWORD
+from raftmft.wire.worker.accounts import MUST_ENROLL, OIDC_LIMIT_S, WRONG_CODE, WRONG_PASSWORD
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE
 from raftmft.wire.worker.message import Request
 
 OIDC_COOKIE = "__Host-raftmft-user-oidc"
 _ERRORS: dict[str, tuple[int, str]] = {
     UNAUTHENTICATED: (401, UNAUTHENTICATED), UNAVAILABLE: (503, UNAVAILABLE), MUST_CHANGE: (403, MUST_CHANGE),
-    WRONG_PASSWORD: (403, WRONG_PASSWORD), WRONG_CODE: (403, WRONG_CODE),
+    WRONG_PASSWORD: (403, WRONG_PASSWORD), WRONG_CODE: (403, WRONG_CODE), MUST_ENROLL: (403, MUST_ENROLL),
     Code.STALE_CREDENTIAL: (403, "confirmation_required"), Code.PERMISSION: (403, "permission"),
     Code.INVALID: (400, "invalid"), Code.NOT_FOUND: (404, "not_found"), Code.EXISTS: (409, "exists"),
     Code.CONFLICT: (409, "conflict"), Code.LIMIT: (429, "limit")}

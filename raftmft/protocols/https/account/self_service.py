@@ -93,7 +93,8 @@ class SelfService:
             route("POST", "/api/account/confirm", self._confirm),
             route("POST", _FACTOR, self._offer_seed),
             route("PUT", _FACTOR, self._set_second_factor),
-            route("DELETE", _FACTOR, self._remove_second_factor)]
+            route("DELETE", _FACTOR, self._remove_second_factor),
+            route("POST", "/api/account/recovery-codes", self._create_recovery_codes)]
 
     def _route(self, method: str, pattern: str, handler: _Handler, described: Json | None = None) -> Route:
         async def serve(request: Request) -> Response:
@@ -141,3 +142,6 @@ class SelfService:
     async def _remove_second_factor(self, _: Request, session: int) -> Response:
         await ask(self._site, m.RemoveSecondFactor(session))
         return Response(204)
+
+    async def _create_recovery_codes(self, _: Request, session: int) -> Response:
+        return json_response({"recovery_codes": await ask(self._site, m.CreateRecoveryCodes(session))})

@@ -7,7 +7,7 @@ its choice. The exception is the provider's callback, which works only with the 
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.errors import RaftmftError
@@ -32,19 +32,24 @@ _OUTCOMES = {403: "refused", 429: "limit"}
 
 @dataclass(slots=True)
 class SignInBody:
-    """A sign-in by password. `new_password` answers the error must_change_password."""
+    """A sign-in by password. `new_password` answers the error must_change_password.
+
+    The error must_enroll offers a seed. The answer to it has that `secret`, and a `code` for it.
+    """
 
     user: str
     password: str = field(repr=False)
     code: str | None = field(default=None, repr=False)
     new_password: str | None = field(default=None, repr=False)
+    secret: str | None = field(default=None, repr=False)
 
 
 @dataclass(slots=True)
 class CodeBody:
-    """The one-time code that completes single sign-on."""
+    """The one-time code that completes single sign-on. With `secret`, the user enrolls that seed."""
 
     code: str = field(repr=False)
+    secret: str | None = field(default=None, repr=False)
 
 
 class SignIn:
@@ -58,7 +63,8 @@ class SignIn:
         """Returns the routes."""
         return [Route("GET", "/api/sign-in", self._methods), Route("POST", "/api/sign-in", self._sign_in),
                 Route("POST", "/api/sign-out", self._sign_out), Route("POST", "/api/oidc", self._begin_oidc),
-                Route("GET", m.OIDC_CALLBACK, self._callback), Route("POST", "/api/oidc/code", self._enter_code)]
+                Route("GET", m.OIDC_CALLBACK, self._callback), Route("POST", "/api/oidc/code", self._enter_code),
+                Route("POST", "/api/oidc/second-factor", self._offer_oidc_seed)]
 
     async def _methods(self, request: Request) -> Response:
         return json_response({"oidc": await self._ask(request, m.HasProvider())})
@@ -66,11 +72,20 @@ class SignIn:
     async def _sign_in(self, request: Request) -> Response:
         request.check_same_origin()
         body = await request.json(SignInBody)
-        if any(len(text or "") > MAX_FIELD_CHARS for text in (body.user, body.password, body.code, body.new_password)):
+        if any(len(text or "") > MAX_FIELD_CHARS for text in asdict(body).values()):
             raise HttpError(400, f"a field may have at most {MAX_FIELD_CHARS} characters", "invalid")
-        cookie = await self._ask(request, m.SignInByPassword(
-            composed(body.user.strip()), request.client.address, body.password, body.code or "",
-            body.new_password or None))
+        sign_in = m.SignInByPassword(composed(body.user.strip()), request.client.address, body.password,
+                                     body.code or "", body.new_password or None)
+        if body.secret:
+            enrolled = await self._ask(request, m.EnrollByPassword(sign_in, body.secret))
+            return _enrolled(enrolled, [sign_in_cookie(enrolled.cookie)])
+        try:
+            cookie = await self._ask(request, sign_in)
+        except HttpError as error:
+            if error.code != m.MUST_ENROLL:
+                raise
+            seed = await self._ask(request, m.OfferFirstSeed(sign_in.user))
+            return json_response({"error": str(error), "code": error.code, **asdict(seed)}, error.status)
         return json_response({}, headers={"set-cookie": sign_in_cookie(cookie)})
 
     async def _sign_out(self, request: Request) -> Response:
@@ -100,13 +115,21 @@ class SignIn:
             return Response(303, headers={"location": "/", "set-cookie": _signed_in(step)})
         # Without an earlier sign-in, the web client shows the sign-in page, which asks for the code.
         cookies = [oidc_cookie(step.sealed), sign_in_cookie("")]
-        return Response(303, headers={"location": "/?oidc=code", "set-cookie": cookies})
+        location = "/?oidc=enroll" if step.must_enroll else "/?oidc=code"
+        return Response(303, headers={"location": location, "set-cookie": cookies})
+
+    async def _offer_oidc_seed(self, request: Request) -> Response:
+        request.check_same_origin()
+        return json_response(asdict(await self._ask(request, m.OfferOidcSeed(request.cookie(OIDC_COOKIE)))))
 
     async def _enter_code(self, request: Request) -> Response:
         request.check_same_origin()
-        code = (await request.json(CodeBody)).code[:MAX_FIELD_CHARS]
-        step = await self._ask(request, m.EnterOidcCode(request.client.address, request.cookie(OIDC_COOKIE), code))
-        return json_response({}, headers={"set-cookie": _signed_in(step)})
+        body = await request.json(CodeBody)
+        sign_in = m.EnterOidcCode(request.client.address, request.cookie(OIDC_COOKIE), body.code[:MAX_FIELD_CHARS])
+        if body.secret:
+            enrolled = await self._ask(request, m.EnrollByOidc(sign_in, body.secret[:MAX_FIELD_CHARS]))
+            return _enrolled(enrolled, _signed_in(enrolled))
+        return json_response({}, headers={"set-cookie": _signed_in(await self._ask(request, sign_in))})
 
     async def _ask(self, request: Request, question: message.Request[Reply]) -> Reply:
         host = request.client.address.rpartition(":")[0]
@@ -123,5 +146,9 @@ class SignIn:
             self._waiting -= Counter([host])
 
 
-def _signed_in(step: m.OidcStep) -> list[str]:
+def _enrolled(enrolled: m.Enrolled, cookies: list[str]) -> Response:
+    return json_response({"recovery_codes": enrolled.recovery_codes}, headers={"set-cookie": cookies})
+
+
+def _signed_in(step: m.OidcStep | m.Enrolled) -> list[str]:
     return [sign_in_cookie(step.cookie), oidc_cookie("")]

@@ -13,7 +13,7 @@ import trio.testing
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.identity.credentials.totp import MAX_TRIES
+from raftmft.core.identity.credentials.totp import MAX_TRIES, NOT_ENROLLED
 from raftmft.core.levels import CONFINED_LINKS, EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
@@ -245,3 +245,72 @@ async def test_single_sign_on_needs_a_verified_claim_that_names_a_user_and_the_u
     for wrong in ("", code(seed, 5)):
         assert (await node.ask(m.EnterOidcCode(ADDRESS, step.sealed, wrong)))[0] == "unauthenticated"
     assert await node.user_of((await node.ask(m.EnterOidcCode(ADDRESS, step.sealed, code(seed)))).cookie)
+
+
+def with_required_factor(folder: Path) -> Node:
+    node = Node(folder, CONFINED_LINKS)
+    node.ok(c.Arrange(encode([Change("add", "group", "staff", {"totp_required": True})])))
+    node.set("ann", groups=["staff"])
+    return node
+
+
+async def enroll(node: Node, secret: str, password: str = "right", ahead: int = 0) -> Any:
+    sign_in = m.SignInByPassword("ann", ADDRESS, password, code(secret, ahead), None)
+    return await node.ask(m.EnrollByPassword(sign_in, secret))
+
+
+async def failures(node: Node) -> int:
+    await node.logins._failed_logins._unreported.finish()
+    return sum(count for _, _, count, _ in node.machine.brute_force.attempts(9))
+
+
+async def test_a_member_enrolls_only_with_the_password_and_after_a_required_change(tmp_path: Path) -> None:
+    node, refused = with_required_factor(tmp_path), ("unauthenticated", sign_ins.REFUSED)
+    node.ok(c.ConfigSet("https.self_service", "off"))
+    secret, other = [(await node.ask(m.OfferFirstSeed("ann"))).secret for _ in range(2)]
+    node.set("ann", protocols="sftp")
+    assert await node.sign_in() == await enroll(node, secret) == refused
+    node.set("ann", protocols="https", must_change_password=True)
+    assert (await enroll(node, secret))[0] == "must_change_password"
+    assert (await node.sign_in(new="chosen"))[0] == m.MUST_ENROLL
+    assert await enroll(node, secret, "wrong") == refused
+    assert (await enroll(node, secret, "chosen", 5))[0] == m.WRONG_CODE
+    enrolled = await enroll(node, secret, "chosen")
+    assert await node.user_of(enrolled.cookie) == "ann" and len(set(enrolled.recovery_codes)) == 10
+    assert await enroll(node, other, "chosen") == refused
+    assert (await enroll(node, secret, "chosen", 1)).recovery_codes == [], "a repetition after a lost reply signs in"
+    dump = repr(list(node.machine._db.iterdump()))
+    assert not any(one in dump or one.replace("-", "") in dump for one in enrolled.recovery_codes)
+
+
+async def test_other_logins_of_a_member_who_must_enroll_are_refused_without_counting_as_guesses(tmp_path: Path) -> None:
+    node = with_required_factor(tmp_path)
+    node.ok(c.ConfigSet("guess.ban_after", "100"))
+    node.ok(c.UserAdd("bob"))
+    await node.logins.codes.enable("bob", None, "")
+    node.set("ann", must_change_password=True)
+    assert (await node.logins.check("ann", "right", ADDRESS)).needs_code, "as for a wrong password"
+    credential = node.machine.users.get("ann").credential
+    basic = c.ProtocolLogin("id-n1", 1, "ann", ADDRESS, "password", credential, protocol="https")
+    for login in (node.logins.password("ann", "right", ADDRESS, "chosen"), node.logins.protocol_login(basic),
+                  node.logins.login("ann", ADDRESS, "password", credential, code="")):
+        with pytest.raises(Rejected, match=NOT_ENROLLED):
+            await login
+    assert node.machine.users.get("ann").password_hash == HASH and await failures(node) == 0
+
+
+async def test_a_recovery_code_signs_in_once_in_any_spelling_and_uses_up_attempts(tmp_path: Path) -> None:
+    node, refused = with_required_factor(tmp_path), ("unauthenticated", sign_ins.REFUSED)
+    node.ok(c.ConfigSet("guess.ban_after", "100"))
+    codes = (await enroll(node, "A" * 32)).recovery_codes
+    for typed in (codes[0], codes[1].upper().replace("-", ""), f" {codes[2].replace('-', ' ').replace('0', 'O')}\n"):
+        assert await node.user_of(await node.sign_in(code=typed)) == "ann"
+    assert await node.sign_in(code=codes[0]) == await node.sign_in(password="wrong", code=codes[3]) == refused
+    assert await node.refusals() == ["wrong or used recovery code", "wrong password"] and await failures(node) == 2
+    credential = node.machine.users.get("ann").credential
+    with pytest.raises(Rejected, match="no one-time code"):
+        await node.logins.login("ann", ADDRESS, "password", credential, code=codes[3])  # by SFTP
+    for _ in range(MAX_TRIES - 1):
+        node.ok(c.TotpTry("id-n1", node.number, "ann", ADDRESS, credential))
+    assert await node.sign_in(code=codes[3]) == refused
+    assert node.machine.totp.recovery.count(node.machine.users.get("ann").uid) == 7
