@@ -4,6 +4,7 @@ import { ACTIONS, asTrial, commandOf, perform } from "./actions.js";
 import { Fields } from "./forms/controls.js";
 import { Impact, useImpact } from "./impact.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
+import { sentence } from "./shared/phrases.js";
 import { T } from "./texts.js";
 import { code, command, errorNotice, facts, href, Input, lines, text, valuesOf, when } from "./widgets.js";
 
@@ -48,7 +49,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       if (mustTry) return setState({ trial: { of: now, answer } });
       if (action.leadsTo) location.hash = href(action.leadsTo);
       onDone(answer?.ok === false ? "" : T.done(title)); // a test that found a fault is no success
-      action.result ? setState({ answer }) : close();
+      action.result || (action.warns && answer.warnings) ? setState({ answer }) : close();
     } catch ({ message }) {
       setState({ error: message });
     }
@@ -56,7 +57,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
 
   const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click skips the preview
   const hasCommand = action.route && !action.fields.some(({ name, hasNoCommand }) => hasNoCommand && typed[name]);
-  const told = action.show
+  const told = action.show ?? (action.warns ? warningsOf : null)
     ?? ((answer) => facts(Object.fromEntries(action.result.map((key) => [key, shown(key, answer[key])]))));
   const form = () => html`
     <form onSubmit=${submit} onInput=${(event) => setTyped(valuesOf(event.currentTarget))}>
@@ -88,6 +89,9 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       ${answer ? result() : form()}
     </dialog>`;
 }
+
+/** An action that `warns` has a result only if its answer has warnings. */
+const warningsOf = ({ warnings }) => warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`);
 
 const shown = (key, value) =>
   (Array.isArray(value) ? lines(T.labels[key], value) : ({ expires: when, outcome: text }[key] ?? code)(value));

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import print_json, print_list, say
+from raftmft.cli.common.output import print_json, print_list, print_warnings, say
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import GROUP
 
@@ -60,7 +60,9 @@ def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
 
     NAME is the group. Settings that you omit are kept.
     """
-    say(output, client.call("PATCH", route(GROUP, name), given(terms, needed=True)), f"group {name} changed")
+    value = client.call("PATCH", route(GROUP, name), given(terms, needed=True))
+    say(output, value, f"group {name} changed")
+    print_warnings(value.get("warnings", ()))
 
 
 @group.command(cls=PreviewedCommand, epilog="Example: raftmft group remove partners")
@@ -91,8 +93,9 @@ def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -
 
     Each USER becomes a member of GROUP.
     """
-    say(output, client.call("POST", f"{route(GROUP, name)}/members", {"users": users}),
-        f"{', '.join(users)} added to {name}")
+    value = client.call("POST", f"{route(GROUP, name)}/members", {"users": users})
+    say(output, value, f"{', '.join(users)} added to {name}")
+    print_warnings(value.get("warnings", ()))
 
 
 @member.command("remove", cls=PreviewedCommand, epilog="Example: raftmft group member remove partners acme")

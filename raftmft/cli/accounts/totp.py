@@ -9,7 +9,8 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import read_text
-from raftmft.cli.common.output import exit_if_json, say
+from raftmft.cli.common.output import exit_if_json, print_warnings
+from raftmft.text.display import counted
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft user totp enable acme")
@@ -46,10 +47,22 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
 def disable(client: Client, output: str, name: str) -> None:
     """Stop requiring one-time codes from a user.
 
-    The user NAME can then log in with a password or key alone.
+    The user NAME can then log in with a password or key alone. If one of the user's groups requires a second factor,
+    the user enrolls again at the next sign-in instead. The user's recovery codes are deleted.
     """
     value = client.call("DELETE", _path(name))
-    say(output, value, f"user {name} no longer needs one-time codes")
+    exit_if_json(output, value)
+    click.echo(f"second factor of user {name} removed" if value.get("warnings")
+               else f"user {name} no longer needs one-time codes")
+    print_warnings(value.get("warnings", ()))
+
+
+def totp_text(user: dict[str, Any]) -> str:
+    """Describes the second factor of a user of the admin API. An older node reports only whether there is one."""
+    if user.get("must_enroll"):
+        return "one-time codes required by a group, but not enrolled yet"
+    left = f", {counted(user['recovery_codes'], 'recovery code')} left" if user.get("recovery_codes") else ""
+    return f"one-time codes on{left}" if user["has_totp"] else "one-time codes off"
 
 
 def _path(name: str) -> str:

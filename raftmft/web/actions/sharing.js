@@ -15,11 +15,11 @@ const revoke = (kind) => operator(`DELETE /folders/{folder}/grants?${kind}={name
 
 export const SHARING = {
   groupAdd: operator("POST /groups", "group add {name}", { fields: [needed("name"), ...ofGroup] }),
-  groupSet: operator("PATCH /groups/{name}", "group set {name}", { fields: ofGroup, edits: true }),
+  groupSet: operator("PATCH /groups/{name}", "group set {name}", { fields: ofGroup, edits: true, warns: true }),
   groupRemove: operator("DELETE /groups/{name}", "group remove {name}", { confirm: "name", leadsTo: "groups",
     impact: "group-remove?name" }),
   groupJoin: operator("POST /groups/{name}/members", "group member add {name}", {
-    fields: [needed("users", "{}", picker("users", { multiple: true }))] }),
+    fields: [needed("users", "{}", picker("users", { multiple: true }))], warns: true }),
   groupLeave: operator("DELETE /groups/{name}/members?user={user}", "group member remove {name} {user}", {
     impact: "group-member-remove?name&user" }),
   folderAdd: operator("POST /folders", "folder add {name}", { fields: [needed("name"), ...ofFolder] }),

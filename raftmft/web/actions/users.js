@@ -37,7 +37,7 @@ export const USERS = {
     impact: "user-api-key-revoke?name&id" }),
   totpEnable: manager("POST /users/{name}/totp", "user totp enable {name}", {
     fields: [field("secret", "--seed-file FILE", secret)], result: ["secret", "uri"] }),
-  totpDisable: manager("DELETE /users/{name}/totp", "user totp disable {name}"),
+  totpDisable: manager("DELETE /users/{name}/totp", "user totp disable {name}", { warns: true }),
   caAdd: operator("POST /user-cas", "user-ca add FILE", {
     fields: [needed("name", "--name {}"), needed("key", "", file)] }),
   caRevoke: operator("POST /user-cas/{name}/revoked", "user-ca revoke {name}", {

@@ -1,0 +1,61 @@
+"""What administrators are told when a group requires a second factor that its members do not have."""
+
+from pathlib import Path
+
+from raftmft.core import commands as c
+from tests.support.node.document_world import Cluster
+
+FILE = """
+groups: {staff: {totp_required: %s}}
+users:
+  ann: {groups: [staff], protocols: https}
+  bob: {groups: [staff], protocols: sftp}
+  eve: {groups: [staff], protocols: https}
+  gone: {groups: [staff], enabled: false}
+  ready: {groups: [staff]}
+  other: {protocols: https}
+"""
+WARNINGS = [
+    "3 users must enroll a second factor in the web client, and cannot log in with a password or SSH key until then: "
+    "ann, bob, eve",
+    "1 user cannot enroll without the protocol https: bob; allow it, or run raftmft user totp enable NAME",
+    "1 user cannot enroll without a password: eve; run raftmft user invite NAME, or raftmft user totp enable NAME"]
+
+
+async def prepared(folder: Path) -> Cluster:
+    cluster = Cluster(folder)
+    await cluster.apply_file(FILE % "false")
+    for name in ("ann", "bob", "ready", "other"):
+        cluster.ok(c.UserSet(name, "a hash"))
+    cluster.ok(c.UserTotp("ready", b"seed"))
+    return cluster
+
+
+async def test_each_change_that_locks_members_out_names_them_and_those_who_cannot_enroll(tmp_path: Path) -> None:
+    cluster = await prepared(tmp_path)
+    assert await cluster.do("PATCH", "/groups/staff", totp_required=True) == {"warnings": WARNINGS}
+    assert await cluster.do("PATCH", "/groups/staff", note="unrelated") == {}
+    (line,) = (await cluster.do("POST", "/groups/staff/members", users=["other", "ready"]))["warnings"]
+    assert line.startswith("1 user must enroll") and line.endswith(": other")
+    assert (await cluster.do("DELETE", "/users/ready/totp"))["warnings"][0].endswith(": ready")
+
+
+async def test_apply_warns_before_it_changes_anything_and_only_once(tmp_path: Path) -> None:
+    cluster = await prepared(tmp_path)
+    for is_trial in (True, False):
+        assert (await cluster.apply_file(FILE % "true", dry_run=is_trial))["warnings"] == WARNINGS
+    assert (await cluster.apply_file(FILE % "true"))["warnings"] == []
+    added = await cluster.apply_file("users: {new: {groups: [staff], protocols: https}, ready: {groups: [staff]}}")
+    assert added["warnings"][0].endswith(": new")
+
+
+async def test_export_and_apply_keep_an_enrolled_factor_and_its_recovery_codes(tmp_path: Path) -> None:
+    cluster = await prepared(tmp_path)
+    machine = cluster.machine
+    await cluster.apply_file(FILE % "true")
+    ann, sealed = machine.users.get("ann"), await cluster.codes.seal("ann", bytes(20))
+    cluster.ok(c.UserEnroll("id-n1", machine.members.epoch("id-n1"), "ann", "192.0.2.1:1", "password", ann.credential,
+                            0, "ticket", 0, "", sealed, 1, tuple(f"{number:064x}" for number in range(10))))
+    for file in (await cluster.export(), FILE % "true", "users: {ann: {groups: [staff], totp: true}}"):
+        await cluster.apply_file(file)
+        assert machine.totp.get("ann").sealed == sealed and machine.totp.recovery.count(ann.uid) == 10
