@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from raftmft.core.fs import downloads
 from raftmft.core.fs.archives import MAX_ARCHIVED_AT_ONCE
 from raftmft.core.fs.commands import ArchivedFile, Precondition
+from raftmft.core.fs.search import Matches
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.outcome import Code
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
@@ -82,6 +83,10 @@ class WholeFiles:
             has_more = page.more and bool(page.rows)
             after, most = page.rows[-1][0] if has_more else b"", most and most - len(page.rows)
             yield page.rows, has_more
+
+    async def search(self, path: bytes, query: bytes, after: Path, limit: int) -> Matches:
+        """Returns a page of the entries below a directory whose names match a query (text/name_query.py)."""
+        return await self._lookup.ask(messages.SearchNames(self._session, await self._begin(path), query, after, limit))
 
     async def open_file(self, path: bytes) -> ReadFile | None:
         """Opens the published version of a file. Returns None if the path leads to a directory."""

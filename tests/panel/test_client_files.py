@@ -103,14 +103,14 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
         "Customs/form.pdf", "Invoice 9.pdf", "Invoice 10.pdf"}
     check_accessibility(page, "selection", "desktop", "phone")
     picture(page, "web-client")
-    page.get_by_label("Filter by name").fill("INVOICE")  # the hidden folder is no longer selected
+    page.get_by_label("Search by name").fill("INVOICE")  # the hidden folder is no longer selected
     button(page, "Move").click()
     expect(button(page, "Move here")).to_be_disabled()
     button(page.get_by_role("dialog"), "Archive").click()
     expect(button(page, "Move here")).to_be_enabled()
     check_accessibility(page, "move", "desktop")
     confirm(page, "Move here")
-    page.get_by_label("Filter by name").fill("")
+    page.get_by_label("Search by name").fill("")
     expect(names(page)).to_have_text(["Archive", "Customs", "Packing list.xlsx", "Rates.csv"])
 
     dialog = act(page, "Rates.csv", "Rename")
@@ -136,6 +136,59 @@ def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, ap
     expect(names(page)).to_have_text(["old.csv", "Invoice 9.pdf", "old (2).csv"])
     page.get_by_role("navigation", name="Folders above").get_by_role("link", name="Shipments").click()
     expect(page.get_by_role("heading", name="Shipments")).to_be_focused()
+
+
+def test_a_search_finds_files_in_subfolders_and_survives_reloading(tab, api):
+    page = open_folder(tab, api, "/Projects", {
+        "Übersicht 2026.txt": b"top", "caf%E9/2026 u%CC%88bersicht.pdf": b"deep", f"Customs/{quote(MARKUP)}": b"",
+        "Customs/Forms/Übersicht 2025.pdf": b""})
+    field, results = page.get_by_label("Search by name"), page.locator("table.results .entry")
+    field.fill("ÜBER 2*6*.t?t")
+    expect(page.get_by_text("No name in this folder matches")).to_be_visible()
+    field.fill("2026 ÜBER*.t?t")
+    expect(names(page)).to_have_text(["Übersicht 2026.txt"])
+    field.fill("2026 ÜBER")
+    button(page, "Search subfolders").click()
+    expect(page.get_by_text("2 results", exact=True)).to_be_visible()
+    check_accessibility(page, "search")
+    assert downloaded(page, results.first.click) == b"deep"
+    page.get_by_role("link", name="Files/Projects/caf\ufffd").click()
+    expect(names(page)).to_have_text(["2026 u\u0308bersicht.pdf"])
+    page.go_back()
+    page.reload()
+    expect(results).to_have_count(2)
+    field.fill("% #1?+&")
+    field.press("Enter")
+    expect(results).to_have_text([MARKUP])
+    field.fill("100_")
+    field.press("Enter")
+    expect(page.get_by_text("Nothing was found")).to_be_visible()
+    api.put("/files/Projects/Customs/100_", data=b"late").raise_for_status()
+    field.press("Enter")
+    expect(results).to_have_text(["100_"])
+
+
+def test_search_results_appear_in_parts_and_continue_after_an_error(tab):
+    def found(first, count, cursor):
+        return {"json": {"next": cursor, "entries": [
+            {"name": f"n{at}", "href": f"/files/n{at}", "type": "file", "size": at, "rights": ["list"],
+             "modified": "2026-01-31T09:00:00Z"} for at in range(first, first + count)]}}
+
+    answers = {"": [found(0, 0, "a")], "a": [found(0, 3, "b")], "b": [{"status": 503}, found(3, 101, "c")],
+               "c": [found(104, 1, None)]}
+
+    def answer(route):
+        route.fulfill(**answers[route.request.url.rpartition("after=")[2]].pop(0))
+
+    with tab.route(re.compile("/api/search"), answer):
+        tab.goto("/#/files?q=n")
+        expect(tab.get_by_text("The search is not complete.")).to_be_visible()
+        expect(tab.locator("table.results .entry")).to_have_count(3)
+        button(tab, "Try again").click()
+        expect(tab.get_by_text("The first 100 results. There are more.")).to_be_visible()
+        assert answers["c"], "nothing is searched until the user wants more"
+        button(tab, "Show more").click()
+        expect(tab.get_by_text("105 results", exact=True)).to_be_visible()
 
 
 def test_folders_are_dropped_and_nothing_is_replaced_without_asking(tab, api, tmp_path):
@@ -249,7 +302,7 @@ def test_a_long_folder_renders_few_rows_and_the_keyboard_reaches_all(tab):
     page.evaluate("scrollTo(0, document.documentElement.scrollHeight / 2)")
     expect(page.get_by_role("link", name="n6005")).to_be_in_viewport()
     expect(page.locator(":focus")).to_have_text("n0")
-    page.get_by_label("Filter by name").fill("1199")
+    page.get_by_label("Search by name").fill("1199")
     expect(page.get_by_text("12 of 12,000 items")).to_be_visible()
     expect(names(page).last).to_have_text("n11999")
 

@@ -171,6 +171,13 @@ class Namespace:
             return sorted(rows + [tuple(map(entry.get, ROW)) for entry in ruled])[:limit] if ruled else rows[:limit]
         return self._answer(ask)
 
+    def ruled_entry(self, view: View, path: Path, directory_rights: int) -> Entry | None:
+        """Returns the entry that a listing shows for a path that has its own rule or leads to one, or None."""
+        is_shown = path in view.open_ways or (view.rules[path].rights if path in view.rules
+                                              else directory_rights & LIST)
+        entry = self._stat(view, path, False)[1] if is_shown else None
+        return entry if entry and entry["id"] else None
+
     def dots(self, user: str, path: Path) -> Entries | Rejection:
         """Returns the entries "." and ".." of a directory. In the root, both describe the root."""
         def ask() -> Entries:
@@ -249,13 +256,8 @@ class Namespace:
             "WHERE d.parent = :parent AND d.name > :after ORDER BY d.name LIMIT :limit",
             {"uid": view.uid, "parent": resolved.inode, "after": after or b"",
              "limit": max(0, min(limit, MAX_LIST_ENTRIES)) + len(ways)}).fetchall()
-        ruled = []
-        for name in ways:
-            below = (*resolved.path, name)
-            is_shown = below in view.open_ways or (view.rules[below].rights if below in view.rules
-                                                   else resolved.rights & LIST)
-            if name > (after or b"") and is_shown and (entry := self._stat(view, below, False)[1]) and entry["id"]:
-                ruled.append({**entry, "name": name})
+        ruled = [{**entry, "name": name} for name in ways if name > (after or b"")
+                 and (entry := self.ruled_entry(view, (*resolved.path, name), resolved.rights))]
         return [row for row in rows if row[0] not in ways] if ways else rows, ruled
 
     def _entry(self, view: View, inode: int) -> Entry:

@@ -35,6 +35,7 @@ from raftmft.core.fs.home_content import HomeContent
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.preconditions import Preconditions
 from raftmft.core.fs.resumable import ResumableUploads
+from raftmft.core.fs.search import FileSearch
 from raftmft.core.fs.unfinished import Discards, UnfinishedLists
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
@@ -203,6 +204,7 @@ class Machine:
         members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,
                                    self.pulls.lookup, identity.managers.lookup]
         self.descriptions = Descriptions(state, fs.namespace, fs.partials, fs.reservations)
+        self.search = FileSearch(state, fs.namespace, self.descriptions)
         self.reservations = fs.reservations
         self.unfinished = UnfinishedLists(context, fs)
         self.namespace = fs.namespace

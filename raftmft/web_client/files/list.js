@@ -12,21 +12,33 @@ import { downloadEntries } from "./download.js";
 import { fileUrl, filtered, loadFolder, sorted, stat } from "./listing.js";
 import { FileTable } from "./table.js";
 
+const MAX_QUERY_CHARS = 255;
+
 export const folderHref = (path) => `#/files${path === "/" ? "" : path}`;
+
+/** Returns what the address names: a folder's `path`, the `query` of a search, and a `name` to filter the folder by. */
+export function placeOf(hash) {
+  const [, path = "/", parameters] = hash.match(/^#\/files(\/[^?]*)?(\?.*)?/) ?? [];
+  const get = (name) => new URLSearchParams(parameters).get(name)?.trim() ?? "";
+  return { path: normalized(path), query: get("q"), name: get("name") };
+}
 
 /** Returns the folder that the address names: its `path`, `reload`, and its `error` or the result of `loadFolder`. */
 export function useFolder(base) {
   const [hash, setHash] = useState(location.hash);
   useEvent("hashchange", () => setHash(location.hash));
-  const path = normalized(hash.match(/^#\/files(\/.*)/)?.[1] ?? "/");
+  const { path } = placeOf(hash);
   const { value, error, reload } = useLoaded(base + path, (report, signal) => loadFolder(base, path, report, signal));
   return { base, path, error, reload, ...value, may: (right) => value?.rights.includes(right) ?? false };
 }
 
-/** The folder's name as the page's heading, below links to the folders above it, and beside the children. */
-export function FolderHead({ path, rootName, children }) {
+/**
+ * The folder's name as the page's heading, below links to the folders above it, and beside the children.
+ * With a `title`, that is the heading, and the folder is the last link.
+ */
+export function FolderHead({ path, rootName, title, children }) {
   const segments = segmentsOf(path);
-  const names = [rootName, ...segments.map(nameOf)];
+  const names = [rootName, ...segments.map(nameOf), ...(title ? [title] : [])];
   const heading = useRef();
   useEffect(() => {
     scrollTo(0, 0);
@@ -35,15 +47,38 @@ export function FolderHead({ path, rootName, children }) {
   return html`
     <div class="page-head">
       <div class="place">
-        ${segments.length > 0 && html`
+        ${names.length > 1 && html`
           <nav aria-label="Folders above"><ol class="crumbs">
-            ${segments.map((_, depth) => html`
-              <li><a href=${folderHref(pathFrom(segments.slice(0, depth)))}>${text(names[depth])}</a></li>`)}
+            ${names.slice(0, -1).map((name, depth) => html`
+              <li><a href=${folderHref(pathFrom(segments.slice(0, depth)))}>${text(name)}</a></li>`)}
           </ol></nav>`}
         <h1 ref=${heading} tabindex="-1">${text(names.at(-1))}</h1>
       </div>
       <div class="buttons">${children}</div>
     </div>`;
+}
+
+/**
+ * A field for a part of a name. With a `path`, Enter or a button searches that folder and its subfolders.
+ * `onRepeat` is called instead if the address already has this search.
+ */
+export function SearchField({ path, value, onInput, onRepeat }) {
+  const label = path ? "Search by name" : "Filter by name";
+  const query = value.trim();
+  function search(event) {
+    event.preventDefault();
+    if (onRepeat && query === placeOf(location.hash).query) onRepeat();
+    else if (path) location.assign(folderHref(path) + (query && `?${new URLSearchParams({ q: query })}`));
+  }
+  return html`
+    <form role="search" class="find" onSubmit=${search}>
+      <div class="search">
+        ${icon("search")}
+        <input type="search" aria-label=${label} placeholder=${label} maxlength=${MAX_QUERY_CHARS} value=${value}
+          onInput=${(event) => onInput(event.target.value)} />
+      </div>
+      ${path && query && html`<button>Search subfolders</button>`}
+    </form>`;
 }
 
 function countText({ entries, isLoading, isComplete }, shown, filter) {
@@ -63,7 +98,7 @@ let lastOrder = { key: "name", isDescending: false };
 export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDownload }) {
   const { base, path, entries, may } = folder;
   const [order, setOrder] = useState(lastOrder);
-  const [filter, setFilter] = useState("");
+  const [filter, setFilter] = useState(() => placeOf(location.hash).name);
   const [marked, setMarked] = useState(new Set());
   const [menu, setMenu] = useState();
   const [error, setError] = useState();
@@ -104,15 +139,12 @@ export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDown
   }
 
   if (!entries.length) return whenEmpty ?? emptyState("dir", "This folder is empty");
+  const canSearch = !base; // the visitor of a link can only filter
   const hasMenus = ["read", "rename", "delete"].some(may);
   return html`
     ${errorNotice(error)}
     <div class="toolbar">
-      <div class="search">
-        ${icon("search")}
-        <input type="search" aria-label="Filter by name" placeholder="Filter by name" value=${filter}
-          onInput=${(event) => setFilter(event.target.value)} />
-      </div>
+      <${SearchField} path=${canSearch && path} value=${filter} onInput=${setFilter} />
       <p role="status" class="note">
         ${chosen.length ? `${number(chosen.length)} selected` : countText(folder, shown, filter)}
       </p>
@@ -128,7 +160,7 @@ export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDown
     ${shown.length ? html`
       <${FileTable} entries=${shown} order=${order} onOrder=${setOrder} selected=${selected} onSelect=${select}
         linkOf=${linkOf} onMenu=${hasMenus && ((entry, anchor) => setMenu({ entry, anchor }))} />`
-      : emptyState("search", "No name matches the filter")}
+      : emptyState("search", "No name in this folder matches", canSearch && "Press Enter to search the subfolders.")}
     ${menu && html`
       <${Menu} title=${menu.entry.name} anchor=${menu.anchor} items=${itemsFor([menu.entry])}
         onClose=${() => setMenu()} />`}`;

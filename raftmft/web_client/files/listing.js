@@ -58,11 +58,21 @@ export function sorted(entries, { key, isDescending }) {
     (b.type === "directory") - (a.type === "directory") || sign * (compare(a, b) || byName(a.name, b.name)));
 }
 
-const folded = (name) => name.normalize().toLowerCase();
+/** Going through upper case makes "ß" equal to "ss", and the dotless i to "i". */
+const folded = (name) =>
+  name.normalize("NFD").toUpperCase().toLowerCase().replaceAll("ς", "σ").replaceAll("i\u0307", "i").normalize();
 
-/** Returns the entries whose names contain every word of `filter`, in any case. */
+/** Returns the expression for a word. A lookahead takes each part between stars once, which prevents backtracking. */
+function expressionOf(word) {
+  const [first, ...parts] = word.replace(/[\\^$.+()[\]{}|]/g, "\\$&").replaceAll("?", ".").split("*");
+  if (!parts.length) return new RegExp(first, "su");
+  const middle = parts.slice(0, -1).map((part, at) => `(?=(.*?${part}))\\${at + 1}`);
+  return new RegExp(`^${first}${middle.join("")}.*${parts.at(-1)}$`, "su");
+}
+
+/** Returns the entries whose names match every word of `filter`, by the rules of text/name_query.py. */
 export function filtered(entries, filter) {
-  const words = folded(filter).split(/\s+/).filter(Boolean);
+  const words = folded(filter).split(/\s+/).filter(Boolean).map(expressionOf);
   if (!words.length) return entries;
-  return entries.filter((entry) => words.every((word) => (entry.folded ??= folded(entry.name)).includes(word)));
+  return entries.filter((entry) => words.every((word) => word.test(entry.folded ??= folded(entry.name))));
 }

@@ -7,9 +7,10 @@ import { useTitle } from "../site.js";
 import { DropOverlay, UploadArea, UploadButtons } from "../uploads/area.js";
 import { emptyState, icon, lazy } from "../widgets.js";
 import { DeleteDialog, MoveDialog, NewFolderDialog, RenameDialog } from "./dialogs.js";
-import { FolderEntries, FolderHead, folderProblem, useFolder } from "./list.js";
+import { FolderEntries, FolderHead, folderProblem, placeOf, useFolder } from "./list.js";
 import { stat } from "./listing.js";
 import { useHasVersions } from "./retention.js";
+import { SearchResults } from "./search.js";
 
 const LinkDialog = lazy(() => import("../links/dialog.js"), "LinkDialog");
 const VersionsDialog = lazy(() => import("./trash.js"), "VersionsDialog");
@@ -33,7 +34,15 @@ function useArrivals(folder) {
 /** A page does not see why a download has failed. If the sign-in has ended, this request shows the sign-in page. */
 const checkSignIn = () => stat("", "/").catch(() => {});
 
-export function FilesPage({ me, onChanged }) {
+export function FilesPage(props) {
+  const { path, query } = placeOf(location.hash);
+  if (!query) return html`<${FolderPage} ...${props} />`;
+  return html`
+    <${SearchResults} key="${path}?${query}" path=${path} query=${query} rootName=${ROOT_NAME}
+      onDownload=${checkSignIn} />`;
+}
+
+function FolderPage({ me, onChanged }) {
   const folder = useFolder("");
   const { path, may } = folder;
   const [dialog, setDialog] = useState();

@@ -13,8 +13,8 @@ import { icon, iconButton, text, when } from "../widgets.js";
 const MAX_WHOLE_ROWS = 200;
 const EXTRA_ROWS = 20;
 const COLUMNS = { name: "Name", size: "Size", modified: "Modified" };
-const ICONS = { directory: "dir", link: "link", file: "file" };
-const KINDS = { directory: "Folder", link: "Shortcut" };
+export const ICONS = { directory: "dir", link: "link", file: "file" };
+export const KINDS = { directory: "Folder", link: "Shortcut" };
 
 /** Returns the height of a row and the range of rows to render, and follows the scrolling of the page. */
 function useRange(body, count) {

@@ -8,6 +8,7 @@ import { number, plain, size } from "../shared/format.js";
 import { html, useMemo, useState } from "../shared/preact.js";
 import { useLoaded } from "../shared/requests.js";
 import { emptyState, errorNotice, icon, loading, text, toast, when } from "../widgets.js";
+import { SearchField } from "./list.js";
 import { fileUrl, filtered } from "./listing.js";
 
 const MAX_TRASH_PAGES = 200;
@@ -75,11 +76,7 @@ export function TrashPage() {
   };
   const table = () => html`
     <div class="toolbar">
-      <div class="search">
-        ${icon("search")}
-        <input type="search" aria-label="Filter by name" placeholder="Filter by name" value=${filter}
-          onInput=${(event) => setFilter(event.target.value)} />
-      </div>
+      <${SearchField} value=${filter} onInput=${setFilter} />
       <p role="status" class="note">
         ${filter && `${number(shown.length)} of `}${number(items.length)} in the trash${
           value.isLoading ? ", loading more…" : !value.isComplete && ". It contains more than this page can show."}

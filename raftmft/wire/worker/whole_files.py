@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from raftmft.core.command import Path
 from raftmft.core.fs.commands import ArchivedFile, Precondition
+from raftmft.core.fs.search import Matches
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
@@ -35,6 +36,17 @@ class Describe(Request[Described]):
     path: Path
     follow: bool = True
     to_read: bool = False
+
+
+@message("fs.search")
+class SearchNames(Request[Matches]):
+    """Returns up to `limit` matches below a directory, after a position. The page may be empty although more follow."""
+
+    session: int
+    path: Path
+    query: bytes
+    after: Path
+    limit: int
 
 
 @message("fs.check_upload")

@@ -9,6 +9,7 @@ import struct
 import threading
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle
 from socketserver import ThreadingTCPServer
 
 import pytest
@@ -190,6 +191,21 @@ def test_directories_are_listed_moved_and_removed(cluster, one, two):
     assert names(two, "/outside") == ["x"], "links are not followed"
     one.put("/files/kept/stays", data=b"x")
     assert (one.delete("/files/kept?recursive").status_code, one.head("/files/kept/stays").status_code) == (409, 200)
+
+
+def test_a_search_continues_on_another_node_and_shows_only_what_can_be_listed(one, two):
+    for name in ("needles/a/Needle%FF", "needles/b/c/needle 2", "needles/hay", "box/needle"):
+        one.put(f"/files/{name}?parents", data=b"found").raise_for_status()
+    hrefs, after = [], ""
+    for session in cycle((two, one)):
+        page = session.get("/api/search", params={"q": "NEEDLE", "limit": 1, "after": after}).json()
+        hrefs += [entry["href"] for entry in page["entries"]]
+        if (after := page["next"]) is None:
+            break
+    assert hrefs == ["/files/needles", "/files/needles/a/Needle%FF", "/files/needles/b/c/needle%202"]
+    assert [one.get(f"/api/search?{query}").status_code for query in (
+        "q=a&path=/box", "q=a&path=/absent", "q=a&path=/needles/hay", "path=/", "q=+", "q=a&after=!", "q=%FF%00",
+    )] == [403, 404, 404, 400, 400, 400, 200]
 
 
 def test_a_drop_box_takes_files_and_shows_none(one):

@@ -14,6 +14,7 @@ from raftmft.node.services.https.branding import BrandingService
 from raftmft.node.services.https.challenges import Challenges
 from raftmft.node.services.https.clients import HttpsClients
 from raftmft.node.services.https.logins import HttpsLogins
+from raftmft.node.services.https.search import Searches
 from raftmft.wire.worker.https_logins import API_KEY
 
 
@@ -24,7 +25,8 @@ class HttpsServices:
                  outages: Outages, links: PeerLinks) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
         self.handlers: list[object] = [self.logins, BrandingService(state), Challenges(links),
-                                       HttpsClients(ReplicatedPolicy(state), logins, outages)]
+                                       HttpsClients(ReplicatedPolicy(state), logins, outages),
+                                       Searches(state.machine.search, epoch)]
         api_keys = ApiKeyService(state, epoch, logins)
         self.logins.verifiers[API_KEY] = api_keys.verify
         self.handlers.append(api_keys)

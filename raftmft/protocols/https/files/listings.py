@@ -19,7 +19,7 @@ from raftmft.wire.worker.whole_files import Described
 DEFAULT_LIMIT, MAX_LIMIT = 1000, 10_000
 CURSOR_PATTERN = "(?:[A-Za-z0-9_-]{4}){0,85}(?:[A-Za-z0-9_-]{2,3})?"
 """A cursor is the last name of a page in base64url. It thus stays valid whatever is added or removed."""
-_TYPES_BY_KIND = {"file": "file", "dir": "directory", "link": "link"}
+TYPES_BY_KIND = {"file": "file", "dir": "directory", "link": "link"}
 _TYPES_BY_MODE = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "link"}
 
 
@@ -52,7 +52,7 @@ async def describe(request: Request, scope: Scope) -> Response:
         raise HttpError(404, "there is no such file or directory", "not_found")
     is_published_file = entry.kind == "file" and found.pending is None
     return json_response({
-        "path": text_of(seen), "href": scope.href(seen), "type": _TYPES_BY_KIND[entry.kind], "size": entry.size,
+        "path": text_of(seen), "href": scope.href(seen), "type": TYPES_BY_KIND[entry.kind], "size": entry.size,
         "modified": iso_time(entry.mtime), "rights": words_of(found.rights), "pending": found.pending is not None,
         "etag": entity_tag(entry.version) if is_published_file else None,
         "blake3": (found.digest or None) if is_published_file else None})

@@ -19,10 +19,11 @@ from raftmft.protocols.https.common.openapi import (
     parameter,
 )
 from raftmft.protocols.https.content.forms import FORM_DATA
-from raftmft.protocols.https.files import listings, retention, space
+from raftmft.protocols.https.files import listings, retention, search, space
 from raftmft.protocols.https.files.changes import ACTIONS
 from raftmft.protocols.https.files.formats import LATEST_TIME_S
 from raftmft.protocols.https.files.zips import FORM_TYPE
+from raftmft.text.name_query import MAX_QUERY_CHARS
 
 _OCTETS = "application/octet-stream"
 _TYPE: Json = {"type": "string", "enum": ["file", "directory", "link"]}
@@ -122,6 +123,16 @@ POST_ZIP = operation(
     "Download a zip archive of more names than fit into an address", {**_ZIP, 415: "The body is not a form."},
     body={"content": {FORM_TYPE: {"schema": {"type": "object", "properties": {
         name: {**schema, "description": text} for name, (text, schema) in _ZIP_FIELDS.items()}}}}}, tags=["files"])
+SEARCH = operation(
+    "Find names in a directory and its subdirectories",
+    {200: answer("A page, which may be short or empty although `next` is set.", object_of(
+        next=_NEXT, entries=array_of(object_of(
+            name=_SHOWN, path=_SHOWN, href=_HREF, type=_TYPE, size=INTEGER, modified=TIME, rights=_RIGHTS))))},
+    parameters=[parameter("q", "query", "Words that must all occur in the name, in any letter case. `?` stands for one "
+                          "character. A word with `*` must match the whole name.",
+                          {**TEXT, "minLength": 1, "maxLength": MAX_QUERY_CHARS}, is_required=True),
+                parameter("path", "query", "The directory. The default is the top directory."),
+                *_paging(search.DEFAULT_LIMIT, search.MAX_LIMIT, search.CURSOR_PATTERN)], tags=["files"])
 SPACE = operation(
     "Get the quota and the free space in bytes",
     {200: answer("Where no quota applies, these are the cluster's.", object_of(total=INTEGER, free=INTEGER))},

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.content import intent
-from raftmft.protocols.https.files import changes, downloads, operations, retention, space, uploads, zips
+from raftmft.protocols.https.files import changes, downloads, operations, retention, search, space, uploads, zips
 from raftmft.protocols.https.http.messages import Request, Response
 from raftmft.protocols.https.http.routing import Handler, Route
 
@@ -34,6 +34,7 @@ def routes(site: Site) -> list[Route]:
         Route("GET", "/zip", served(zips.get_zip), operations.GET_ZIP),
         # An HTML form cannot send the web client's header, which only requests that change something need.
         Route("POST", "/zip", served(zips.get_zip, changes_nothing=True), operations.POST_ZIP),
+        Route("GET", "/api/search", served(search.search), operations.SEARCH),
         Route("GET", "/api/space", served(space.free_space), operations.SPACE),
         Route("GET", "/api/unfinished", served(space.list_unfinished), operations.UNFINISHED),
         Route("DELETE", "/api/unfinished/{id}", served(space.discard_unfinished), operations.DISCARD),
