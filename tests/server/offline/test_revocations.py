@@ -90,6 +90,23 @@ def test_old_credentials_are_withdrawn_and_new_ones_are_not_imported(old: Site) 
     assert not old.shown("bob")["enabled"] and old.machine.totp.get("bob").sealed == b"old seed"
 
 
+def test_a_required_second_factor_stays_required_and_used_recovery_codes_do_not_return(old: Site) -> None:
+    old.change("add", "group", "strict", totp_required=True, links="share")
+    old.change("add", "group", "later")
+    for name in ("ann", "bob"):
+        old.change("add", "user", name, groups=["strict"], protocols="https")
+    ann = old.machine.users.get("ann")
+    login = "id-n1", old.machine.members.epoch("id-n1"), "ann", "192.0.2.1:1", "password"
+    old.ok(c.UserEnroll(*login, ann.credential, 0, "t", 0, "", b"seed", 1, tuple(f"{n:064x}" for n in range(10))))
+    new = old.copied(":memory:")
+    new.ok(c.UserSignIn(*login, ann.credential + 1, -new.machine.totp.recovery.number_of("ann", "0" * 64), "u"))
+    new.change("set", "group", "later", totp_required=True)
+    new.change("set", "user", "bob", groups=[])
+    old.revoke(new)
+    assert old.machine.totp.recovery.count(ann.uid) == 0 and old.shown("ann")["enabled"]
+    assert old.machine.catalog.show("group", "later")["totp_required"] and not old.shown("bob")["enabled"]
+
+
 def test_restrictions_are_added_but_never_lifted(old: Site) -> None:
     old.change("add", "folder", "f")
     old.change("add", "group", "partners", networks="192.0.2.0/24", grants=[grant()], protocols="sftp,https")

@@ -91,7 +91,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.OwnApiKeyRevoke(1, 2),
     c.UserRemove("u", "a"), c.UserKeyAdd("u", "k", "a"), c.UserKeyRemove("u", "f", "a"),
     c.Login("m", 1, "u", "a", "p", 2, b"k", 3), c.UserTotp("u", b"s", "a"),
-    c.TotpTry("m", 1, "u", "a", 2), c.VaultMake("b", b"s"),
+    c.TotpTry("m", 1, "u", "a", 2), c.VaultMake("b", b"s"), c.RecoveryCodesDelete("u", "a"),
     c.LoginRefused("m", (("a", "u", "r", 1),)), c.Logout(1, "r"),
     c.OpenRead(1, (b"a",)), c.ReadEnd(((1, 2, 3, True),)),
     c.RecordReads("m", ((1, (2, "u", "a", 3, 4, "/p", 5, "d", 6, "/:f/p", 7)),), 8, (("j", 64),),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import BASELINE, WEB_ACCESS, Command, Frees, command
+from raftmft.core.command import BASELINE, CONFINED_LINKS, WEB_ACCESS, Command, Frees, command
 
 
 @command(71, BASELINE)
@@ -79,6 +79,14 @@ class UserTotp(Command):
 
     name: str
     sealed: bytes
+    actor: str = ""
+
+
+@command(547, CONFINED_LINKS)
+class RecoveryCodesDelete(Command):
+    """Deletes a user's recovery codes, and keeps the second factor. Value: {}."""
+
+    name: str
     actor: str = ""
 
 

@@ -10,9 +10,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.credentials.commands import RecoveryCodesDelete
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -42,6 +46,16 @@ class RecoveryCodes:
         row = self._state.db.execute("SELECT number FROM recovery_codes JOIN users USING (uid) WHERE name = ? AND "
                                      "hash = ?", (user, code_hash)).fetchone()
         return 0 if row is None else int(row[0])
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def delete_of_user(self, command: RecoveryCodesDelete) -> dict[str, Any]:
+        """Deletes the codes of a user after a restore, which brings back those that were used since the backup."""
+        row = self._state.db.execute("SELECT uid FROM users WHERE name = ?", (command.name,)).fetchone()
+        if row is None:
+            raise Refuse(Code.NO_USER, missing(USER, command.name))
+        self.delete(row[0])
+        self._audit.admin(f"user totp recovery codes deleted {command.name}", actor=command.actor)
+        return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def replace(self, uid: int, hashes: Sequence[str]) -> None:

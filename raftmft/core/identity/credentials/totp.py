@@ -29,7 +29,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import CONFINED_LINKS, Handlers
 from raftmft.core.identity.access.fields import GROUP, TOTP_REQUIRED
-from raftmft.core.identity.credentials.commands import UserTotp, VaultMake
+from raftmft.core.identity.credentials.commands import RecoveryCodesDelete, UserTotp, VaultMake
 from raftmft.core.identity.credentials.recovery_codes import RecoveryCodes
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -63,7 +63,7 @@ class Totp:
         self.recovery = RecoveryCodes(state, settings, audit)
         self.end_password_sessions: Callable[[int, str], list[int]] = lambda uid, why: []
         self.handlers: Handlers = {
-            UserTotp: self.set, VaultMake: self.make_vault}
+            UserTotp: self.set, VaultMake: self.make_vault, RecoveryCodesDelete: self.recovery.delete_of_user}
 
     def get(self, user: str) -> TotpRow | None:
         """Returns the user's seed and last step, or None if the user does not exist or needs no codes."""

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftmft.core.command import WEB_ACCESS, Command
-from raftmft.core.commands import ApiKeyRevoke, Arrange, ConfigSet, UserKeyAdd, UserKeyRemove
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command
+from raftmft.core.commands import ApiKeyRevoke, Arrange, ConfigSet, RecoveryCodesDelete, UserKeyAdd, UserKeyRemove
 from raftmft.core.identity.access.fields import (
     CERTIFICATE_REQUIRED,
     CERTIFICATES,
     GRANT,
     GROUP,
     OPTION,
+    TOTP_REQUIRED,
     USER,
     Change,
     Fields,
@@ -31,7 +32,7 @@ from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, Sav
 
 _RESTRICTIONS = ("networks", "hours", "names")
 """These restrict access if they are set, but two values cannot be merged."""
-_FLAGS = ("read_only", "must_change_password", CERTIFICATE_REQUIRED)
+_FLAGS = ("read_only", "must_change_password", CERTIFICATE_REQUIRED, TOTP_REQUIRED)
 
 
 def arranged(verb: str, kind: str, name: str, fields: Fields) -> Command:
@@ -142,6 +143,9 @@ class AccountComparison:
         if new_seed and new_seed != old_seed:
             yield from user.disable("second factor changed" if old_seed else "second factor added",
                                     " until you enroll and enable it again")
+        if _recovery_codes(self._old, user.name) - _recovery_codes(self._new, user.name):
+            yield user.revocation("recovery codes used or replaced", "delete them all",
+                                  RecoveryCodesDelete(user.name, ACTOR))
         old_identity, new_identity = (identities.get(user.name) for identities in self._identities)
         if old_identity and new_identity != old_identity:
             yield from user.disable("single sign-on identity unbound", " until you unbind and enable it again")
@@ -190,12 +194,14 @@ class AccountComparison:
                 continue
             group, others = self._groups[name].old, [one for one in user.result["groups"] if one != name]
             restrictions = {field: group[field] for field in (*_RESTRICTIONS, CERTIFICATE_REQUIRED) if group[field]}
-            if restrictions and not (group["grants"] or group["links"]):
+            lifts_factor = group[TOTP_REQUIRED] and user.name not in self._seeds[0] and not any(
+                self._groups[one].result[TOTP_REQUIRED] for one in others if one in user.new["groups"])
+            if (restrictions or group[TOTP_REQUIRED]) and not (group["grants"] or group["links"]):
                 continue
             kept = {field: value for field, value in restrictions.items() if value not in (
                 user.result[field], *(self._groups[one].result[field] for one in others if one in user.new["groups"]))}
             change = f"no longer in the group {name}"
-            if any(user.result[field] for field in kept):
+            if lifts_factor or any(user.result[field] for field in kept):
                 yield from user.disable(change, ", because leaving the group would lift its restrictions")
                 continue
             user.result |= kept | {"groups": others}
@@ -231,6 +237,11 @@ def _fewer_protocols(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, .
     had = [protocol for protocol in PROTOCOLS if is_allowed(protocol, [old])]
     left = [protocol for protocol in had if is_allowed(protocol, [new])]
     return () if left == had else tuple(left)
+
+
+def _recovery_codes(state: SavedState, user: str) -> set[tuple[str]]:
+    return set(state.rows("SELECT hash FROM recovery_codes JOIN users USING (uid) WHERE name = ?", user,
+                          level=CONFINED_LINKS))
 
 
 def _api_keys(state: SavedState, user: str) -> dict[tuple[int, str], str]:
