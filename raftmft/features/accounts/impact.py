@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.command import SHARING
-from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER, Fields
+from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, TOTP_REQUIRED, USER, Fields
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.api_keys import SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
@@ -213,6 +213,8 @@ def _leave_group(view: StateView, impact: Impact, group: str, users: list[str]) 
     if limits := [limit for limit in _GROUP_LIMITS if terms.get(limit)]:
         impact.warnings.append(f"The limits of group {group} ({', '.join(limits)}) no longer apply to "
                                f"{some_of(users)}.")
+    if terms.get(TOTP_REQUIRED):
+        impact.warnings.append(f"Group {group} no longer requires a second factor from {some_of(users)}.")
     if terms.get("protocols"):
         _add_protocol_changes(view, impact, group, users)
 

@@ -14,8 +14,9 @@ export const USERS = {
     impact: "ban-add?network&force" }),
   banRemove: operator("DELETE /bans?network={network}", "ban remove {network}"),
 
-  userAdd: manager("POST /users", "user add {name}", { fields: [needed("name"), ...ofUser()] }),
-  userSet: manager("PATCH /users/{name}", "user set {name}", { fields: ofUser({ without: ["keys"] }), edits: true }),
+  userAdd: manager("POST /users", "user add {name}", { fields: [needed("name"), ...ofUser()], warns: true }),
+  userSet: manager("PATCH /users/{name}", "user set {name}", { fields: ofUser({ without: ["keys"] }), edits: true,
+    warns: true }),
   userDisable: manager("PATCH /users/{name}", "user disable {name}", { body: { enabled: false },
     impact: "user-disable?name" }),
   userEnable: manager("PATCH /users/{name}", "user enable {name}", { body: { enabled: true } }),

@@ -43,7 +43,9 @@ export function User({ query: { name = "?", at } }) {
       ${facts({ state: badge(user.state), last_login: when(user.last_login),
         ...(user.last_address && { last_address: user.last_address }), has_password, has_totp, read_only, sessions,
         groups: groupLinks(user.groups), files, used_bytes: used(user.used_bytes, user),
-        quota_bytes: quota(user.quota_bytes), ...termsOf(user), ...invitationFact(user) })}
+        quota_bytes: quota(user.quota_bytes), ...termsOf(user), ...invitationFact(user),
+        ...(user.must_enroll && { has_totp: T.mustEnroll }),
+        ...(user.recovery_codes > 0 && { recovery_codes: user.recovery_codes }) })}
       <p class="links">
         ${link(T.pages.sheet, "sheet", { name })}
         ${seesAll && link(T.pages.transfers, "transfers", { user: name })}

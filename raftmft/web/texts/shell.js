@@ -82,12 +82,14 @@ export const SHELL = {
     asCopy: (number, path) => `version ${number}, as ${path}`,
   },
   showUsers: "Show users",
-  credentials: ({ has_password, keys, has_totp, directory }) => [
+  mustEnroll: "Required by a group, but not set up yet",
+  credentials: ({ has_password, keys, has_totp, must_enroll, directory }) => [
     directory && "LDAP", has_password && "password", keys.length && counted(keys.length, "key"), has_totp && "TOTP",
+    must_enroll && "TOTP not set up yet",
   ].filter(Boolean).join(", ") || "none",
   labels: {
     client: "Client", credentials: "Credentials", deleted: "Deleted", kept_since: "Replaced or deleted",
-    last_address: "Last address", last_login: "Last login",
+    last_address: "Last address", last_login: "Last login", recovery_codes: "Recovery codes left",
   },
   words: { upload_failed: "upload failed", download_failed: "download failed", operation_failed: "operation failed" },
 

@@ -16,7 +16,7 @@ export const SeedFields = ({ seed }) => html`
     <a href=${seed.uri}>Open in an app on this device</a>
   </div>
   ${codeField({ hint: "The six digits that the app shows now.", required: true })}
-  <p class="note">SFTP and FTPS logins will need a code too, even with an SSH key. For scripts, use an API key.</p>`;
+  <p class="note">SFTP and FTPS logins will need a code too, even with an SSH key. API keys need no code.</p>`;
 
 /** New recovery codes, with buttons to keep them. The children are further buttons. */
 export function RecoveryCodes({ codes, children }) {

@@ -6,6 +6,7 @@ import subprocess
 from tests.support.browser.people import Person
 from tests.support.browser.provider import CLIENT, SECRET, Provider
 from tests.support.clients.https import Session, demo_login
+from tests.support.one_time_codes import code
 
 COOKIE, KEYS, PASSWORD = "__Host-raftmft-user", "/api/account/ssh-keys", "/api/account/password"
 
@@ -59,6 +60,22 @@ def test_a_sign_in_is_valid_on_every_node_until_it_is_ended_on_any(cluster, tmp_
     assert json.loads(cluster.run("user", "oidc", "bindings", "-o", "json").stdout)[0]["subject"] == "1"
     cluster.run("user", "oidc", "unbind", user)
     assert by_provider.get("/api/me").status_code == 401
+
+    # Each step of an enrollment can go to another node, and a recovery code works once in the whole cluster.
+    member = {"user": "ann", "password": "of ann"}
+    cluster.run("user", "add", "ann", "--protocols", "all", "--password-stdin", "--key", f"{key}.pub", input=b"of ann")
+    cluster.run("group", "add", "staff", "--totp-required")
+    assert b"1 user must enroll" in cluster.run("group", "member", "add", "staff", "ann").stderr
+    assert Session(cluster, "n1", auth=("ann", "of ann")).get("/api/me").status_code == 401
+    by_key = cluster.sftp_command("n3", user="ann", key=str(key))
+    assert subprocess.run(by_key, input=b"ls\n", capture_output=True).returncode
+    offer = browser(cluster, "n1").post("/api/sign-in", json=member)
+    assert (offer.status_code, offer.json()["code"]) == (403, "must_enroll") and not offer.cookies
+    seed = offer.json()["secret"]
+    enrolled = browser(cluster, "n2").post("/api/sign-in", json=member | {"secret": seed, "code": code(seed)})
+    recovering = member | {"code": enrolled.json()["recovery_codes"][0]}
+    assert [browser(cluster, node).post("/api/sign-in", json=recovering).ok for node in ("n3", "n1")] == [True, False]
+    assert browser(cluster, "n1", enrolled.cookies).get("/api/me").json()["recovery_codes"] == 9
 
     cluster.run("config", "set", "password.min_length", "10")
     victim = next(name for name in ("n1", "n3") if name != cluster.leader())

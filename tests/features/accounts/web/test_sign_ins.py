@@ -200,7 +200,7 @@ async def test_a_busy_session_ends_when_its_sign_in_expires(
 
 @pytest.mark.slow  # needs slapd
 async def test_a_directory_user_signs_in_and_loses_the_sign_in_when_disabled_there(tmp_path: Path) -> None:
-    node = Node(tmp_path)
+    node = with_required_factor(tmp_path)
     (tmp_path / "slapd").mkdir()
     with Slapd(tmp_path / "slapd") as slapd:
         api = Client(DirectoriesApi(node.state, node, node.logins.directories).operations())
@@ -214,6 +214,11 @@ async def test_a_directory_user_signs_in_and_loses_the_sign_in_when_disabled_the
         assert await node.user_of(cookie) is None
         slapd.set(dn, nsAccountLock="FALSE")
         assert await node.user_of(cookie) is None and await node.user_of(await node.sign_in("eve")) == "eve"
+
+        node.ok(c.Arrange(encode([Change("set", "directory", "corp", {"template": {"groups": ["staff"]}})])))
+        assert (await node.sign_in("Eve"))[0] == m.MUST_ENROLL
+        assert await node.user_of((await enroll(node, "A" * 32, user="Eve")).cookie) == "eve"
+        assert await node.user_of(await node.sign_in("eve", code=code("A" * 32, 1))) == "eve"
 
 
 async def test_single_sign_on_needs_a_verified_claim_that_names_a_user_and_the_users_code(tmp_path: Path) -> None:
@@ -254,8 +259,8 @@ def with_required_factor(folder: Path) -> Node:
     return node
 
 
-async def enroll(node: Node, secret: str, password: str = "right", ahead: int = 0) -> Any:
-    sign_in = m.SignInByPassword("ann", ADDRESS, password, code(secret, ahead), None)
+async def enroll(node: Node, secret: str, password: str = "right", ahead: int = 0, user: str = "ann") -> Any:
+    sign_in = m.SignInByPassword(user, ADDRESS, password, code(secret, ahead), None)
     return await node.ask(m.EnrollByPassword(sign_in, secret))
 
 
