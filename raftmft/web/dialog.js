@@ -49,7 +49,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       if (mustTry) return setState({ trial: { of: now, answer } });
       if (action.leadsTo) location.hash = href(action.leadsTo);
       onDone(answer?.ok === false ? "" : T.done(title)); // a test that found a fault is no success
-      action.result || (action.warns && answer.warnings) ? setState({ answer }) : close();
+      action.result || (action.warns && answer.warnings?.length) ? setState({ answer }) : close();
     } catch ({ message }) {
       setState({ error: message });
     }

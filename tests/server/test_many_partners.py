@@ -130,7 +130,7 @@ def clients(site, meter):
 async def reads(site, meter):
     paths = ["/export", "/bans", "/retention", "/holds", "/users?sort=-files&limit=5", f"/users/{ONE}/effective",
              "/groups/everyone", f"/impact/user-disable?name={ONE}", f"/impact/folder-revoke?name={ONE}&group={ONE}",
-             f"/impact/group-member-remove?name={ONE}&user={ONE}"]
+             f"/impact/group-member-remove?name={ONE}&user={ONE}", f"/impact/user-revoke?name={ONE}"]
     for kind in ("user", "group", "folder", "rule", "connection", "job", "expectation"):
         paths += [f"/{kind}s", f"/{kind}s/{ONE}", f"/impact/{kind.removesuffix('ation')}-remove?name={ONE}"]
     for path in paths:

@@ -10,13 +10,23 @@ import click
 from raftmft.cli.accounts.api_key import api_key
 from raftmft.cli.accounts.importing.command import import_users
 from raftmft.cli.accounts.invitations import invite, uninvite
+from raftmft.cli.accounts.revoke import revoke
 from raftmft.cli.accounts.totp import totp
 from raftmft.cli.accounts.user_oidc import oidc
 from raftmft.cli.backup.recreation import restore_user
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
-from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, progress, say, usage_text
+from raftmft.cli.common.output import (
+    exit_if_json,
+    print_json,
+    print_list,
+    print_table,
+    print_warnings,
+    progress,
+    say,
+    usage_text,
+)
 from raftmft.cli.common.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.core.identity.access.fields import DEFAULTS, USER
 from raftmft.core.identity.access.rights import WORDS
@@ -40,6 +50,7 @@ user.add_command(uninvite)
 user.add_command(oidc)
 user.add_command(import_users)
 user.add_command(restore_user)
+user.add_command(revoke)
 
 
 _must_change = click.option("--must-change-password/--may-keep-password", default=None,
@@ -174,7 +185,8 @@ def _limits_text(key: dict[str, Any]) -> str:
 def set_user(client: Client, output: str, name: str, password_stdin: bool, **terms: Any) -> None:
     """Change the settings of a user.
 
-    NAME is the user. Settings that you omit are kept.
+    NAME is the user. Settings that you omit are kept. A new password leaves keys, links and most sessions valid, so the
+    command lists them. To end them, use 'raftmft user revoke'.
     """
     body = given(terms)
     if password_stdin:
@@ -207,7 +219,9 @@ def enable(client: Client, output: str, name: str) -> None:
 
 def _change(client: Client, output: str, name: str, body: dict[str, Any], done: str) -> None:
     value = client.call("PATCH", f"/api/v1/users/{quote(name, safe='')}", body)
-    say(output, value, f"user {name} {done}")
+    exit_if_json(output, value)
+    click.echo(f"user {name} {done}")
+    print_warnings(value.get("warnings", ()))
 
 
 @user.command(cls=PreviewedCommand, epilog="Example: raftmft user remove acme --yes")

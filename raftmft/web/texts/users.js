@@ -69,12 +69,14 @@ export const USERS = {
     encoding: "Encoding", ignore: "Ignore", import_file: "File",
     new_folder: "Name of the new folder", no_passwords: "Do not import passwords",
     public_address: "Address that partners connect to", remarks: "Remarks",
+    remove_password: "Remove the password", removed_keys: "Removed SSH keys", replacement_password: "New password",
   },
   hints: {
     encoding: "Needed only if the file is not Unicode or Windows-1252. Example: cp1250.",
     ignore: "If the preview suggests --ignore WHAT, enter WHAT here, one per line.",
     import_file: "A CSV file with a header row such as user,password,key, or a JSON dump from SFTPGo.",
     public_address: "HOST or HOST:PORT, such as the name of your load balancer. The default port is 22.",
+    replacement_password: "Leave empty to keep the current password.",
   },
   actions: {
     userImport: action("Import users", "Adds the users in a file, with their groups and folders. Either all are added "

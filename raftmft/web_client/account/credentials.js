@@ -31,7 +31,10 @@ export function Password({ me, onChanged }) {
       buttons=${me.can_change_password && html`<button onClick=${() => setOpen(true)}>Change password</button>`} />
     ${isOpen && html`
       <${FormDialog} title="Change password" submit="Change password" onSubmit=${save} onClose=${() => setOpen(false)}>
-        <p>Other browsers are signed out. Your SSH keys and API keys remain valid.</p>
+        <p>
+          Other browsers are signed out. Your SSH keys, API keys and links keep working, and connected programs stay
+          connected. If someone else may have used your account, ask an administrator to revoke them all.
+        </p>
         <input hidden readonly autocomplete="username" value=${me.user} />
         <${Field} label="Current password" name="password" type="password" autocomplete="current-password" required />
         ${newPasswordFields()}

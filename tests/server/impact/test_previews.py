@@ -140,7 +140,7 @@ async def test_a_manager_previews_only_its_own_users_and_learns_no_rule_names(w)
     eve = w.client("admin token eve", "manager")
     for answer in (await eve.get(f"{V1}/impact/user-remove", name="bob"), await eve.do("DELETE", f"{V1}/users/bob")):
         assert "1 rule" in answer["warnings"][0] and "secret" not in json.dumps(answer)
-    for command in ("user-remove?", "user-disable?", "user-key-remove?fingerprint=x&"):
+    for command in ("user-remove?", "user-disable?", "user-revoke?", "user-key-remove?fingerprint=x&"):
         assert await eve.refused("GET", f"{V1}/impact/{command}name=outsider") == (
             404, "there is no user outsider; see raftmft user list")
     assert (await eve.refused("GET", f"{V1}/impact/group-remove?name=all"))[0] == 403

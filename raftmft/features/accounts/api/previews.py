@@ -12,6 +12,7 @@ from raftmft.core.identity.users import UserRow
 from raftmft.core.outcome import Code
 from raftmft.features.accounts import impact, removals
 from raftmft.features.accounts.api.api_keys import KEY_ID
+from raftmft.features.accounts.remaining_access import revocation_impact
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import ADMIN, OPERATOR, Call, Operation
@@ -37,6 +38,9 @@ class AccountPreviews(Previews):
         return [
             self._route("user remove", OPERATOR, self._user_remove, name_field(USER), managers=True),
             self._route("user disable", OPERATOR, self._user_disable, name_field(USER), managers=True),
+            self._route("user revoke", OPERATOR, self._user_revoke, name_field(USER),
+                        Field("new_password", "flag", "preview the command with --password-stdin"),
+                        Field("remove_password", "flag", "preview the command with --remove-password"), managers=True),
             self._route("user key remove", OPERATOR, self._key_remove, name_field(USER), FINGERPRINT, managers=True),
             self._route("user api-key revoke", OPERATOR, self._api_key_revoke, name_field(USER), KEY_ID, managers=True),
             self._route("user-ca remove", OPERATOR, partial(self._by_name, impact.authority_removal),
@@ -65,6 +69,10 @@ class AccountPreviews(Previews):
         user = self._user(call)
         is_manager = self._machine.managers.part_of(call.actor) is not None
         return await self._scan(impact.user_disabling, self._features, user.name, user.uid, is_manager)
+
+    async def _user_revoke(self, call: Call) -> Impact:
+        return revocation_impact(self._machine, self._user(call), sets_password=call.query.get("new_password", False),
+                                 removes_password=call.query.get("remove_password", False))
 
     async def _key_remove(self, call: Call) -> Impact:
         return impact.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])

@@ -23,6 +23,7 @@ from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.impact import dependents_of
+from raftmft.features.accounts.remaining_access import REMAINING, after_reset, after_revocation
 from raftmft.features.audit.access import account_state
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, limit_field, sort_fields, validating
@@ -45,6 +46,9 @@ KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "t
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
         "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
         "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None)}
+CHANGED = {"remaining_access?": REMAINING, "warnings?": [str]}
+REVOKED = {"sessions": [int], "keys": [str], "api_keys": [str], "links": [int], "remaining_access": REMAINING,
+           "warnings": [str]}
 _NAME = Field("name", "text", "the user's name")
 _FIELDS = {field.name: field for field in body_of(terms.USER)}
 _NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
@@ -87,8 +91,12 @@ class UsersApi:
             Operation("GET", f"{one}/effective", "Show a user's effective rights and limits, and where each comes from",
                       self._effective, EFFECTIVE, where=(_NAME,), managers=True,
                       query=(Field("path", "text", "only the rights at this path, as the user sees it"),)),
-            Operation("PATCH", one, "Change the given fields of a user", self._set, {}, OPERATOR, (_NAME,),
+            Operation("PATCH", one, "Change the given fields of a user", self._set, CHANGED, OPERATOR, (_NAME,),
                       body=(enabled, *_LIMITS), managers=True),
+            Operation("POST", f"{one}/revoke", "End a user's sessions and sign-ins, and delete all keys and links",
+                      self._revoke, REVOKED, OPERATOR, (_NAME,), managers=True,
+                      body=(Field("password", "text", "a new password; default: keep it", most=MAX_PASSWORD_BYTES),
+                            Field("remove_password", "flag", "remove the password"))),
             Operation("DELETE", one, "Remove a user, and delete the user's home with all its files", self._remove,
                       {"sessions": [int], "warnings": [str]}, OPERATOR, (_NAME,), managers=True),
             Operation("GET", f"{one}/keys", "List a user's public keys", self._list_keys, {"keys": [KEY]},
@@ -147,9 +155,20 @@ class UsersApi:
             raise BadRequest(
                 "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled")
         name = await self._known_as(call)
-        return {} if await self._arranged("set", name, call) else await self._epoch.value(c.UserSet(
+        value = {} if await self._arranged("set", name, call) else await self._epoch.value(c.UserSet(
             name, await self._hash(name, body), body.get("quota_bytes"),
             body.get("max_sessions"), body.get("read_only"), body.get("enabled"), call.actor))
+        return value | after_reset(self._state.machine, name) if "password" in body else value
+
+    async def _revoke(self, call: Call) -> Any:
+        body, name = call.body, await self._known_as(call)
+        if body.get("password") == "":
+            raise BadRequest("password is empty; omit it to keep the password, or give remove_password")
+        if "password" in body and body.get("remove_password"):
+            raise BadRequest("either set a new password or remove the password, not both")
+        command = c.UserRevoke(name, "" if body.get("remove_password") else await self._hash(name, body), call.actor)
+        value = await self._epoch.value(command)
+        return value | after_revocation(self._state.machine, command, had_keys=bool(value["keys"]))
 
     async def _arranged(self, verb: str, name: str, call: Call) -> bool:
         """Applies the request as a configuration change if it has a field in _NEWER. Returns whether it did."""

@@ -1,0 +1,122 @@
+"""Tells an administrator what still gives access to an account after a password reset or `raftmft user revoke`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from raftmft.core import levels
+from raftmft.core.identity.credentials.public_keys import described
+from raftmft.core.identity.users import UserRow
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.revocation.commands import UserRevoke
+from raftmft.core.revocation.handler import PASSWORD_IN_DIRECTORY
+from raftmft.core.revocation.inventory import Access
+from raftmft.node.config.impact import Amount, Impact, some_of
+from raftmft.node.host.clock import now_ms
+from raftmft.text.display import counted
+
+REMAINING = [{"kind": str, "count": int}]
+_REVOCABLE = {"sessions": "open session", "sign_ins": "web sign-in", "ssh_keys": "SSH key", "api_keys": "API key",
+              "links": "link"}
+"""The noun for each field of Access that UserRevoke ends."""
+
+
+def after_reset(machine: Machine, name: str) -> dict[str, Any]:
+    """Returns the keys "remaining_access" and "warnings" for the answer to a request that has changed a password."""
+    access = machine.access.of(name, now_ms())
+    warnings = [*_revocable(machine, name, access), *_lasting(name, access)]
+    return _answer(machine, name, replace(access, has_password=False), warnings)
+
+
+def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> dict[str, Any]:
+    """Like `after_reset`, once the command is applied. Whatever it could have ended is newer than the command."""
+    name = command.name
+    access = machine.access.of(name, now_ms())
+    warnings = list(_revocable(machine, name, access))
+    if access.has_password and command.password_hash is None:
+        warnings.append("The password is unchanged, so anyone who knows it can log in again. To prevent that, run "
+                        f"raftmft user revoke {shlex.quote(name)} with --password-stdin or --remove-password.")
+    return _answer(machine, name, access, [*warnings, *_lasting(name, access),
+                                           *_advice(machine, name, access, had_keys)])
+
+
+def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, removes_password: bool) -> Impact:
+    """Previews `raftmft user revoke`."""
+    name, level, impact = user.name, machine.settings.level, Impact()
+    access, keys = machine.access.of(name, now_ms()), machine.users.keys(name)
+    if level < UserRevoke.feature_level:
+        impact.refusal = levels.not_yet(UserRevoke.feature_level, level)
+    elif sets_password and access.directory:
+        impact.refusal = PASSWORD_IN_DIRECTORY
+    api_keys = [key.name for key in machine.api_keys.of_user(name)]
+
+    def lose(kind: str, count: int, sentence: str) -> None:
+        if count:
+            impact.count(kind, Amount(count))
+            impact.lines.append(sentence)
+
+    lose("sessions", access.sessions, f"Ends {counted(access.sessions, 'session')}, with any transfers in progress.")
+    lose("sign_ins", access.sign_ins, f"Ends {counted(access.sign_ins, 'web sign-in')}.")
+    lose("links", access.links, f"Deletes {counted(access.links, 'link')}, and disconnects any visitors.")
+    lose("api_keys", len(api_keys), f"Deletes {counted(len(api_keys), 'API key')}: {some_of(api_keys)}.")
+    lose("passwords", int(bool(user.password_hash) and (sets_password or removes_password)),
+         f"{'Replaces' if sets_password else 'Removes'} the password.")
+    if machine.pulls.of_users([name]):
+        impact.lines.append("The pull jobs that store files as this user keep running.")
+    impact.count("ssh_keys", Amount(len(keys)))
+    impact.lines += [f"Removes the SSH key {' '.join(filter(None, (key.fingerprint, described(key.line)[2])))}."
+                     for key in keys]
+    if access.has_password and not (sets_password or removes_password):
+        impact.warnings.append("Unless you replace or remove the password, anyone who knows it can log in again.")
+    afterwards = replace(access, has_password=sets_password or (access.has_password and not removes_password))
+    impact.warnings += [*_lasting(name, afterwards), *_advice(machine, name, afterwards, bool(keys))]
+    return impact
+
+
+def _answer(machine: Machine, name: str, access: Access, warnings: list[str]) -> dict[str, Any]:
+    counts = {kind: getattr(access, kind) for kind in _REVOCABLE} | {
+        "password": access.has_password, "directory": bool(access.directory), "user_cas": access.user_cas,
+        "ftps_certificates": access.ftps_certificates, "single_sign_on": access.has_single_sign_on}
+    if warnings and (user := machine.users.get(name)) is not None and not user.enabled:
+        warnings.insert(0, f"{name} is disabled, so nobody can log in now. The following applies once you enable it.")
+    return {"remaining_access": [{"kind": kind, "count": int(count)} for kind, count in counts.items() if count],
+            "warnings": warnings}
+
+
+def _revocable(machine: Machine, name: str, access: Access) -> Iterator[str]:
+    if found := [counted(count, noun) for kind, noun in _REVOCABLE.items() if (count := getattr(access, kind))]:
+        yield f"Access to the account is still possible through {', '.join(found)}."
+        if machine.settings.level >= UserRevoke.feature_level:
+            yield f"If the account may be compromised, end all of that with raftmft user revoke {shlex.quote(name)}."
+        else:
+            yield (f"If the account may be compromised, run raftmft user disable {shlex.quote(name)}, because raftmft "
+                   f"user revoke needs feature level {UserRevoke.feature_level}.")
+
+
+def _lasting(name: str, access: Access) -> Iterator[str]:
+    """Describes the ways in that depend on something outside the account."""
+    if access.directory:
+        yield (f"The password and SSH keys in the LDAP directory {access.directory} still give access, and the next "
+               "login copies the keys from there. Change them in the directory.")
+    if access.has_single_sign_on:
+        identity = "The bound identity" if access.is_bound else "An identity with this user's name"
+        yield f"{identity} can still use single sign-on. Secure it at the identity provider."
+    if access.user_cas:
+        yield (f"An SSH certificate for {name} from {counted(access.user_cas, 'trusted CA')} still gives access. "
+               "Revoke certificates with raftmft user-ca revoke.")
+    if access.ftps_certificates and (access.has_password or access.directory):
+        yield f"FTPS still accepts {counted(access.ftps_certificates, 'client certificate')}, with the password."
+
+
+def _advice(machine: Machine, name: str, access: Access, had_keys: bool) -> Iterator[str]:
+    """Describes what else may need attention after a revocation."""
+    if machine.totp.get(name) is not None:
+        yield ("The second factor is kept. If an intruder may have set it up or replaced it, run raftmft user totp "
+               f"enable {shlex.quote(name)}.")
+    if had_keys and not access.directory:
+        yield "If a file for raftmft apply lists the SSH keys, remove them there too, or it adds them again."
+    if not (access.has_password or access.directory or access.has_single_sign_on or access.user_cas):
+        yield f"{name} needs a new password, key or invitation to log in again."
