@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.accounts.api_key import api_key
 from raftmft.cli.accounts.importing.command import import_users
-from raftmft.cli.accounts.invitations import invite, uninvite
+from raftmft.cli.accounts.invitations import invite, print_invitation, uninvite
 from raftmft.cli.accounts.revoke import revoke
 from raftmft.cli.accounts.totp import totp
 from raftmft.cli.accounts.user_oidc import oidc
@@ -130,6 +130,7 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
     exit_if_json(output, value)
     print_table(COLUMNS, [_row(value)])
     click.echo(f"one-time codes {'on' if value['has_totp'] else 'off'}")
+    print_invitation(value)
     for key in value["keys"]:
         click.echo(f"key {key['fingerprint']} {_limits_text(key)}")
     print_terms({field: value.get(field) for field in DEFAULTS[USER]},

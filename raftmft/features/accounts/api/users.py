@@ -21,6 +21,7 @@ from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
+from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.accounts.remaining_access import REMAINING, after_reset, after_revocation
@@ -45,7 +46,8 @@ KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "t
        "comment": str}
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
         "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
-        "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None)}
+        "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None),
+        "invitation": (PENDING, None)}
 CHANGED = {"remaining_access?": REMAINING, "warnings?": [str]}
 REVOKED = {"sessions": [int], "keys": [str], "api_keys": [str], "links": [int], "remaining_access": REMAINING,
            "warnings": [str]}
@@ -225,6 +227,7 @@ class UsersApi:
             "keys": [described_key(key) for key in machine.users.keys(row.name)],
             "state": account_state(row.enabled, fields.get("expires"), now_ms()),
             "last_login": last and iso(last.time_ms), "last_address": last and last.address,
+            "invitation": pending_invitation(machine, row.uid),
         }
 
     async def _hash(self, name: str, body: dict[str, Any]) -> str | None:
