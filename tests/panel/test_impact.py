@@ -2,6 +2,7 @@
 
 from playwright.sync_api import expect
 
+from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, begin, visit
 
 
@@ -29,6 +30,20 @@ def test_dialogs_show_the_impact_of_their_present_values(page, cluster, ann):
     dialog.get_by_label("Trash", exact=True).fill("6 months")
     expect(dialog.locator(".impact")).to_contain_text("184 days (6 months)")
     expect(dialog.locator(".primary")).to_be_enabled()
+    page.keyboard.press("Escape")
+
+    visit(page, "user?name=demo")
+    dialog = begin(page, "Edit: demo", {"Password": "a new password"})
+    dialog.locator(".primary").click()
+    expect(dialog.locator(".result")).to_contain_text("raftmft user revoke demo")
+    dialog.get_by_role("button", name="Close").click()
+    dialog = begin(page, "Revoke access: demo")
+    expect(dialog.locator(".impact")).to_contain_text("anyone who knows it can log in again")
+    dialog.get_by_label("Remove the password").check()
+    expect(dialog.locator(".impact")).to_contain_text("Removes the password.")
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("group", name="Removed SSH keys")).to_contain_text("ssh-ed25519 ")
+    assert not faults(page)
 
     previews = page.evaluate("""async () =>
       Object.values((await import("/static/actions.js")).ACTIONS).map(({ impact }) => impact).filter(Boolean)""")

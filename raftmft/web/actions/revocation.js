@@ -6,13 +6,13 @@ import { facts, lines, text } from "../widgets/values.js";
 import { field, flag, manager, secret } from "./fields.js";
 
 export const showWarnings = ({ warnings }) => warnings.length > 0 && html`
-  <div class="impact notice"><ul>${warnings.map((line) => html`<li>${text(line)}</li>`)}</ul></div>`;
+  <div class="impact notice warn"><ul>${warnings.map((line) => html`<li>${text(line)}</li>`)}</ul></div>`;
 
 const showRevoked = (answer) => html`
   ${showWarnings(answer)}
   ${answer.keys.length > 0 && facts({ removed_keys: lines(T.labels.removed_keys, answer.keys) })}`;
 
-export const userRevoke = manager("POST /users/{name}/revoke", "user revoke {name}", {
+export const accessRevoke = manager("POST /users/{name}/revoke", "user revoke {name}", {
   fields: [field("replacement_password", "--password-stdin", { ...secret, sentAs: "password" }),
     field("remove_password", "--remove-password", flag)],
   impact: "user-revoke?name&remove_password", result: [], show: showRevoked });

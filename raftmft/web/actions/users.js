@@ -2,7 +2,7 @@
 
 import { invited } from "../pages/invitations.js";
 import { field, fieldsOf, file, flag, manager, needed, operator, password, secret, ttl, whole } from "./fields.js";
-import { showWarnings, userRevoke } from "./revocation.js";
+import { accessRevoke } from "./revocation.js";
 
 const ofUser = (more) => fieldsOf("user", { first: ["keys", password, "must_change_password", "groups"], ...more });
 
@@ -15,10 +15,10 @@ export const USERS = {
     impact: "ban-add?network&force" }),
   banRemove: operator("DELETE /bans?network={network}", "ban remove {network}"),
 
-  userAdd: manager("POST /users", "user add {name}", { fields: [needed("name"), ...ofUser()] }),
+  userAdd: manager("POST /users", "user add {name}", { fields: [needed("name"), ...ofUser()], warns: true }),
   userSet: manager("PATCH /users/{name}", "user set {name}", { fields: ofUser({ without: ["keys"] }), edits: true,
-    warns: true, show: showWarnings }),
-  userRevoke,
+    warns: true }),
+  accessRevoke,
   userDisable: manager("PATCH /users/{name}", "user disable {name}", { body: { enabled: false },
     impact: "user-disable?name" }),
   userEnable: manager("PATCH /users/{name}", "user enable {name}", { body: { enabled: true } }),

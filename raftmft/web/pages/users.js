@@ -55,7 +55,7 @@ export function User({ query: { name = "?", at } }) {
       </p>
       ${pageActions(buttons(["userSet", !user.directory && "userInvite", user.invitation && "userUninvite",
         "totpEnable", has_totp && "totpDisable",
-        "userRevoke", user.enabled ? "userDisable" : "userEnable", "userRemove"], user, name))}
+        "accessRevoke", user.enabled ? "userDisable" : "userEnable", "userRemove"], user, name))}
       ${section(T.labels.keys, buttons(["keyAdd"], { name }, name))}
       <${Table} label=${T.labels.keys} rows=${user.keys} empty=${emptyState(...T.empty.keys)} select=${{
         key: ({ fingerprint }) => fingerprint, actions: ["keyRemove"],

@@ -1,9 +1,13 @@
 """Basic authentication, API keys and pooled sessions on a real cluster."""
 
 import json
+import subprocess
 from contextlib import suppress
+from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
+import requests
 
 from tests.support.clients.https import Session, connect, curl
 from tests.support.cluster.harness import wait_for
@@ -58,6 +62,42 @@ def test_a_revoked_credential_is_refused_by_the_next_request_on_every_node(site)
     assert not told(site, "user", "show", "jörg")["sessions"]
     wait_for("the refusals are audited", lambda: site.audit("--kind", "login_refused", "--user", "jörg"))
     assert key["key"][-43:] not in json.dumps(site.audit())
+
+
+def test_a_reset_names_what_is_left_and_revoking_cuts_it_on_every_node(site):
+    public_key = site.about["users"][0]["key"] + ".pub"
+    add_user(site, "stolen", "--links", "share", "--key", public_key)
+    key = told(site, "user", "api-key", "create", "stolen", "job")["key"]
+    by_key, size = Session(site, "n2", ("stolen", key)), 24 << 20  # more than the sockets buffer
+    assert by_key.put("/files/big", data=bytes(size)).status_code == 201
+    link = Session(site, "n2", ("stolen", PASSWORD)).post("/api/links", json={"path": "/"}).json()["url"]
+    visitor, shared = Session(site, "n3", None), f"{urlsplit(link).path}/files/big"
+    downloads = [by_key.get("/files/big", stream=True), visitor.get(shared, stream=True)]
+    assert [download.status_code for download in downloads] == [200, 200]
+
+    with subprocess.Popen(site.sftp_command("n3", user="stolen"), stdin=subprocess.PIPE, bufsize=0,
+                          stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as sftp:
+        wait_for("the SFTP login", lambda: any(
+            (one["user"], one["protocol"]) == ("stolen", "sftp") for one in told(site, "sessions", "list")))
+        reset = site.run("user", "set", "stolen", "--password-stdin", input=b"another-password")
+        assert reset.stdout == b"user stolen changed\n"
+        assert b"1 SSH key, 1 API key, 1 link" in reset.stderr and b"raftmft user revoke stolen" in reset.stderr
+        assert b"Removes the SSH key SHA256:" in site.run("user", "revoke", "stolen", "--dry-run").stdout
+        revoked = site.run("user", "revoke", "stolen", "--remove-password", node="n1")
+        assert Path(public_key).read_bytes().split()[1] in revoked.stdout
+        assert by_key.get("/api/me").status_code == 401 and visitor.get(shared).status_code == 404
+        for download in downloads:
+            with pytest.raises(requests.RequestException):
+                sum(map(len, download.iter_content(1 << 20)))
+        wait_for("the node has closed the connection", lambda: is_gone(sftp))
+    user = told(site, "user", "show", "stolen")
+    assert (user["sessions"], user["keys"], user["has_password"], user["files"]) == (0, [], False, 1)
+
+
+def is_gone(sftp):
+    with suppress(BrokenPipeError):
+        sftp.stdin.write(b"-ls\n")
+    return sftp.poll() is not None
 
 
 def test_one_client_is_one_session_and_gives_way_when_it_is_idle(site):
