@@ -246,7 +246,10 @@ class Users:
 
     # --- for revocation/handler.py -------------------------------------------------------------------------------
     def revoke_credentials(self, user: UserRow, password_hash: str | None, actor: str) -> None:
-        """Removes all keys, sets the password unless it is None, and fails the logins in progress. Ends no session."""
+        """Removes all keys and password tokens, and sets the password unless it is None. Logins in progress fail, but
+        no session ends.
+        """
+        self.end_password_tokens(user.uid)
         for key in self.keys(user.name):
             self.remove_key(UserKeyRemove(user.name, key.fingerprint, actor))
         if password_hash is not None:

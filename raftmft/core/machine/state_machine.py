@@ -192,7 +192,8 @@ class Machine:
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
                             Archives(state, fs.namespace, audit))
-        self.access = AccessInventory(context, self.profiles, identity, web_accounts.sign_ins, self.share_links.records)
+        self.access = AccessInventory(context, self.profiles, identity, web_accounts.sign_ins, self.password_tokens,
+                                      self.share_links.records)
         handlers |= Revocation(context, identity, web_accounts, self.share_links.registry).handlers
 
         # A series bypasses the layers, so it must not admit a command on which one of them would act.

@@ -5,13 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftmft.core.command import BASELINE, WEB_ACCESS
-from raftmft.core.identity.access.fields import CERTIFICATES, USER
+from raftmft.core.identity.access.fields import CERTIFICATES, EMAIL, USER
 from raftmft.core.identity.access.permissions import IS_REVOKED, VISITOR_METHOD
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import PULL_METHOD
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.links.records import ShareLinkRecords
 from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.core.web_accounts.password_tokens import PasswordTokens
 from raftmft.core.web_accounts.sign_ins import UserSignIns
 from raftmft.core.wiring import Context
 
@@ -28,6 +29,8 @@ class Access:
     ssh_keys: int = 0
     api_keys: int = 0
     links: int = 0
+    password_tokens: int = 0
+    """Pending invitations and password resets."""
 
     has_password: bool = False
     directory: str = ""
@@ -36,6 +39,8 @@ class Access:
     """The client certificates that the user lists. FTPS needs the password as well."""
     user_cas: int = 0
     """The authorities that can sign an SSH certificate for the user."""
+    reset_mailbox: str = ""
+    """The address at which anyone can have a password reset delivered."""
     has_single_sign_on: bool = False
     is_bound: bool = False
     """Whether single sign-on accepts only one identity."""
@@ -50,8 +55,8 @@ class AccessInventory:
     """Reads the `Access` of an account, at any feature level."""
 
     def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain, sign_ins: UserSignIns,
-                 links: ShareLinkRecords) -> None:
-        self._state, self._settings = context.state, context.settings
+                 tokens: PasswordTokens, links: ShareLinkRecords) -> None:
+        self._state, self._settings, self._tokens = context.state, context.settings, tokens
         self._profiles, self._identity, self._sign_ins, self._links = profiles, identity, sign_ins, links
 
     def of(self, name: str, now_ms: int) -> Access:
@@ -61,7 +66,8 @@ class AccessInventory:
             return Access()
         terms = profiles.catalog.terms(USER, name)
         directory = terms.get("directory", "")
-        has_provider = self._sign_ins.provider.get() is not None
+        has_password, may_use_web = bool(user.password_hash) and not directory, profiles.allows_protocol(name, HTTPS)
+        may_reset = has_password and may_use_web and self._tokens.is_reset_offered
         return Access(
             sessions=self._count(f"sessions WHERE uid = ? AND method != '{PULL_METHOD}' AND NOT {IS_REVOKED} AND "
                                  f"method NOT GLOB '{VISITOR_METHOD}*'", user.uid),
@@ -69,11 +75,13 @@ class AccessInventory:
             ssh_keys=sum(not 0 < key.expires_ms <= now_ms for key in self._identity.users.keys(name)),
             api_keys=sum(not key.is_expired(now_ms) for key in self._identity.api_keys.of_user(name)),
             links=sum(1 for _ in self._links.active(now_ms, name)),
-            has_password=bool(user.password_hash) and not directory,
+            password_tokens=len(self._tokens.of_user(user.uid, now_ms)),
+            has_password=has_password,
             directory=directory,
             ftps_certificates=len(terms[CERTIFICATES].split(",")) if terms.get(CERTIFICATES) else 0,
             user_cas=self._count("user_cas") if profiles.allows_protocol(name, SFTP) else 0,
-            has_single_sign_on=has_provider and profiles.allows_protocol(name, HTTPS),
+            reset_mailbox=terms.get(EMAIL, "") if may_reset else "",
+            has_single_sign_on=may_use_web and self._sign_ins.provider.get() is not None,
             is_bound=bool(self._count("user_subjects WHERE uid = ?", user.uid, level=WEB_ACCESS)))
 
     def _count(self, source: str, *values: object, level: int = BASELINE) -> int:

@@ -20,7 +20,7 @@ from raftmft.text.display import counted
 
 REMAINING = [{"kind": str, "count": int}]
 _REVOCABLE = {"sessions": "open session", "sign_ins": "web sign-in", "ssh_keys": "SSH key", "api_keys": "API key",
-              "links": "link"}
+              "links": "link", "password_tokens": "invitation or reset link"}
 """The noun for each field of Access that UserRevoke ends."""
 
 
@@ -61,6 +61,8 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
     lose("sessions", access.sessions, f"Ends {counted(access.sessions, 'session')}, with any transfers in progress.")
     lose("sign_ins", access.sign_ins, f"Ends {counted(access.sign_ins, 'web sign-in')}.")
     lose("links", access.links, f"Deletes {counted(access.links, 'link')}, and disconnects any visitors.")
+    lose("password_tokens", access.password_tokens,
+         f"Withdraws {counted(access.password_tokens, _REVOCABLE['password_tokens'])}.")
     lose("api_keys", len(api_keys), f"Deletes {counted(len(api_keys), 'API key')}: {some_of(api_keys)}.")
     lose("passwords", int(bool(user.password_hash) and (sets_password or removes_password)),
          f"{'Replaces' if sets_password else 'Removes'} the password.")
@@ -79,7 +81,8 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
 def _answer(machine: Machine, name: str, access: Access, warnings: list[str]) -> dict[str, Any]:
     counts = {kind: getattr(access, kind) for kind in _REVOCABLE} | {
         "password": access.has_password, "directory": bool(access.directory), "user_cas": access.user_cas,
-        "ftps_certificates": access.ftps_certificates, "single_sign_on": access.has_single_sign_on}
+        "ftps_certificates": access.ftps_certificates, "single_sign_on": access.has_single_sign_on,
+        "reset_by_mail": bool(access.reset_mailbox)}
     if warnings and (user := machine.users.get(name)) is not None and not user.enabled:
         warnings.insert(0, f"{name} is disabled, so nobody can log in now. The following applies once you enable it.")
     return {"remaining_access": [{"kind": kind, "count": int(count)} for kind, count in counts.items() if count],
@@ -90,7 +93,8 @@ def _revocable(machine: Machine, name: str, access: Access) -> Iterator[str]:
     if found := [counted(count, noun) for kind, noun in _REVOCABLE.items() if (count := getattr(access, kind))]:
         yield f"Access to the account is still possible through {', '.join(found)}."
         if machine.settings.level >= UserRevoke.feature_level:
-            yield f"If the account may be compromised, end all of that with raftmft user revoke {shlex.quote(name)}."
+            yield (f"If the account may be compromised, run raftmft user revoke {shlex.quote(name)}, or use Revoke "
+                   "access in the panel.")
         else:
             yield (f"If the account may be compromised, run raftmft user disable {shlex.quote(name)}, because raftmft "
                    f"user revoke needs feature level {UserRevoke.feature_level}.")
@@ -101,6 +105,8 @@ def _lasting(name: str, access: Access) -> Iterator[str]:
     if access.directory:
         yield (f"The password and SSH keys in the LDAP directory {access.directory} still give access, and the next "
                "login copies the keys from there. Change them in the directory.")
+    if access.reset_mailbox and access.has_password:
+        yield f"Anyone who can read the mail to {access.reset_mailbox} can reset the password."
     if access.has_single_sign_on:
         identity = "The bound identity" if access.is_bound else "An identity with this user's name"
         yield f"{identity} can still use single sign-on. Secure it at the identity provider."

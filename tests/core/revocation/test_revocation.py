@@ -8,6 +8,10 @@ from raftmft.core.identity.sessions import MAX_EXPIRED_AT_ONCE
 from raftmft.core.links.records import DAY_MS
 from raftmft.core.outcome import Code
 from raftmft.core.revocation.inventory import Access
+from raftmft.core.web_accounts.password_tokens import PasswordTokens
+from raftmft.server.offline.comparison import authorities
+from raftmft.server.offline.comparison.accounts import AccountComparison
+from raftmft.server.offline.comparison.saved_state import SavedState
 from tests.support.core.links_world import HERE, Linking
 from tests.support.core.machine_world import World, key_line, path
 from tests.support.core.pulls_world import Pulling
@@ -88,6 +92,33 @@ def test_revoking_ends_all_but_the_password_and_keeps_files_and_other_users(w):
     assert w.refused(in_flight) == Code.STALE_CREDENTIAL
     for login in (w.arrival(w.shared), *map(w.logging_in, w.sources)):
         assert not w.apply(login).ok
+
+
+def test_a_pending_invitation_is_counted_and_withdrawn(w):
+    w.ok(c.UserInvite("ann", "0" * 64, b"", DAY_MS, "id-n1"))
+    assert w.access().password_tokens == 1
+    w.ok(c.UserRevoke("ann"))
+    redeem = c.PasswordTokenRedeem("0" * 64, "new", "id-n1", w.machine.members.epoch("id-n1"), HERE, w.row().credential)
+    assert w.refused(redeem) == Code.NOT_FOUND and not w.access().password_tokens
+
+
+def test_the_mailbox_gives_access_while_it_can_reset_the_password(w, monkeypatch):
+    w.do("set user ann", email="ann@example.org")
+    assert not w.access().reset_mailbox
+    monkeypatch.setattr(PasswordTokens, "is_reset_offered", True)
+    assert w.access().reset_mailbox == "ann@example.org"
+    w.ok(c.UserRevoke("ann", ""))
+    assert w.access() == Access()
+
+
+def test_the_review_after_a_restore_repeats_a_revocation(w):
+    newer = w.copied(":memory:")
+    newer.ok(c.UserRevoke("ann", ""))
+    old, new = SavedState(w.machine._db), SavedState(newer.machine._db)
+    for found in [*AccountComparison(old, new, w.now_ms).revocations(), *authorities.revocations(old, new, w.now_ms)]:
+        for command in found.commands:
+            w.ok(command)
+    assert w.access() == Access(sessions=1), "only the SFTP session, which no restored cluster has"
 
 
 def test_a_login_in_flight_fails_even_if_nothing_is_removed(w):
