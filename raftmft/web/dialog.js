@@ -4,9 +4,8 @@ import { ACTIONS, asTrial, commandOf, perform } from "./actions.js";
 import { Fields } from "./forms/controls.js";
 import { Impact, useImpact } from "./impact.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
-import { sentence } from "./shared/phrases.js";
 import { T } from "./texts.js";
-import { code, command, errorNotice, facts, href, Input, lines, text, valuesOf, when } from "./widgets.js";
+import { code, command, errorNotice, facts, href, Input, lines, text, valuesOf, warningsOf, when } from "./widgets.js";
 
 /** Calls `onDone(message)` if the action succeeds, and `onClose` whenever the dialog closes. */
 export function Dialog({ name, subject, about, onDone, onClose }) {
@@ -89,9 +88,6 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       ${answer ? result() : form()}
     </dialog>`;
 }
-
-/** An action that `warns` has a result only if its answer has warnings. */
-const warningsOf = ({ warnings }) => warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`);
 
 const shown = (key, value) =>
   (Array.isArray(value) ? lines(T.labels[key], value) : ({ expires: when, outcome: text }[key] ?? code)(value));

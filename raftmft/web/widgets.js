@@ -8,5 +8,6 @@ export { List, Loaded } from "./widgets/lists.js";
 export { href, oneOrAll, place } from "./widgets/place.js";
 export { PAGE_ROWS, PagedTable, pager, Table } from "./widgets/table.js";
 export {
-  badge, code, command, download, emptyState, errorNotice, facts, lines, link, section, text, tonedBadge, when, word,
+  badge, code, command, download, emptyState, errorNotice, facts, lines, link, section, text, tonedBadge, warningsOf,
+  when, word,
 } from "./widgets/values.js";

@@ -4,7 +4,8 @@ The numbers of a user's keys, sign-ins and links are limited, but that of the se
 therefore ends only some at once, and makes the others useless until they end.
 
 What restricts a login remains: the second factor, the bound identity, and the FTPS client certificates. Removing them
-would make it easier to get in. Files, and the sessions of pull jobs, are not affected.
+would make it easier to get in. Recovery codes are deleted, because an intruder may have made them. Files, and the
+sessions of pull jobs, are not affected.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ class Revocation:
         for key in keys:
             web_accounts.self_service.remember_restrictions(user.uid, key)
         identity.users.revoke_credentials(user, command.password_hash, actor)
+        identity.totp.recovery.delete(user.uid)
         api_keys = identity.api_keys.delete_all_of(user.name, actor)
         links = self._links.revoke_all_of(user.uid, actor)
 

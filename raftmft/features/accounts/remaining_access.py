@@ -63,14 +63,16 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
     lose("links", access.links, f"Deletes {counted(access.links, 'link')}, and disconnects any visitors.")
     lose("password_tokens", access.password_tokens,
          f"Withdraws {counted(access.password_tokens, _REVOCABLE['password_tokens'])}.")
+    codes = machine.totp.recovery.count(user.uid)
+    lose("recovery_codes", codes, f"Deletes {counted(codes, 'recovery code')}.")
     lose("api_keys", len(api_keys), f"Deletes {counted(len(api_keys), 'API key')}: {some_of(api_keys)}.")
     lose("passwords", int(bool(user.password_hash) and (sets_password or removes_password)),
          f"{'Replaces' if sets_password else 'Removes'} the password.")
     if machine.pulls.of_users([name]):
         impact.lines.append("The pull jobs that store files as this user keep running.")
     impact.count("ssh_keys", Amount(len(keys)))
-    impact.lines += [f"Removes the SSH key {' '.join(filter(None, (key.fingerprint, described(key.line)[2])))}."
-                     for key in keys]
+    impact.lines += [f"Removes the SSH key {key.fingerprint}{comment and f' ({comment})'}."
+                     for key in keys for comment in [described(key.line)[2]]]
     if access.has_password and not (sets_password or removes_password):
         impact.warnings.append("Unless you replace or remove the password, anyone who knows it can log in again.")
     afterwards = replace(access, has_password=sets_password or (access.has_password and not removes_password))
@@ -84,7 +86,7 @@ def _answer(machine: Machine, name: str, access: Access, warnings: list[str]) ->
         "ftps_certificates": access.ftps_certificates, "single_sign_on": access.has_single_sign_on,
         "reset_by_mail": bool(access.reset_mailbox)}
     if warnings and (user := machine.users.get(name)) is not None and not user.enabled:
-        warnings.insert(0, f"{name} is disabled, so nobody can log in now. The following applies once you enable it.")
+        warnings.insert(0, "The user is disabled, so nobody can log in now. The rest applies once you enable it.")
     return {"remaining_access": [{"kind": kind, "count": int(count)} for kind, count in counts.items() if count],
             "warnings": warnings}
 
@@ -125,4 +127,4 @@ def _advice(machine: Machine, name: str, access: Access, had_keys: bool) -> Iter
     if had_keys and not access.directory:
         yield "If a file for raftmft apply lists the SSH keys, remove them there too, or it adds them again."
     if not (access.has_password or access.directory or access.has_single_sign_on or access.user_cas):
-        yield f"{name} needs a new password, key or invitation to log in again."
+        yield "The user needs a new password, key or invitation to log in again."

@@ -2,14 +2,11 @@
 
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { facts, lines, text } from "../widgets/values.js";
+import { facts, lines, warningsOf } from "../widgets/values.js";
 import { field, flag, manager, secret } from "./fields.js";
 
-export const showWarnings = ({ warnings }) => warnings.length > 0 && html`
-  <div class="impact notice warn"><ul>${warnings.map((line) => html`<li>${text(line)}</li>`)}</ul></div>`;
-
 const showRevoked = (answer) => html`
-  ${showWarnings(answer)}
+  ${warningsOf(answer)}
   ${answer.keys.length > 0 && facts({ removed_keys: lines(T.labels.removed_keys, answer.keys) })}`;
 
 export const accessRevoke = manager("POST /users/{name}/revoke", "user revoke {name}", {

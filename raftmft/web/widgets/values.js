@@ -3,6 +3,7 @@
 import { html } from "../preact.js";
 import { number, plain, time } from "../shared/format.js";
 import { icon } from "../shared/icons.js";
+import { sentence } from "../shared/phrases.js";
 import { T } from "../texts.js";
 import { href } from "./place.js";
 
@@ -24,6 +25,8 @@ export const code = (value) => value && html`<code>${text(value)}</code>`;
 export const link = (label, page, query) => html`<a href=${href(page, query)}>${text(label)}</a>`;
 export const word = (value) => T.words[value] ?? value;
 export const errorNotice = (line) => line && html`<p role="alert" class="notice bad">${text(line)}</p>`;
+export const warningsOf = ({ warnings }) =>
+  warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`);
 export const command = (words) => html`<p class="command">${T.sameAs} ${code(`raftmft ${words}`)}</p>`;
 export const lines = (label, all) => (all.length
   ? html`<pre class="scrolled" role="group" aria-label=${label} tabindex="0">${all.map(plain).join("\n")}</pre>`

@@ -130,7 +130,10 @@ def test_a_login_in_flight_fails_even_if_nothing_is_removed(w):
 @pytest.mark.parametrize(("given", "stored"), [(None, "old"), ("new", "new"), ("", None)])
 def test_the_password_is_kept_replaced_or_removed_and_the_second_factor_stays(w, given, stored):
     w.ok(c.UserTotp("ann", b"seed"))
+    recovery = w.machine.totp.recovery
+    recovery.replace(w.row().uid, [f"{number:064}" for number in range(10)])
     w.ok(c.UserRevoke("ann", given))
+    assert not recovery.count(w.row().uid)
     assert w.row().password_hash == stored and w.row().enabled and w.machine.totp.get("ann")
 
 

@@ -87,4 +87,4 @@ async def test_what_a_revocation_cannot_end_is_named(tmp_path):
     for words in ("LDAP directory corp", "single sign-on", "user-ca revoke", "second factor is kept"):
         assert words in said(answer)
     world.ok(c.UserSet("ann", enabled=False))
-    assert said(await client.do("POST", f"{ANN}/revoke")).startswith("ann is disabled")
+    assert said(await client.do("POST", f"{ANN}/revoke")).startswith("The user is disabled")
