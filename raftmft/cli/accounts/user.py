@@ -11,7 +11,7 @@ from raftmft.cli.accounts.api_key import api_key
 from raftmft.cli.accounts.importing.command import import_users
 from raftmft.cli.accounts.invitations import invite, print_invitation, uninvite
 from raftmft.cli.accounts.revoke import revoke
-from raftmft.cli.accounts.totp import totp
+from raftmft.cli.accounts.totp import totp, totp_text
 from raftmft.cli.accounts.user_oidc import oidc
 from raftmft.cli.backup.recreation import restore_user
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
@@ -83,6 +83,7 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
     value = client.call("POST", "/api/v1/users", body)
     exit_if_json(output, value)
     click.echo(f"user {name} added")
+    print_warnings(value.get("warnings", ()))
     if not keys and not password_stdin:
         click.echo(f"{name} cannot log in yet, except with a certificate; add a key: raftmft user key add {name} "
                    "FILE", err=True)
@@ -129,7 +130,7 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
     value = client.get(f"/api/v1/users/{quote(name, safe='')}")
     exit_if_json(output, value)
     print_table(COLUMNS, [_row(value)])
-    click.echo(f"one-time codes {'on' if value['has_totp'] else 'off'}")
+    click.echo(totp_text(value))
     print_invitation(value)
     for key in value["keys"]:
         click.echo(f"key {key['fingerprint']} {_limits_text(key)}")

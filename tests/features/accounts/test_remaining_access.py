@@ -52,6 +52,14 @@ async def test_every_reset_lists_what_remains_and_other_changes_do_not(tmp_path)
     assert await client.do("PATCH", ANN, {"password": "newer"}) == {"remaining_access": [], "warnings": []}
 
 
+async def test_a_reset_together_with_a_group_that_requires_a_second_factor_warns_of_both(tmp_path):
+    world, client = site(tmp_path)
+    world.ok(change("add group staff", totp_required=True))
+    answer = await client.do("PATCH", ANN, {"password": "new", "groups": ["staff"]})
+    assert "1 SSH key" in said(answer) and "must enroll" in said(answer) and (await client.get(ANN))["must_enroll"]
+    assert "must enroll" in said(await client.do("POST", f"{V1}/users", {"name": "bob", "groups": ["staff"]}))
+
+
 async def test_an_older_cluster_lists_it_too_and_names_a_command_that_it_has(tmp_path):
     _, client = site(tmp_path, level=1)
     assert "raftmft user disable ann" in said(await client.do("PATCH", ANN, {"password": "new"}))

@@ -20,6 +20,7 @@ from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, s
 from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.features.accounts import enrollment
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
@@ -47,7 +48,7 @@ KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "t
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
         "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
         "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None),
-        "invitation": (PENDING, None)}
+        "invitation": (PENDING, None), "must_enroll": bool, "recovery_codes": int}
 CHANGED = {"remaining_access?": REMAINING, "warnings?": [str]}
 REVOKED = {"sessions": [int], "keys": [str], "api_keys": [str], "links": [int], "remaining_access": REMAINING,
            "warnings": [str]}
@@ -87,8 +88,8 @@ class UsersApi:
                       query=(Field("contains", "text", "only users with this text in their name"),
                              Field("after", "text", "only users after this name"), limit_field("users"),
                              *sort_fields(ORDERS))),
-            Operation("POST", users, "Add a user", self._add, {"uid": int}, OPERATOR, body=(name, keys, *_LIMITS),
-                      managers=True),
+            Operation("POST", users, "Add a user", self._add, {"uid": int, **enrollment.SHAPE}, OPERATOR,
+                      body=(name, keys, *_LIMITS), managers=True),
             Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
             Operation("GET", f"{one}/effective", "Show a user's effective rights and limits, and where each comes from",
                       self._effective, EFFECTIVE, where=(_NAME,), managers=True,
@@ -146,7 +147,8 @@ class UsersApi:
         if (part := machine.managers.part_of(call.actor)) is not None and not body.get("groups"):
             body["groups"] = list(part) if len(part) == 1 else []
         if await self._arranged("add", name, call):
-            return {"uid": getattr(machine.users.get(name), "uid", 0)}
+            uid = getattr(machine.users.get(name), "uid", 0)
+            return {"uid": uid, **await enrollment.warnings_for(machine, users=[name])}
         return await self._epoch.value(c.UserAdd(
             name, await self._hash(name, body), _key_lines(body.get("keys", ())),
             body.get("quota_bytes", 0), body.get("max_sessions", 0), body.get("read_only", False), call.actor))
@@ -160,7 +162,12 @@ class UsersApi:
         value = {} if await self._arranged("set", name, call) else await self._epoch.value(c.UserSet(
             name, await self._hash(name, body), body.get("quota_bytes"),
             body.get("max_sessions"), body.get("read_only"), body.get("enabled"), call.actor))
-        return value | after_reset(self._state.machine, name) if "password" in body else value
+        machine = self._state.machine
+        if "password" in body:
+            value = value | after_reset(machine, name)
+        if "groups" in body and (more := await enrollment.warnings_for(machine, users=[name])):
+            value = value | {"warnings": [*value.get("warnings", ()), *more["warnings"]]}
+        return value
 
     async def _revoke(self, call: Call) -> Any:
         body, name = call.body, await self._known_as(call)
@@ -227,7 +234,8 @@ class UsersApi:
             "keys": [described_key(key) for key in machine.users.keys(row.name)],
             "state": account_state(row.enabled, fields.get("expires"), now_ms()),
             "last_login": last and iso(last.time_ms), "last_address": last and last.address,
-            "invitation": pending_invitation(machine, row.uid),
+            "invitation": pending_invitation(machine, row.uid), "must_enroll": machine.totp.is_outstanding(row.name),
+            "recovery_codes": machine.totp.recovery.count(row.uid),
         }
 
     async def _hash(self, name: str, body: dict[str, Any]) -> str | None:
