@@ -68,8 +68,6 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
     lose("api_keys", len(api_keys), f"Deletes {counted(len(api_keys), 'API key')}: {some_of(api_keys)}.")
     lose("passwords", int(bool(user.password_hash) and (sets_password or removes_password)),
          f"{'Replaces' if sets_password else 'Removes'} the password.")
-    if machine.pulls.of_users([name]):
-        impact.lines.append("The pull jobs that store files as this user keep running.")
     impact.count("ssh_keys", Amount(len(keys)))
     impact.lines += [f"Removes the SSH key {key.fingerprint}{comment and f' ({comment})'}."
                      for key in keys for comment in [described(key.line)[2]]]

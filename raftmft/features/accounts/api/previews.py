@@ -71,8 +71,12 @@ class AccountPreviews(Previews):
         return await self._scan(impact.user_disabling, self._features, user.name, user.uid, is_manager)
 
     async def _user_revoke(self, call: Call) -> Impact:
-        return revocation_impact(self._machine, self._user(call), sets_password=call.query.get("new_password", False),
-                                 removes_password=call.query.get("remove_password", False))
+        user = self._user(call)
+        result = revocation_impact(self._machine, user, sets_password=call.query.get("new_password", False),
+                                   removes_password=call.query.get("remove_password", False))
+        if await read_view(self._machine.path, lambda view: view.pulls.of_users([user.name])):
+            result.lines.append("The pull jobs that store files as this user keep running.")
+        return result
 
     async def _key_remove(self, call: Call) -> Impact:
         return impact.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])
