@@ -52,7 +52,7 @@ FEATURE_USES = {
     "accounts": {"audit", "mail"}, "transfers": {"audit"}, "retention": {"audit"},
     "backup": {"accounts", "audit", "retention"},
     "rules": {"audit", "backup", "connections", "mail", "transfers"}, "pulls": {"accounts", "connections"},
-    "share_links": {"accounts", "mail", "rules"}}
+    "share_links": {"accounts", "mail"}}
 """The other features that a feature may import."""
 KNOWN_TO_SERVER = {"accounts", "audit", "backup", "retention", "rules"}
 """The server itself needs parts of these features. It reaches any other only through server/features.py."""

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import exit_if_json, print_table, say
+from raftmft.cli.common.output import exit_if_json, print_table, say, size_text
 from raftmft.text.display import counted, one_line
 
 PAGE_LINKS = 1000
@@ -55,10 +55,13 @@ def show(client: Client, output: str, number: int) -> None:
     """
     one = client.get(f"/api/v1/links/{number}")
     facts = {"link": f"{one['id']} ({one['kind']})", "user": one["user"], one["type"]: one["path"],
+             "selected": one.get("selected") and counted(one["selected"], "entry", "entries"),
+             "size limit": one.get("max_bytes") and size_text(one["max_bytes"]),
              "location": one["location"], "created": one["created"], "expires": one["expires"],
              "protection": _protection(one), "addresses": ", ".join(one["emails"]), "used": _use(one),
              "last used": one["last_used"] or "never", "problem": one["problem"]}
-    lines = [*facts.items(), *(("warning", warning) for warning in one.get("warnings", ()))]
+    recipients = [("recipient", _recipient(recipient)) for recipient in one.get("recipients", ())]
+    lines = [*facts.items(), *recipients, *(("warning", warning) for warning in one.get("warnings", ()))]
     say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in lines if value))
 
 
@@ -76,6 +79,11 @@ def revoke(client: Client, output: str, preview: Preview, number: int) -> None:
 
 def _protection(one: dict[str, Any]) -> str:
     return ", ".join(["password"] * one["has_password"] + ["code"] * bool(one["emails"])) or "none"
+
+
+def _recipient(one: dict[str, Any]) -> str:
+    state = "withdrawn" if one["withdrawn"] else f"mail {one['mail']}"
+    return f"{one['email']} ({state}, {counted(one['files'], 'file')} transferred)"
 
 
 def _use(one: dict[str, Any]) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import ArchiveEnded
+from raftmft.core.fs.downloads import Downloads
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.rights import READ
@@ -28,8 +29,8 @@ MAX_ARCHIVED_AT_ONCE = 64
 class Archives:
     """Applies ArchiveEnded."""
 
-    def __init__(self, state: State, namespace: Namespace, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._audit = state, namespace, audit
+    def __init__(self, state: State, namespace: Namespace, downloads: Downloads, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._downloads, self._audit = state, namespace, downloads, audit
         self.handlers: Handlers = {ArchiveEnded: self._ended}
 
     def _ended(self, command: ArchiveEnded) -> dict[str, Any]:
@@ -43,6 +44,8 @@ class Archives:
                                address=who.address, session=who.session, size=max(0, file.size),
                                digest=clipped(file.digest), subject=subject if command.is_delivered else None,
                                outcome="ok" if command.is_delivered else "connection lost")
+            if command.is_delivered:
+                self._downloads.on_complete(who.session, who.member, path_text(file.path), max(0, file.size))
         return {}
 
     def _is_readable(self, who: Principal, file: int, version: int) -> bool:

@@ -61,6 +61,7 @@ class Descriptions:
             if condition is not None:
                 raise visitor_refused()
             path = visitors.free_path(principal, path)
+            visitors.check_size(principal, size)
         resolved, entry = self._look(principal, path, follow=True)
         if resolved.kind == DIRECTORY or not resolved.rights & (WRITE | OVERWRITE):
             return MAX_FILE_SIZE

@@ -71,6 +71,8 @@ class Downloads:
         self._state = state
         self.visitor_of: Callable[[int], str] = lambda session: ""
         """Returns the visitor of a link who had a session, or ""."""
+        self.on_complete: Callable[[int, str, str, int], None] = lambda session, member, path, size: None
+        """Called for each complete download, also of a file in an archive."""
 
     def completes(self, read: Read) -> bool:
         """Records a finished read, and returns whether it completes the user's download.

@@ -332,13 +332,14 @@ class Opens:
         resume gets two records: one for its own end, and one for the completed download. `is_unchanged` means that
         the file is known to have a name and the version that was read.
         """
-        _, session, _, user, _, inode, _, _, version, at = row
+        _, session, member, user, _, inode, path, _, version, at = row
         is_complete = self.downloads.completes(downloads.Read(user, session, at, inode, version, size, ending, ranges))
         if not is_complete or ending != downloads.CLOSED:
             self._record_end(row, sent, _OUTCOMES.get(ending, "failed"))
         if is_complete:
             self._record_end(row, sent if ending == downloads.CLOSED else None, "ok",
                              Subject(inode if is_unchanged or self._namespace.is_current(inode, version) else 0))
+            self.downloads.on_complete(session, member, path, size)
 
     def _record_end(self, row: _Row, size: int | None, outcome: str, subject: Subject | None = None) -> None:
         _, session, member, user, address, _, path, digest, _, _ = row

@@ -192,6 +192,8 @@ class ResumableUploads:
             raise Refuse(Code.INVALID, "a resumable upload only grows, and only up to its length")
         self._check_size(principal, row, size)
         self._store.set_content(row, command.manifest)
+        if principal.is_visitor:
+            self._namespace.visitors.check_unfinished(principal)
         return {}
 
     def _finish(self, inner: Handler, command: Any) -> Value:
@@ -293,6 +295,8 @@ class ResumableUploads:
         profile = namespace.profiles.of(principal.user)
         profile.check_name(row.name)
         profile.check_size(size)
+        if principal.is_visitor:
+            namespace.visitors.check_size(principal, size)
         file, kind = namespace.lookup(row.parent, row.name) or (0, None)
         replaced = namespace.content(file) if kind == FILE and row.overwrite else None
         replaced_bytes = replaced[1].size if replaced else 0

@@ -27,6 +27,14 @@ class VisitorPolicy:
         """Checks that the visitor may create a file with this name."""
         raise visitor_refused()
 
+    def check_size(self, who: Principal, size: int) -> int:
+        """Checks that the visitor's link has space for a file. Returns its free bytes, or 0 if it has no limit."""
+        raise visitor_refused()
+
+    def check_unfinished(self, who: Principal) -> None:
+        """Checks that the resumable uploads through the visitor's link may keep what they have stored."""
+        raise visitor_refused()
+
     def free_path(self, who: Principal, path: Path) -> Path:
         """Returns the path that the visitor's upload to `path` gets."""
         raise visitor_refused()

@@ -125,9 +125,11 @@ class ProtocolLogin(ClientLogin):
 
 @command(490, CONFINED_LINKS, Frees.NEVER)
 class VisitorLogin(ProtocolLogin):
-    """A Login through a share link. `visitor` identifies the visitor on all nodes (links/identities.py)."""
+    """A Login through a share link. The further fields are those of a Visitor (links/identities.py)."""
 
     visitor: str = ""
+    email: str = ""
+    name: str = ""
 
 
 class FtpTransport(NamedTuple):

@@ -453,9 +453,13 @@ class Sessions:
         """Ends the sessions that began with a credential that is being revoked, and returns their ids."""
         rows = self._state.db.execute(
             "SELECT id FROM sessions WHERE source = +? AND source != '' ORDER BY id", (source,)).fetchall()
-        for (session,) in rows:
+        return self.end_each([session for session, in rows], why)
+
+    def end_each(self, sessions: Ids, why: str) -> Ids:
+        """Ends these live sessions, and returns their ids."""
+        for session in sessions:
             self._leave(session_of(self._state, session), "session_killed", why)
-        return [row[0] for row in rows]
+        return sessions
 
     def end_by_password(self, uid: int, why: str) -> Ids:
         """Ends a user's HTTPS sessions that stand in for a password check, and returns their ids."""

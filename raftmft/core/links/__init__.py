@@ -2,12 +2,16 @@
 
     records.py     what a share link is, and whether it is usable at this moment
     registry.py    creation, revocation and expiry
+    sending.py     links with recipients and other details
+    selection.py   links to some entries of a folder
     visitors.py    confines the sessions of visitors
     identities.py  tells visitors apart
     finished.py    hides files that their senders have not finished
     downloads.py   counts downloads
     repeats.py     decides whether an interrupted download can begin again
     unlocking.py   limits guesses of passwords, and checks codes that were sent by mail
+    uses.py        remembers who has transferred which file
+    notices.py     tells the owner about that by mail
 
 Everything here requires feature level 11. A share link has nothing to do with symbolic links, hard links or the links
 between members.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command, Frees, Path, command
 
 
@@ -17,6 +19,41 @@ class ShareLinkCreate(Command):
     password_hash: str = ""
     emails: tuple[str, ...] = ()
     max_downloads: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Addressee:
+    """A recipient of a new link, with the hash of a token of its own. `sealed` has that token for the message."""
+
+    email: str
+    token_hash: str
+    sealed: bytes
+
+
+@command(570, CONFINED_LINKS, Frees.NEVER)
+class ShareLinkSend(ShareLinkCreate):
+    """Creates a link with details (records.py), and queues a message for each recipient. Value: {"id": int}.
+
+    If there are `names`, a share link shows only those entries of its folder.
+    """
+
+    recipients: tuple[Addressee, ...] = ()
+    names: tuple[bytes, ...] = ()
+    message: str = ""
+    shows_sender: bool = False
+    notifies: bool = False
+    asks_name: bool = False
+    max_bytes: int = 0
+
+
+@command(571, CONFINED_LINKS)
+class ShareLinkWithdraw(Command):
+    """Locks one recipient out. `session` and `actor` are those of ShareLinkRevoke. Value: {"sessions": [ended]}."""
+
+    link: int
+    email: str
+    session: int = 0
+    actor: str = ""
 
 
 @command(301, WEB_ACCESS)
@@ -88,6 +125,13 @@ class ShareLinkCodeIssue(Command):
     address: str
     email: str
     code_hash: str
+
+
+@command(572, CONFINED_LINKS, Frees.NEVER)
+class ShareLinkCodeSend(ShareLinkCodeIssue):
+    """Like ShareLinkCodeIssue, and queues the message, for which `sealed` has the code. Value: {}."""
+
+    sealed: bytes = b""
 
 
 @command(307, WEB_ACCESS, Frees.NEVER)

@@ -12,16 +12,27 @@ An audit record of the kind `share_link` names the owner as its user, and the vi
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import SHARE_LINK
 from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Path
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
-from raftmft.core.identity.access.fields import REQUEST, SHARE, moment_ms
+from raftmft.core.identity.access.fields import (
+    CODE,
+    DISPLAY_NAME,
+    EMAIL,
+    LINK_PROTECTION,
+    PASSWORD,
+    PASSWORD_OR_CODE,
+    REQUEST,
+    SHARE,
+    moment_ms,
+)
 from raftmft.core.identity.access.rights import LIST, READ, WRITE
 from raftmft.core.links.finished import TEMPORARY, has_temporary_name
+from raftmft.core.links.selection import Selections
 from raftmft.core.names import path_text
 from raftmft.core.options import LINK_DAYS_KEY
 from raftmft.core.outcome import Code
@@ -40,7 +51,44 @@ UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender fo
 """The only reason that a visitor gets."""
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
 _SELECT = ("SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
-           "emails, max_downloads, downloads, uploads, used_ms, guesses_ms FROM share_links l JOIN users USING (uid)")
+           "emails, max_downloads, downloads, uploads, used_ms, guesses_ms {} "
+           "FROM share_links l JOIN users USING (uid)")
+_PROTECTIONS = {PASSWORD: "a password", CODE: "a code by mail", PASSWORD_OR_CODE: "a password or a code by mail"}
+
+
+class Details(NamedTuple):
+    """What a link can have from feature level 13.
+
+    `shows_sender` lets visitors see the owner's name and address. `notifies` mails the uses to the owner. A request
+    link may ask for each visitor's name, and limit the bytes of all uploads together. `selected` is the number of
+    entries to which a share link is limited (selection.py), or 0.
+    """
+
+    message: str = ""
+    shows_sender: bool = False
+    notifies: bool = False
+    asks_name: bool = False
+    max_bytes: int = 0
+    used_bytes: int = 0
+    selected: int = 0
+
+    @property
+    def bytes_left(self) -> int | None:
+        """The bytes that the link still accepts, or None without a limit."""
+        return max(0, self.max_bytes - self.used_bytes) if self.max_bytes else None
+
+
+class Recipient(NamedTuple):
+    """Someone to whom a link was mailed. `state` is that of the message, and `files` counts their uses (uses.py)."""
+
+    email: str
+    state: str
+    is_withdrawn: bool
+    files: int
+    used_ms: int
+
+
+_WITH_DETAILS = _SELECT.format(f", {', '.join(Details._fields)}") + " LEFT JOIN link_details ON link = id"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +97,7 @@ class ShareLink:
 
     `path` has no symbolic links. `version` is that of a shared file, and 0 for a directory. `expires_ms` respects the
     cluster's current maximum. `used_ms` is the time of the last download or upload. For `guesses_ms`, see unlocking.py.
+    A link that was found by the token of a `recipient` has that token's hash, and sends codes only to that address.
     """
 
     id: int
@@ -68,6 +117,8 @@ class ShareLink:
     uploads: int
     used_ms: int
     guesses_ms: int
+    details: Details
+    recipient: str = ""
 
     @property
     def source(self) -> str:
@@ -85,7 +136,7 @@ class ShareLinkRecords:
 
     def __init__(self, context: Context, namespace: Namespace) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._namespace = namespace
+        self._namespace, self.selections = namespace, Selections(context.state)
 
     @property
     def max_age_ms(self) -> int:
@@ -97,8 +148,31 @@ class ShareLinkRecords:
         return next(self.select("id = ?", link), None)
 
     def by_token_hash(self, token_hash: str) -> ShareLink | None:
-        """Returns the link whose token has this hash, even if it has expired."""
-        return next(self.select("token_hash = ?", token_hash), None)
+        """Returns the link whose token has this hash, even if it has expired or its recipient was withdrawn."""
+        if (link := next(self.select("token_hash = ?", token_hash), None)) is not None:
+            return link
+        for number, email in self._rows("SELECT link, email FROM link_recipients WHERE token_hash = ?", token_hash):
+            if (link := self.get(number)) is not None:
+                return replace(link, token_hash=token_hash, emails=(email,) if link.emails else (), recipient=email)
+        return None
+
+    def recipients(self, link: int) -> list[Recipient]:
+        """Returns the recipients of a link, by address."""
+        return [Recipient(email, state, bool(is_withdrawn), *rest) for email, state, is_withdrawn, *rest in self._rows(
+            f"SELECT {', '.join(Recipient._fields)} FROM link_recipients WHERE link = ? ORDER BY email", link)]
+
+    def is_withdrawn(self, link: int, email: str) -> bool:
+        """Returns whether the owner has withdrawn a link from this address."""
+        return bool(email and self._rows(
+            "SELECT 1 FROM link_recipients WHERE link = ? AND email = ? AND is_withdrawn", link, email))
+
+    def sender_of(self, link: ShareLink) -> tuple[str, str]:
+        """Returns the name and the address under which other people see the owner. The address may be ""."""
+        account = self._namespace.profiles.of(link.user).own
+        return account.get(DISPLAY_NAME) or account.get(EMAIL) or link.user, account.get(EMAIL, "")
+
+    def _rows(self, query: str, *values: Any) -> list[Any]:
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= CONFINED_LINKS else []
 
     def active(self, now_ms: int, user: str | None = None, after: int = 0) -> Iterator[ShareLink]:
         """Yields the unexpired links of one user or of all, oldest first. The caller may pause between them."""
@@ -110,11 +184,14 @@ class ShareLinkRecords:
     def select(self, condition: str, *values: Any) -> Iterator[ShareLink]:
         """Yields the links that match an SQL condition."""
         if self._settings.level >= WEB_ACCESS:
-            for row in self._state.db.execute(f"{_SELECT} WHERE {condition}", values):
-                fields = list(row)
+            select = _WITH_DETAILS if self._settings.level >= CONFINED_LINKS else _SELECT.format("")
+            for row in self._state.db.execute(f"{select} WHERE {condition}", values):
+                fields, details = list(row[:17]), row[17:]
                 fields[5] = tuple(name for name in row[5].split(b"/") if name)
                 fields[9] = min(row[9], row[8] + self.max_age_ms)
                 fields[11] = tuple(row[11].split())
+                fields.append(Details() if not details or details[0] is None else
+                              Details._make([details[0], *map(bool, details[1:4]), *details[4:]]))
                 yield ShareLink(*fields)
 
     def shares(self, directory: int) -> bool:
@@ -131,6 +208,11 @@ class ShareLinkRecords:
         profile = self._namespace.profiles.get(user)
         allowed = ",".join(profile.each("links")).split(",") if profile else []
         return [kind for kind in (SHARE, REQUEST) if kind in allowed]
+
+    def protections_of(self, user: str) -> list[str]:
+        """Returns what the user's groups require of each link."""
+        profile = self._namespace.profiles.get(user)
+        return sorted(set(profile.each(LINK_PROTECTION))) if profile else []
 
     def usable(self, link: int, now_ms: int = 0) -> ShareLink:
         """Returns a link that has no `problem`. Raises Refuse(NOT_FOUND) with the same text in all other cases."""
@@ -153,6 +235,8 @@ class ShareLinkRecords:
             return "the owner's account is disabled or has expired"
         if link.kind not in self.kinds_of(link.user) or not profiles.allows_protocol(link.user, HTTPS):
             return f"the owner is no longer allowed {link.kind} links"
+        if lacking := lacking_protection(self.protections_of(link.user), bool(link.password_hash), bool(link.emails)):
+            return f"the owner's links now need {lacking}"
         try:
             found = self._namespace.find(link.user, link.path, follow=False)
         except Refuse:
@@ -161,6 +245,8 @@ class ShareLinkRecords:
             return "the file or folder was moved or deleted, or the owner has lost access to it"
         if link.version and not self._namespace.is_current(link.inode, link.version):
             return "the file was overwritten"
+        if link.details.selected and not self.selections.current(link.id, link.inode, limit=1):
+            return "the files were moved, deleted or overwritten"
         if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and read_only):
             return "the owner has lost the rights that the link needs"
         return TEMPORARY if self.is_temporary(found) else ""
@@ -181,6 +267,12 @@ class ShareLinkRecords:
         self._audit.record(SHARE_LINK, user=link.user, path=path_text(path), member=member, session=session,
                            target=self._namespace.view(link.user).label(path), address=address and clipped(address),
                            size=size, outcome=clipped(outcome, MAX_OUTCOME_CHARS))
+
+
+def lacking_protection(required: Iterable[str], has_password: bool, has_code: bool) -> str:
+    """Returns the protection that a link lacks, like "a password", or ""."""
+    is_met = {PASSWORD: has_password, CODE: has_code, PASSWORD_OR_CODE: has_password or has_code}
+    return next((_PROTECTIONS[one] for one in required if not is_met[one]), "")
 
 
 def rights_needed(kind: str, found: Resolved) -> int:

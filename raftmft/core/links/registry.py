@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
+from raftmft.core.command import CONFINED_LINKS, Handlers
 from raftmft.core.fs.namespace import FILE, VIRTUAL, Namespace, Resolved, not_found
 from raftmft.core.identity.access.fields import REQUEST
 from raftmft.core.identity.access.permissions import Principal, reader, writer
@@ -16,7 +17,8 @@ from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.links.commands import ShareLinkCreate, ShareLinkRefused, ShareLinkRevoke
 from raftmft.core.links.finished import TEMPORARY
-from raftmft.core.links.records import DAY_MS, ShareLink, ShareLinkRecords, rights_needed
+from raftmft.core.links.records import DAY_MS, ShareLink, ShareLinkRecords, lacking_protection, rights_needed
+from raftmft.core.mail.outbox import Outbox
 from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -34,9 +36,9 @@ class ShareLinkRegistry:
     """Applies the commands that begin and end links."""
 
     def __init__(self, state: State, records: ShareLinkRecords, namespace: Namespace, sessions: Sessions,
-                 managers: Managers, audit: AuditWriter) -> None:
+                 managers: Managers, outbox: Outbox, audit: AuditWriter) -> None:
         self._state, self._records, self._namespace = state, records, namespace
-        self._sessions, self._managers, self._audit = sessions, managers, audit
+        self._sessions, self._managers, self._outbox, self._audit = sessions, managers, outbox, audit
         self.handlers: Handlers = {
             ShareLinkCreate: self._create, ShareLinkRevoke: self._revoke, ShareLinkRefused: self._refused}
 
@@ -68,12 +70,19 @@ class ShareLinkRegistry:
         return [link.id for link in links]
 
     def _create(self, command: ShareLinkCreate) -> dict[str, Any]:
+        return {"id": self.create(command).id}
+
+    def create(self, command: ShareLinkCreate, more_terms: Sequence[object] = ()) -> ShareLink:
+        """Stores a link without details. Its audit record also has those of `more_terms` that are not empty."""
         state, kind = self._state, command.kind
         owner = (writer if kind == REQUEST else reader)(state, command.session)
         if kind not in self._records.kinds_of(owner.user):
             raise Refuse(Code.PERMISSION, f"you are not allowed to create {clipped(kind, 16)} links; ask an "
                                           "administrator")
         self._check_terms(command)
+        if lacking := lacking_protection(self._records.protections_of(owner.user), bool(command.password_hash),
+                                         bool(command.emails)):
+            raise Refuse(Code.PERMISSION, f"an administrator requires {lacking} for your links")
         found = self._target(owner, command)
         (count,) = state.db.execute("SELECT count(*) FROM share_links WHERE uid = ? AND expires_ms > ?",
                                     (owner.uid, state.now_ms)).fetchone()
@@ -90,11 +99,11 @@ class ShareLinkRegistry:
              command.max_downloads))
         terms = [kind, f"expires {iso(command.expires_ms)}", command.password_hash and "password",
                  command.max_downloads and f"at most {counted(command.max_downloads, 'download')}",
-                 emails and f"code to {' '.join(emails)}"]
+                 emails and f"code to {' '.join(emails)}", *more_terms]
         (link,) = self._records.select("id = ?", state.index)
         self._records.record(link, f"link {link.id} created: {', '.join(str(term) for term in terms if term)}",
                              member=owner.member, address=owner.address, session=owner.session)
-        return {"id": link.id}
+        return link
 
     def _check_terms(self, command: ShareLinkCreate) -> None:
         now_ms, max_age_ms = self._state.now_ms, self._records.max_age_ms
@@ -122,18 +131,28 @@ class ShareLinkRegistry:
             raise Refuse(Code.INVALID, TEMPORARY)
         return found
 
-    def _revoke(self, command: ShareLinkRevoke) -> dict[str, Any]:
-        link = self._records.get(command.link)
-        owner = reader(self._state, command.session) if command.session else None
+    def managed(self, number: int, session: int, actor: str) -> tuple[ShareLink, Principal | None]:
+        """Returns a link and its owner's session, or a link that an administrator may manage. Raises Refuse."""
+        link = self._records.get(number)
+        owner = reader(self._state, session) if session else None
         if link is None or not (owner.uid == link.uid if owner else
-                                self._managers.has(self._managers.part_of(command.actor), link.user)):
-            raise Refuse(Code.NOT_FOUND, f"there is no link {command.link}")
+                                self._managers.has(self._managers.part_of(actor), link.user)):
+            raise Refuse(Code.NOT_FOUND, f"there is no link {number}")
+        return link, owner
+
+    def record_change(self, link: ShareLink, what: str, owner: Principal | None, actor: str) -> None:
+        """Audits what the owner, or else an administrator, has done to a link."""
         if owner:
-            self._records.record(link, f"link {link.id} revoked by its owner", member=owner.member,
+            self._records.record(link, f"link {link.id} {what} by its owner", member=owner.member,
                                  address=owner.address, session=owner.session)
         else:
+            self._records.record(link, f"link {link.id} {what} by {clipped(actor) or 'an administrator'}")
+
+    def _revoke(self, command: ShareLinkRevoke) -> dict[str, Any]:
+        link, owner = self.managed(command.link, command.session, command.actor)
+        if not owner:
             self._audit.admin(f"link revoke {link.id}", actor=command.actor)
-            self._records.record(link, f"link {link.id} revoked by {clipped(command.actor) or 'an administrator'}")
+        self.record_change(link, "revoked", owner, command.actor)
         sessions = self._sessions.end_by_source(link.source, "link revoked")
         self._delete(link)
         return {"id": link.id, "sessions": sessions}
@@ -149,5 +168,10 @@ class ShareLinkRegistry:
         db = self._state.db
         for table, column in (("share_links", "id"), ("share_link_downloads", "link"), ("share_link_codes", "link")):
             db.execute(f"DELETE FROM {table} WHERE {column} = ?", (link.id,))
+        if self._namespace.profiles.catalog.level >= CONFINED_LINKS:
+            for message, in db.execute("SELECT message FROM link_recipients WHERE link = ?", (link.id,)).fetchall():
+                self._outbox.withdraw(message)
+            for table in ("link_details", "link_recipients", "link_files", "link_uses"):
+                db.execute(f"DELETE FROM {table} WHERE link = ?", (link.id,))
         self._namespace.releases += db.execute(
             "DELETE FROM resumable WHERE uid = ? AND link = ?", (link.uid, link.source)).rowcount

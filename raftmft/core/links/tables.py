@@ -35,22 +35,45 @@ _LEVEL_13 = (
     *(f"ALTER TABLE share_link_downloads ADD COLUMN {column} INTEGER NOT NULL DEFAULT 0"
       for column in ("inode", "session", "running", "ended_ms", "repeats", "is_finished")),
     # See identities.py. The end of a read can be reported after that of its session.
-    "CREATE TABLE visitor_sessions (session INTEGER PRIMARY KEY, visitor TEXT NOT NULL)",
+    """CREATE TABLE visitor_sessions (
+        session INTEGER PRIMARY KEY, visitor TEXT NOT NULL, link INTEGER NOT NULL, email TEXT NOT NULL,
+        name TEXT NOT NULL)""",
     "CREATE TRIGGER visitor_session_forgotten AFTER DELETE ON ended_sessions "
     "BEGIN DELETE FROM visitor_sessions WHERE session = old.session; END",
     """CREATE TABLE visitor_uploads (
-        id INTEGER PRIMARY KEY, source TEXT NOT NULL, host TEXT NOT NULL, visitor TEXT NOT NULL)""",
+        id INTEGER PRIMARY KEY, source TEXT NOT NULL, host TEXT NOT NULL, visitor TEXT NOT NULL,
+        email TEXT NOT NULL)""",
     "CREATE INDEX visitor_uploads_by_host ON visitor_uploads (source, host)",
     "CREATE INDEX visitor_uploads_by_visitor ON visitor_uploads (source, visitor)",
     "CREATE TRIGGER visitor_upload_deleted AFTER DELETE ON resumable "
     "BEGIN DELETE FROM visitor_uploads WHERE id = old.id; END",
     "CREATE TRIGGER visitor_upload_completed AFTER UPDATE OF is_complete ON resumable WHEN new.is_complete "
     "BEGIN DELETE FROM visitor_uploads WHERE id = old.id; END",
+    # See records.py. `notice` is the event of the latest notice (notices.py), and `notice_ms` its due time.
+    """CREATE TABLE link_details (
+        link INTEGER PRIMARY KEY, message TEXT NOT NULL, shows_sender INTEGER NOT NULL, notifies INTEGER NOT NULL,
+        asks_name INTEGER NOT NULL, max_bytes INTEGER NOT NULL, used_bytes INTEGER NOT NULL, selected INTEGER NOT NULL,
+        notice INTEGER NOT NULL, notice_ms INTEGER NOT NULL)""",
+    # `message` is the event that mails the link to the recipient.
+    """CREATE TABLE link_recipients (
+        link INTEGER NOT NULL, email TEXT NOT NULL, token_hash TEXT NOT NULL UNIQUE, message INTEGER NOT NULL,
+        state TEXT NOT NULL, is_withdrawn INTEGER NOT NULL, files INTEGER NOT NULL, used_ms INTEGER NOT NULL,
+        PRIMARY KEY (link, email)) WITHOUT ROWID""",
+    # See selection.py and uses.py.
+    """CREATE TABLE link_files (
+        link INTEGER NOT NULL, name BLOB NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL,
+        PRIMARY KEY (link, name)) WITHOUT ROWID""",
+    """CREATE TABLE link_uses (
+        link INTEGER NOT NULL, number INTEGER NOT NULL, time_ms INTEGER NOT NULL, email TEXT NOT NULL,
+        name TEXT NOT NULL, path TEXT NOT NULL, size INTEGER NOT NULL, PRIMARY KEY (link, number)) WITHOUT ROWID""",
 )
 
 LAYOUTS = {
     WEB_ACCESS: Layout(_LEVEL_11, [
         Table("share_links", "id"), Table("share_link_downloads", "id"), Table("share_link_codes", "link, email"),
         Table("share_link_mail", "uid")]),
-    CONFINED_LINKS: Layout(_LEVEL_13, [Table("visitor_sessions", "session"), Table("visitor_uploads", "id")]),
+    CONFINED_LINKS: Layout(_LEVEL_13, [
+        Table("visitor_sessions", "session"), Table("visitor_uploads", "id"), Table("link_details", "link"),
+        Table("link_recipients", "link, email"), Table("link_files", "link, name"),
+        Table("link_uses", "link, number")]),
 }

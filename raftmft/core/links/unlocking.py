@@ -5,7 +5,8 @@ checks a password, so more nodes or addresses do not give more attempts. A wrong
 address. Anyone who has the token can use up the attempts, which delays only the visitors who have not unlocked the link
 yet.
 
-Mail is limited for each address of a link, and for all links of an owner together.
+Mail is limited for each address of a link, and for all links of an owner together. From feature level 13, it is also
+limited for each address across all links (mail/limits.py).
 """
 
 from __future__ import annotations
@@ -16,13 +17,23 @@ from typing import Any
 from raftmft.core.command import Handlers
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import Guessed
-from raftmft.core.links.commands import ShareLinkCodeIssue, ShareLinkCodeRedeem, ShareLinkTried, ShareLinkTry
+from raftmft.core.links.commands import (
+    ShareLinkCodeIssue,
+    ShareLinkCodeRedeem,
+    ShareLinkCodeSend,
+    ShareLinkTried,
+    ShareLinkTry,
+)
 from raftmft.core.links.records import ShareLink, ShareLinkRecords
+from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.outcome import Code
+from raftmft.core.rules.events import FAILED
 from raftmft.core.state import Refuse, State
 
 MAX_GUESSES, GUESS_EVERY_MS = 10, 60_000
 CODE_LIFETIME_MS, CODE_EVERY_MS = 600_000, 60_000
+TEMPLATE = "link-code"
 MAX_MAILS, MAIL_EVERY_MS = 60, 120_000
 TOO_MANY_GUESSES = "too many wrong passwords or codes were tried for this link; try again in a minute"
 
@@ -35,17 +46,20 @@ def has_attempt(link: ShareLink, now_ms: int) -> bool:
 class Unlocking:
     """Applies the commands about passwords and codes."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, brute_force: BruteForceProtection) -> None:
-        self._state, self._records, self._brute_force = state, records, brute_force
+    def __init__(self, state: State, records: ShareLinkRecords, brute_force: BruteForceProtection,
+                 mail: MailDomain) -> None:
+        self._state, self._records, self._brute_force, self._mail = state, records, brute_force, mail
+        mail.outbox.observers[TEMPLATE] = self._mail_changed
         self.handlers: Handlers = {ShareLinkTry: self._try, ShareLinkTried: self._tried,
-                                   ShareLinkCodeIssue: self._issue, ShareLinkCodeRedeem: self._redeem}
+                                   ShareLinkCodeIssue: self._issue, ShareLinkCodeSend: self._send,
+                                   ShareLinkCodeRedeem: self._redeem}
 
     def may_mail(self, link: ShareLink, email: str, now_ms: int) -> bool:
         """Returns whether the address is one of the link's, and the limits allow a code to be sent to it."""
         is_recent = self._state.db.execute(
             "SELECT 1 FROM share_link_codes WHERE link = ? AND email = ? AND sent_ms > ?",
             (link.id, email, now_ms - CODE_EVERY_MS)).fetchone()
-        return (email in link.emails and not is_recent
+        return (email in link.emails and not is_recent and not self._records.is_withdrawn(link.id, email)
                 and self._mail_busy_ms(link.uid) - now_ms <= (MAX_MAILS - 1) * MAIL_EVERY_MS)
 
     def _try(self, command: ShareLinkTry) -> dict[str, Any]:
@@ -72,6 +86,18 @@ class Unlocking:
                    (link.uid, max(now_ms, self._mail_busy_ms(link.uid)) + MAIL_EVERY_MS))
         self._record(link, command, f"link {link.id}: code requested for {command.email}")
         return {}
+
+    def _send(self, command: ShareLinkCodeSend) -> dict[str, Any]:
+        self._issue(command)
+        self._mail.limits.take(self._mail.limits.of_address(TEMPLATE, command.email))
+        link = self._records.usable(command.link)
+        self._mail.outbox.add(Message(TEMPLATE, command.email, link.user, {}, command.sealed,
+                                      self._state.now_ms + CODE_LIFETIME_MS, f"{TEMPLATE}:{link.id}"), command.member)
+        return {}
+
+    def _mail_changed(self, message: Message, state: str, error: str) -> None:
+        if state == FAILED and (link := self._records.get(int(message.about.partition(":")[2]))) is not None:
+            self._records.record(link, f"refused: link {link.id}: no code was sent to {message.to}: {error}")
 
     def _redeem(self, command: ShareLinkCodeRedeem) -> dict[str, Any]:
         link, db = self._with_attempt(command.link), self._state.db

@@ -5,7 +5,7 @@ Such a session is refused by `permissions.reader` and `permissions.writer`, and 
 handler passes it on to this module. A new command is therefore closed to visitors until somebody opens it.
 
 - A share link allows lookups, listings and opens for reading of what is finished at or below its path, after symbolic
-  links are resolved, and within the same mount. Anything else appears not to exist.
+  links are resolved, and within the same mount and the link's selection. Anything else appears not to exist.
 - A request link allows new files directly in its directory, which appears empty to lookups. If a name is taken, the
   upload gets another one, so that the visitor can neither change nor detect a file.
 """
@@ -13,13 +13,14 @@ handler passes it on to this module. A new command is therefore closed to visito
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.commands import BeginUpload, Publish
-from raftmft.core.fs.namespace import Look, Resolved, Rows, not_found
+from raftmft.core.fs.namespace import ROW, Look, Resolved, Rows, not_found
 from raftmft.core.fs.uploads import NOT_BY_VISITOR
 from raftmft.core.fs.visitor_policy import VisitorPolicy
 from raftmft.core.fs.wiring import FsDomain
@@ -29,8 +30,9 @@ from raftmft.core.identity.access.rights import LIST, READ, WRITE
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.links.finished import is_unfinished
-from raftmft.core.links.identities import Identities
+from raftmft.core.links.identities import Identities, Visitor
 from raftmft.core.links.records import SOURCE, UNAVAILABLE, ShareLink, ShareLinkRecords
+from raftmft.core.links.uses import Uses
 from raftmft.core.names import check_path, text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
@@ -39,15 +41,18 @@ MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
 MAX_HIDDEN, LEAST_ROWS_A_QUERY = 20_000, 100
 """The most names that one page of a listing skips, and the fewest that it reads at once."""
+UNFINISHED_FACTOR = 2
+"""A link's unfinished uploads may have this many times its size limit, so that an abandoned one blocks no other."""
 
 
 class Visit(NamedTuple):
-    """The session of a visitor. `email` is the address that the visitor has proven with a code, or ""."""
+    """The session of a visitor. The last three fields are those of a Visitor (identities.py)."""
 
     who: Principal
     link: ShareLink
     email: str
     identity: str
+    name: str
 
     @property
     def keys(self) -> tuple[str, str]:
@@ -57,7 +62,8 @@ class Visit(NamedTuple):
     @property
     def by(self) -> str:
         """The end of an audit record's outcome."""
-        return self.email and f" by {self.email}"
+        name = self.name.replace('"', "'")
+        return (name and f' from "{name}"') + (self.email and f" by {self.email}")
 
 
 def keys_of(identity: str, address: str, email: str) -> tuple[str, str]:
@@ -74,10 +80,10 @@ def method_of(link: int, email: str) -> str:
 class Visitors(VisitorPolicy):
     """Decides what visitors may do. `handlers` wrap those of `inner`."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities,
+    def __init__(self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities, uses: Uses,
                  inner: Handlers) -> None:
         self._state, self._records, self._namespace = state, records, fs.namespace
-        self._identities, self._renaming = identities, fs.renaming
+        self._identities, self._uses, self._renaming = identities, uses, fs.renaming
         self._uploads, self._inner = fs.uploads, dict(inner)
         self.handlers: Handlers = {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
 
@@ -106,8 +112,11 @@ class Visitors(VisitorPolicy):
         if kind not in (None, link.kind):
             raise Refuse(Code.PERMISSION, "this link is only for downloads" if link.kind == SHARE
                          else "this link is only for uploads")
-        email = method.removeprefix(VISITOR_METHOD).partition(" ")[2]
-        return Visit(who, link, email, self._identities.of_session(who.session))
+        visitor = self._identities.visitor_of(who.session) or Visitor("", link.id, "", "")
+        email = visitor.email or method.removeprefix(VISITOR_METHOD).partition(" ")[2]
+        if self._records.is_withdrawn(link.id, email):
+            raise Refuse(Code.NOT_FOUND, UNAVAILABLE)
+        return Visit(who, link, email, visitor.identity, visitor.name)
 
     def check_link(self, who: Principal) -> None:
         """See VisitorPolicy."""
@@ -129,13 +138,19 @@ class Visitors(VisitorPolicy):
         is_same_mount = found.rule.mount == self._namespace.view(link.user).rule(link.path).mount
         if not (is_inside and is_same_mount and found.inode and found.rights & READ):
             raise not_found(path)
+        if not (self._is_selected(link, path) and self._is_selected(link, found.path)):
+            raise not_found(path)
         if self._is_unfinished(link, found.parent, found.name):
             raise not_found(path)
         return found
 
+    def _is_selected(self, link: ShareLink, path: Path) -> bool:
+        return (not link.details.selected or path == link.path
+                or self._records.selections.has(link.id, link.inode, path[len(link.path)]))
+
     def _is_unfinished(self, link: ShareLink, parent: int, name: bytes) -> bool:
-        return self._identities.is_on and is_unfinished(self._state, self._namespace, parent, name,
-                                                        is_pinned=bool(link.version))
+        is_pinned = bool(link.version or (link.details.selected and parent == link.inode))
+        return self._identities.is_on and is_unfinished(self._state, self._namespace, parent, name, is_pinned=is_pinned)
 
     def check_read(self, who: Principal, path: Path) -> None:
         """See VisitorPolicy."""
@@ -158,6 +173,8 @@ class Visitors(VisitorPolicy):
         """See VisitorPolicy."""
         visit = self.visit(who, SHARE)
         directory = self.find(visit, path)
+        if visit.link.details.selected and directory.path == visit.link.path:
+            return self._selected_rows(visit, after or b"", limit)
         hidden, step = self._unreachable_in(visit, directory.path), max(limit, LEAST_ROWS_A_QUERY)
         shown: Rows = []
         for _ in range(0, limit + MAX_HIDDEN, step):
@@ -170,6 +187,18 @@ class Visitors(VisitorPolicy):
                 return shown[:limit]
             after = rows[-1][0]
         raise Refuse(Code.LIMIT, "this folder has too many unfinished files to be listed; tell the sender of the link")
+
+    def _selected_rows(self, visit: Visit, after: bytes, limit: int) -> Rows:
+        """The folder may have any number of other entries, so it is not read."""
+        link, rows = visit.link, []
+        for name in self._records.selections.current(link.id, link.inode, after):
+            with suppress(Refuse):
+                looked = self._namespace.look(link.user, self.find(visit, (*link.path, name), follow=False).path)
+                assert isinstance(looked, dict), "the path was just resolved, with rights"
+                rows.append(tuple(map({**looked["entry"], "name": name}.get, ROW)))
+            if len(rows) >= limit:
+                break
+        return rows
 
     def _unreachable_in(self, visit: Visit, directory: Path) -> set[bytes]:
         hidden = set()
@@ -195,6 +224,23 @@ class Visitors(VisitorPolicy):
         if parent != link.inode or self._namespace.lookup(parent, name) is not None:
             raise Refuse(Code.PERMISSION, "this link only accepts new files")
 
+    def check_size(self, who: Principal, size: int) -> int:
+        """See VisitorPolicy."""
+        link = self.visit(who, REQUEST).link
+        if (left := link.details.bytes_left) is None:
+            return 0
+        if size > left or not left:
+            raise Refuse(Code.LIMIT, f"File too large: the link has space for at most {left} bytes")
+        return left
+
+    def check_unfinished(self, who: Principal) -> None:
+        """See VisitorPolicy."""
+        link = self.visit(who, REQUEST).link
+        if link.details.max_bytes and self._state.db.execute(
+                "SELECT total(size) FROM resumable WHERE uid = ? AND link = ? AND NOT is_complete",
+                (link.uid, link.source)).fetchone()[0] > UNFINISHED_FACTOR * link.details.max_bytes:
+            raise Refuse(Code.QUOTA, "the unfinished uploads of this link use too much space")
+
     def free_path(self, who: Principal, path: Path) -> Path:
         """See VisitorPolicy."""
         link = self.visit(who, REQUEST).link
@@ -215,14 +261,21 @@ class Visitors(VisitorPolicy):
                                (self._state.now_ms, link.id))
         self._records.record(link, f"ok: link {link.id} upload{visit.by}", path=(*link.path, name), size=size,
                              member=who.member, address=who.address, session=who.session)
+        if self._identities.is_on:
+            self._state.db.execute("UPDATE link_details SET used_bytes = used_bytes + ? WHERE link = ?",
+                                   (size, link.id))
+            self._uses.add(link, Visitor(visit.identity, link.id, visit.email, visit.name), who.member, text_of(name),
+                           size)
 
     def _begin(self, command: BeginUpload) -> dict[str, Any]:
         who = session_of(self._state, command.session)
-        if who.is_visitor:
-            path = self.free_path(who, command.path)
-            self._namespace.sent_names.put(self.visit(who).link.inode, path[-1], command.path[-1:])
-            command = replace(command, path=path, create=True, truncate=True, exclusive=True, append=False, mode=None)
-        return self._inner[BeginUpload](command)
+        if not who.is_visitor:
+            return self._inner[BeginUpload](command)
+        path, left = self.free_path(who, command.path), self.check_size(who, 0)
+        self._namespace.sent_names.put(self.visit(who).link.inode, path[-1], command.path[-1:])
+        value = self._inner[BeginUpload](
+            replace(command, path=path, create=True, truncate=True, exclusive=True, append=False, mode=None))
+        return value | {"most": min(left, value.get("most", left))} if left else value
 
     def _publish(self, command: Publish | ScreenedPublish) -> dict[str, Any]:
         who = session_of(self._state, command.session)
@@ -231,6 +284,7 @@ class Visitors(VisitorPolicy):
         visit, upload = self.visit(who, REQUEST), self._uploads.live(command.upload, who.session)
         if command.goes_on:
             raise Refuse(Code.PERMISSION, "this link only accepts complete files")
+        self.check_size(who, command.manifest.size)
         name, publish = upload.name, partial(self._inner[type(command)], command)
         if self._is_published(visit.link, name) or self._is_wanted_by_user(visit.link, name):
             sent = self._namespace.sent_names.at(upload.parent, name) or [name]

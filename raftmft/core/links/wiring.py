@@ -7,27 +7,37 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.links.downloads import DownloadCounter
 from raftmft.core.links.identities import Identities
+from raftmft.core.links.notices import Notices
 from raftmft.core.links.records import SOURCE, ShareLinkRecords
 from raftmft.core.links.registry import ShareLinkRegistry
+from raftmft.core.links.sending import Sending
 from raftmft.core.links.unlocking import Unlocking
+from raftmft.core.links.uses import Uses
 from raftmft.core.links.visitors import Visitors
+from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.wiring import Context, combine
 
 
 class ShareLinksDomain:
     """The components for share links. `handlers` has their own handlers, and wrappers for some of `inner`."""
 
-    def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, inner: Handlers) -> None:
+    def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, mail: MailDomain,
+                 inner: Handlers) -> None:
         state, namespace = context.state, fs.namespace
         self.records = ShareLinkRecords(context, namespace)
         self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers,
-                                          context.audit)
+                                          mail.outbox, context.audit)
         self.identities = Identities(context, inner)
-        self.visitors = Visitors(state, self.records, fs, self.identities, inner)
-        self.unlocking = Unlocking(state, self.records, identity.brute_force)
+        notices = Notices(state, namespace.profiles, mail)
+        self.uses = Uses(state, self.records, self.identities, notices)
+        sending = Sending(context, self.records, self.registry, namespace, identity.sessions, self.identities, mail,
+                          notices)
+        self.visitors = Visitors(state, self.records, fs, self.identities, self.uses, inner)
+        self.unlocking = Unlocking(state, self.records, identity.brute_force, mail)
         self.downloads = DownloadCounter(context, self.records, namespace, self.visitors)
-        self.handlers = combine(self.registry, self.identities, self.visitors, self.unlocking, self.downloads)
+        self.handlers = combine(self.registry, sending, self.identities, self.visitors, self.unlocking, self.downloads)
         fs.opens.downloads.visitor_of = self.identities.of_session
+        fs.opens.downloads.on_complete = self.uses.downloaded
         namespace.fresh.blocks.is_shared = self.records.shares
         namespace.visitors = self.visitors
         identity.sessions.source_checks[SOURCE] = self.visitors.check_login

@@ -181,7 +181,7 @@ class Machine:
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
         handlers[RegisterUpload] = rules.block_events.registering(handlers[RegisterUpload])
-        self.share_links = ShareLinksDomain(context, fs, identity, handlers)
+        self.share_links = ShareLinksDomain(context, fs, identity, self.mail, handlers)
         handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
         self._pulls = PullsDomain(context, fs, self.resumable, inspection.verdicts, members.registry, identity.sessions,
@@ -191,7 +191,7 @@ class Machine:
         handlers |= Discards(context, fs, self.resumable, inspection.verdicts.withdraw).handlers
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
-                            Archives(state, fs.namespace, audit))
+                            Archives(state, fs.namespace, fs.opens.downloads, audit))
         self.access = AccessInventory(context, self.profiles, identity, web_accounts.sign_ins, self.password_tokens,
                                       self.share_links.records)
         handlers |= Revocation(context, identity, web_accounts, self.share_links.registry).handlers

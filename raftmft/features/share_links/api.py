@@ -12,6 +12,7 @@ from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links.warnings import warnings_of
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.large_json import listing
@@ -25,7 +26,8 @@ from raftmft.node.runtime.state import ReplicatedState
 MAX_LISTED = 1000
 LINK = {"id": int, "user": str, "kind": str, "path": str, "location": str, "type": str, "created": str, "expires": str,
         "has_password": bool, "emails": [str], "max_downloads": (int, None), "downloads": int, "uploads": int,
-        "last_used": (str, None), "problem": (str, None), "warnings": [str]}
+        "last_used": (str, None), "problem": (str, None), "warnings": [str], "selected": int,
+        "max_bytes": (int, None), "recipients": [{"email": str, "mail": str, "withdrawn": bool, "files": int}]}
 LINK_ID = Field("id", "whole", "the link's id", required=True, low=1)
 
 
@@ -41,8 +43,8 @@ def visible_link(machine: Machine, number: int, actor: str) -> ShareLink:
 class ShareLinksApi:
     """The operations behind `raftmft link`. A manager sees only the links of the users in its groups."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, settings: Settings) -> None:
-        self._machine, self._epoch, self._settings = state.machine, epoch, settings
+    def __init__(self, state: ReplicatedState, epoch: Epoch, settings: Settings, mailer: Mailer) -> None:
+        self._machine, self._epoch, self._settings, self._mailer = state.machine, epoch, settings, mailer
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -90,4 +92,8 @@ class ShareLinksApi:
                 "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
                 "last_used": iso_or_none(link.used_ms),
                 "problem": self._machine.share_links.records.status(link, now_ms()) or None,
-                "warnings": warnings_of(self._machine, self._settings, link)}
+                "warnings": warnings_of(self._machine, self._settings, self._mailer, link),
+                "selected": link.details.selected, "max_bytes": link.details.max_bytes or None,
+                "recipients": [
+                    {"email": one.email, "mail": one.state, "withdrawn": one.is_withdrawn, "files": one.files}
+                    for one in self._machine.share_links.records.recipients(link.id)]}

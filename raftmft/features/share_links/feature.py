@@ -6,6 +6,7 @@ import trio
 
 from raftmft.core.command import WEB_ACCESS
 from raftmft.features.base import Feature, Node
+from raftmft.features.mail.feature import MailFeature
 from raftmft.features.share_links.api import ShareLinksApi
 from raftmft.features.share_links.owners import LinkOwners
 from raftmft.features.share_links.previews import LinkPreviews
@@ -27,15 +28,17 @@ class ShareLinksFeature(Feature):
     def __init__(self, node: Node) -> None:
         super().__init__(node)
         hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
+        self._mailer = mailer = node.features.get(MailFeature).mailer
         self._visitors = LinkVisitors(self._machine, node.epoch, node.me, Proofs(node.keys.present), node.vault,
-                                      node.settings, hashing)
+                                      mailer, hashing)
         node.https_services.logins.verifiers[LINK] = self._visitors.verify
-        node.https_services.handlers += [self._visitors, LinkOwners(self._machine, node.epoch, node.settings, hashing)]
+        node.https_services.handlers += [
+            self._visitors, LinkOwners(self._machine, node.epoch, node.settings, node.vault, mailer, hashing)]
 
     def tasks(self) -> list[Task]:
         return [Task("share-links", self._visitors.run)]
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*ShareLinksApi(node.state, node.epoch, node.settings).operations(),
+        return [*ShareLinksApi(node.state, node.epoch, node.settings, self._mailer).operations(),
                 *LinkPreviews(node.state, node.epoch).operations()]

@@ -3,27 +3,37 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import astuple, replace
 from datetime import UTC, datetime, timedelta
 
 import trio
 
-from raftmft.core.links.commands import ShareLinkCreate, ShareLinkRevoke
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.identity.access.fields import EMAIL, USER
+from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.links import notices
+from raftmft.core.links.commands import Addressee, ShareLinkCreate, ShareLinkRevoke, ShareLinkSend, ShareLinkWithdraw
 from raftmft.core.links.records import DAY_MS, ShareLink
 from raftmft.core.links.registry import MAX_EMAILS
+from raftmft.core.links.selection import MAX_SELECTED
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.mail.outbox import SEALED_AS
 from raftmft.core.options import PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
-from raftmft.features.share_links.mailer import NO_SERVER, mail_action
+from raftmft.features.mail.mailer import Mailer
+from raftmft.features.share_links.codes import code_obstacle
 from raftmft.features.share_links.proofs import email_of, new_token, token_hash
 from raftmft.features.share_links.warnings import warnings_of
 from raftmft.node.auth.logins import hash_password, password_problem
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services.files import own_session
 from raftmft.node.workers.workers import Worker
 from raftmft.text.amounts import moment_of
+from raftmft.text.mail_addresses import MAX_ADDRESS_CHARS
 from raftmft.wire.worker import share_links as m
 from raftmft.wire.worker.routing import handles
 
@@ -33,10 +43,11 @@ MAX_HASHING_OF_USER = 8
 
 
 class LinkOwners:
-    """Creates, lists and revokes links. `threads` limits the threads that hash passwords."""
+    """Creates, sends, lists and revokes links. `threads` limits the threads that hash passwords."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings, threads: trio.CapacityLimiter) -> None:
-        self._machine, self._epoch, self._threads = machine, epoch, threads
+    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings, vault: Vault, mailer: Mailer,
+                 threads: trio.CapacityLimiter) -> None:
+        self._machine, self._epoch, self._threads, self._vault, self._mailer = machine, epoch, threads, vault, mailer
         self._records, self._settings = machine.share_links.records, settings
         self._hashing: Counter[str] = Counter()
 
@@ -46,14 +57,23 @@ class LinkOwners:
         # The expiry is compared with the leader's time, which may differ from this host's.
         await self._epoch.barrier(timed=True)
         is_allowed = request.kind in self._records.kinds_of(user)  # otherwise the command is refused for that reason
-        if is_allowed and request.emails and mail_action(machine) is None:
-            raise Rejected(Code.CONFLICT, NO_SERVER)
+        recipients = list(dict.fromkeys(map(email_of, request.recipients)))
+        if len(recipients) > MAX_EMAILS:
+            raise Rejected(Code.INVALID, f"a link can have at most {MAX_EMAILS} recipients")
+        emails = tuple(dict.fromkeys([*map(email_of, request.emails), *(recipients if request.needs_code else ())]))
+        details = replace(request.details, message=_tidied(request.details.message))
+        has_details = bool(recipients or request.names or any(astuple(details)))
+        if has_details and self._epoch.level < CONFINED_LINKS:
+            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, self._epoch.level))
+        if is_allowed:
+            self._check_mail(user, has_codes=bool(emails), has_recipients=bool(recipients), notifies=details.notifies)
         expires_ms, token = self._expiry_ms(request.expires), new_token()
         password_hash = await self._hashed(user, request.password) if is_allowed and request.password else ""
-        emails = tuple(dict.fromkeys(map(email_of, request.emails)))[:MAX_EMAILS + 1]
-        value = await self._epoch.value(ShareLinkCreate(
-            request.session, request.kind, request.path, token_hash(token), expires_ms, password_hash, emails,
-            request.max_downloads))
+        terms = (request.session, request.kind, request.path, token_hash(token), expires_ms, password_hash,
+                 emails[:MAX_EMAILS + 1], request.max_downloads)
+        value = await self._epoch.value(ShareLinkCreate(*terms) if not has_details else ShareLinkSend(
+            *terms, tuple([await self._addressee(email) for email in recipients]), tuple(request.names),
+            details.message, details.shows_sender, details.notifies, details.asks_name, details.max_bytes))
         if (link := self._records.get(value["id"])) is None:
             raise Rejected(Code.CONFLICT, "the link has already expired or was revoked; create another")
         return m.CreatedLink(self._shown(link, request.origin), machine.options.get(PUBLIC_URL_KEY), token)
@@ -62,13 +82,47 @@ class LinkOwners:
     async def _list(self, worker: Worker, request: m.ListLinks) -> m.OwnLinks:
         user, records = worker.sessions[own_session(worker, request.session)], self._records
         await self._epoch.barrier()
-        links = [self._shown(link, request.origin) for link in list(records.active(now_ms(), user))]
-        return m.OwnLinks(links, records.kinds_of(user), records.max_age_ms // DAY_MS,
-                          mail_action(self._machine) is not None)
+        links = [self._shown(link, request.origin, is_brief=True)
+                 async for link in Walk().over(records.active(now_ms(), user), QUERY_COST)]
+        has_details = self._epoch.level >= CONFINED_LINKS
+        can_mail = has_details and not self._mailer.obstacle(notices.TEMPLATE)
+        return m.OwnLinks(links, records.kinds_of(user), records.max_age_ms // DAY_MS, not code_obstacle(self._mailer),
+                          can_mail, can_mail and self._has_address(user), has_details, records.protections_of(user))
+
+    @handles
+    async def _show(self, worker: Worker, request: m.ShowLink) -> m.UsedLink:
+        user = worker.sessions[own_session(worker, request.session)]
+        await self._epoch.barrier()
+        link = self._records.get(request.link)
+        if link is None or link.user != user or link.expires_ms <= now_ms():
+            raise Rejected(Code.NOT_FOUND, f"there is no link {request.link}")
+        return m.UsedLink(self._shown(link, request.origin),
+                          [m.LinkUse(*use) for use in self._machine.share_links.uses.of(link.id)])
+
+    @handles
+    async def _withdraw(self, worker: Worker, request: m.WithdrawLink) -> None:
+        await self._epoch.value(ShareLinkWithdraw(request.link, email_of(request.email)[:MAX_ADDRESS_CHARS],
+                                                  own_session(worker, request.session)))
 
     @handles
     async def _revoke(self, worker: Worker, request: m.RevokeLink) -> None:
         await self._epoch.value(ShareLinkRevoke(request.link, own_session(worker, request.session)))
+
+    def _check_mail(self, user: str, *, has_codes: bool, has_recipients: bool, notifies: bool) -> None:
+        """Refuses a link whose messages could not be sent."""
+        if problem := ((has_codes and code_obstacle(self._mailer))
+                       or ((has_recipients or notifies) and self._mailer.obstacle(notices.TEMPLATE))):
+            raise Rejected(Code.CONFLICT, problem)
+        if notifies and not self._has_address(user):
+            raise Rejected(Code.CONFLICT, "you cannot be notified, because your account has no email address; ask an "
+                                          "administrator to add it")
+
+    def _has_address(self, user: str) -> bool:
+        return bool(self._machine.catalog.terms(USER, user).get(EMAIL))
+
+    async def _addressee(self, email: str) -> Addressee:
+        token = new_token()
+        return Addressee(email, token_hash(token), await self._vault.seal(SEALED_AS, token.encode()))
 
     def _expiry_ms(self, text: str) -> int:
         start_ms = self._machine.now_ms
@@ -91,8 +145,19 @@ class LinkOwners:
         finally:
             self._hashing -= Counter([user])
 
-    def _shown(self, link: ShareLink, origin: str) -> m.OwnLink:
+    def _shown(self, link: ShareLink, origin: str, *, is_brief: bool = False) -> m.OwnLink:
+        details, records = link.details, self._records
+        names = records.selections.names(link.id, 1 if is_brief else MAX_SELECTED) if details.selected else []
         return m.OwnLink(link.id, link.kind, link.path, bool(link.version), link.created_ms, link.expires_ms,
                          bool(link.password_hash), link.emails, link.max_downloads, link.downloads, link.uploads,
-                         link.used_ms, self._records.status(link, now_ms()),
-                         warnings_of(self._machine, self._settings, link, origin))
+                         link.used_ms, records.status(link, now_ms()),
+                         warnings_of(self._machine, self._settings, self._mailer, link, origin),
+                         m.LinkDetails("" if is_brief else details.message, details.shows_sender, details.notifies,
+                                       details.asks_name, details.max_bytes),
+                         details.used_bytes, details.selected, names,
+                         [m.LinkRecipient(*recipient) for recipient in records.recipients(link.id)])
+
+
+def _tidied(message: str) -> str:
+    """Returns a message with plain line ends, and without tabs and surrounding space."""
+    return "\n".join(message.expandtabs(4).strip().splitlines())

@@ -15,6 +15,7 @@ from collections.abc import Callable
 
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.links.records import ShareLink
+from raftmft.text.mail_addresses import address_of
 
 TOKEN_BYTES = 24
 CODE_DIGITS = 8
@@ -43,7 +44,10 @@ def code_hash(token: str, email: str, code: str) -> str:
 
 def email_of(text: str) -> str:
     """Returns a mail address in the form in which links store it."""
-    return text.strip().lower()
+    try:
+        return address_of(text).lower()
+    except ValueError:
+        return text.strip().lower()
 
 
 def identity_of(link: ShareLink, cookie: str, email: str) -> str:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import trio
 
-from raftmft.core.identity.access.fields import SHARE
+from raftmft.core.identity.access.fields import REQUEST, SHARE
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.links import commands as c
 from raftmft.core.links.records import NO_DOWNLOADS_LEFT, UNAVAILABLE, USED_UP, ShareLink
@@ -23,13 +23,13 @@ from raftmft.core.links.visitors import keys_of, method_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.features.share_links.mailer import CodeMailer, CodeRequest
+from raftmft.features.mail.mailer import Mailer
+from raftmft.features.share_links.codes import CodeIssuer, CodeRequest
 from raftmft.features.share_links.proofs import Proofs, code_hash, email_of, identity_of, token_hash
 from raftmft.node.auth.logins import verify
 from raftmft.node.auth.recent_passwords import RecentPasswords
 from raftmft.node.auth.session_policy import denial_reason
 from raftmft.node.host.clock import now_ms
-from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
@@ -37,6 +37,7 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services.files import own_session
 from raftmft.node.services.https.logins import Verified
 from raftmft.node.workers.workers import Worker
+from raftmft.text.mail_addresses import MAX_ADDRESS_CHARS
 from raftmft.wire.worker import share_links as m
 from raftmft.wire.worker.routing import handles
 
@@ -49,7 +50,6 @@ CUT_WAIT_S, CUT_POLL_S, MAX_AWAITING_CUT = 2.0, 0.05, 32
 """A client may retry before the cut of its first attempt is committed, so its request waits for that report."""
 MAX_TIME_LAG_S = 1.0
 """A shared folder hides provisional files for a few seconds of the state's time, which stands still without entries."""
-MAX_EMAIL_CHARS = 254
 _PROOF_MS = 1000 * m.PROOF_LIFETIME_S
 
 
@@ -61,11 +61,11 @@ class _Refusal(NamedTuple):
 class LinkVisitors:
     """Finds and unlocks links, and counts their downloads. Keep `run` running."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, member: str, proofs: Proofs, vault: Vault, settings: Settings,
+    def __init__(self, machine: Machine, epoch: Epoch, member: str, proofs: Proofs, vault: Vault, mailer: Mailer,
                  threads: trio.CapacityLimiter) -> None:
         self._machine, self._epoch, self._member, self._proofs, self._threads = machine, epoch, member, proofs, threads
         self._links = machine.share_links
-        self._mailer = CodeMailer(machine, epoch, member, vault, settings, self._refused)
+        self._codes = CodeIssuer(epoch, member, vault, mailer, self._refused)
         self._recent = RecentPasswords()
         self._waiting: Counter[int] = Counter()
         self._awaiting_cut = trio.CapacityLimiter(MAX_AWAITING_CUT)
@@ -78,17 +78,18 @@ class LinkVisitors:
     async def run(self) -> None:
         """Sends codes and audits refusals, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._mailer.run)
+            nursery.start_soon(self._codes.run)
             nursery.start_soon(self._recorder.run)
 
     async def verify(self, _user: str, secret: str, address: str) -> Verified:
         """The verifier of the `secret` of an OpenedLink; see node/services/https/logins.py."""
         token, _, rest = secret.partition(" ")
-        proof, _, identity = rest.partition(" ")
+        proof, _, rest = rest.partition(" ")
+        identity, _, name = rest.partition(" ")
         link = self._usable(token, address)
         if (email := self._proofs.verify(link, proof, now_ms())) is None:
             raise Rejected(Code.PERMISSION, "the link is locked; open it again")
-        return Verified(link.user, method_of(link.id, email), link.source, link.expires_ms, identity)
+        return Verified(link.user, method_of(link.id, email), link.source, link.expires_ms, identity, email, name)
 
     @handles
     async def _open(self, _: Worker, request: m.OpenLink) -> m.OpenedLink:
@@ -100,6 +101,10 @@ class LinkVisitors:
         secret = cookie = identity = ""
         unfinished = []
         if email is not None:
+            email = email or link.recipient
+            if self._links.records.is_withdrawn(link.id, email):
+                self._refused(link.id, request.address, _withdrawn_from(email))
+                raise Rejected(Code.NOT_FOUND, UNAVAILABLE)
             if self._links.identities.is_on:
                 cookie = request.cookie or self._proofs.cookie_for(link, request.address, request.software)
                 identity = identity_of(link, cookie, email)
@@ -111,12 +116,15 @@ class LinkVisitors:
                 raise Rejected(Code.LIMIT, USED_UP)
             # This proof never leaves the server. It changes only hourly, so that requests share a pooled session.
             proof = self._proofs.issue(link, email, (now_ms() // _PROOF_MS + 2) * _PROOF_MS)
-            secret = f"{request.token} {proof} {identity}"
-        content = self._machine.namespace.content(link.inode)
+            secret = f"{request.token} {proof} {identity} {request.name if link.kind == REQUEST else ''}"
+        content, details = self._machine.namespace.content(link.inode), link.details
         return m.OpenedLink(link.kind, link.path, content[1].size if content else None, link.expires_ms,
                             link.max_downloads - link.downloads if link.max_downloads else None,
                             bool(link.password_hash), bool(link.emails),
-                            any(one.may_repeat(now_ms()) for one in unfinished), secret, cookie, identity)
+                            any(one.may_repeat(now_ms()) for one in unfinished), secret, cookie, identity,
+                            bool(link.recipient), bool(details.selected),
+                            self._links.records.sender_of(link) if details.shows_sender else None, details.message,
+                            details.asks_name, details.bytes_left)
 
     async def _update_time(self) -> None:
         if trio.current_time() - self._timed_s > MAX_TIME_LAG_S:
@@ -125,15 +133,16 @@ class LinkVisitors:
 
     @handles
     async def _send_code(self, _: Worker, request: m.SendCode) -> None:
-        link, email = await self._current(request.token, request.address), email_of(request.email)
+        link = await self._current(request.token, request.address)
+        email = link.recipient or email_of(request.email)
         if not link.emails:
             raise Rejected(Code.INVALID, "this link does not use one-time codes")
         await self._check_password(link, request.password, request.address)
-        self._mailer.check_ready()
+        self._codes.check_ready()
         if email not in link.emails:
             self._refused(link.id, request.address, "a code was requested for an address that is not listed")
         elif not (self._links.unlocking.may_mail(link, email, now_ms())
-                  and self._mailer.add(CodeRequest(link.id, request.token, request.address, email))):
+                  and self._codes.add(CodeRequest(link.id, request.token, request.address, email))):
             self._refused(link.id, request.address, f"no code was sent to {email}: too many were requested")
 
     @handles
@@ -141,7 +150,7 @@ class LinkVisitors:
         link, email = await self._current(request.token, request.address), ""
         await self._check_password(link, request.password, request.address)
         if link.emails:
-            email = email_of(request.email)[:MAX_EMAIL_CHARS]
+            email = link.recipient or email_of(request.email)[:MAX_ADDRESS_CHARS]
             self._check_attempt(link.id, request.address)
             value = await self._epoch.value(c.ShareLinkCodeRedeem(
                 link.id, self._member, request.address, email, code_hash(request.token, email, request.code)))
@@ -184,6 +193,8 @@ class LinkVisitors:
         link = self._links.records.by_token_hash(token_hash(token))
         if link is not None and now_ms() < link.expires_ms:
             problem = self._links.records.problem(link, now_ms()) or denial_reason(self._machine, link.user, address)
+            if self._links.records.is_withdrawn(link.id, link.recipient):
+                problem = _withdrawn_from(link.recipient)
             if not problem:
                 return link
             self._refused(link.id, address, problem)
@@ -238,3 +249,7 @@ class LinkVisitors:
         for (link, reason), (address, times) in taken.items():
             with suppress(RaftmftError):  # a retry could record it twice
                 await self._epoch.execute(c.ShareLinkRefused(link, self._member, address, reason, times))
+
+
+def _withdrawn_from(email: str) -> str:
+    return f"the link was withdrawn from {email}"

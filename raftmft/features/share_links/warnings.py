@@ -15,7 +15,8 @@ from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HTTPS_PROXIES_KEY, PUBLIC_URL_KEY
 from raftmft.core.state import Refuse
-from raftmft.features.share_links.mailer import NO_SERVER, mail_action
+from raftmft.features.mail.mailer import Mailer
+from raftmft.features.share_links.codes import code_obstacle
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.text.display import clipped
@@ -25,11 +26,12 @@ _INTERNAL_DOMAINS = (".localhost", ".local", ".localdomain", ".internal", ".intr
 _EVERYWHERE = frozenset({"*", "0.0.0.0/0"})
 
 
-def warnings_of(machine: Machine, settings: Settings, link: ShareLink, origin: str = "") -> list[str]:
+def warnings_of(machine: Machine, settings: Settings, mailer: Mailer, link: ShareLink, origin: str = "") -> list[str]:
     """Returns one line for each reason. `origin` is the URL at which the owner reaches the server, if it is known."""
     if machine.share_links.records.status(link, now_ms()):
         return []
-    return [*_of_account(machine, link), *_of_server(machine, settings, origin)]
+    codes = [obstacle] if link.emails and (obstacle := code_obstacle(mailer)) else []
+    return [*_of_account(machine, link), *codes, *_of_server(machine, settings, origin)]
 
 
 def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
@@ -41,8 +43,11 @@ def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
         yield f"the link works only during the login hours of {link.user} ({clipped(' and '.join(hours))})"
     if (expires := profile.own.get("expires")) and moment_ms(expires) < link.expires_ms:
         yield f"the link stops working early, because the account of {link.user} expires at {expires}"
-    if link.emails and mail_action(machine) is None:
-        yield NO_SERVER
+    if selected := link.details.selected:
+        if missing := selected - machine.share_links.records.selections.count_current(link.id, link.inode):
+            yield f"the link has lost {missing} of its {selected} entries, which were moved, deleted or overwritten"
+    if link.details.bytes_left == 0:
+        yield "the link accepts no more files, because its size limit is reached"
     if link.kind == REQUEST:
         owner = Principal(0, "", "", link.uid, link.user, read_only=0, enabled=1)
         try:

@@ -13,8 +13,45 @@ PROOF_LIFETIME_S = 3600
 
 
 @dataclass(slots=True)
+class LinkDetails:
+    """See Details in core/links/records.py. A `max_bytes` of 0 means no limit."""
+
+    message: str
+    shows_sender: bool
+    notifies: bool
+    asks_name: bool
+    max_bytes: int
+
+
+@dataclass(slots=True)
+class LinkRecipient:
+    """See Recipient in core/links/records.py."""
+
+    email: str
+    state: str
+    is_withdrawn: bool
+    files: int
+    used_ms: int
+
+
+@dataclass(slots=True)
+class LinkUse:
+    """See Use in core/links/uses.py."""
+
+    time_ms: int
+    email: str
+    name: str
+    path: str
+    size: int
+
+
+@dataclass(slots=True)
 class OwnLink:
-    """A link as its owner sees it. `problem` says why it cannot be used at the moment, or is ""."""
+    """A link as its owner sees it. `problem` says why it cannot be used at the moment, or is "".
+
+    `selected` is the number of entries to which it is limited. A list of links has only the first of their `names`,
+    and no message.
+    """
 
     id: int
     kind: str
@@ -30,16 +67,33 @@ class OwnLink:
     used_ms: int
     problem: str
     warnings: list[str]
+    details: LinkDetails
+    used_bytes: int
+    selected: int
+    names: list[bytes]
+    recipients: list[LinkRecipient]
+
+
+@dataclass(slots=True)
+class UsedLink:
+    """A link with its latest uses."""
+
+    link: OwnLink
+    uses: list[LinkUse]
 
 
 @dataclass(slots=True)
 class OwnLinks:
-    """A user's links, and what new ones may have."""
+    """A user's links, and what new ones may have. `protections` are those that the user's groups require."""
 
     links: list[OwnLink]
     kinds: list[str]
     max_days: int
     can_send_codes: bool
+    can_mail: bool
+    can_notify: bool
+    can_have_details: bool
+    protections: list[str]
 
 
 @dataclass(slots=True)
@@ -57,7 +111,8 @@ class OpenedLink:
 
     `secret` logs the visitor in as a credential of the kind LINK. It is "" while the link is locked, and the worker
     must then reveal only whether a password or a code is needed. `cookie` is the visitor's new or existing one, and
-    `identity` is derived from it. Both are "" below feature level 13.
+    `identity` is derived from it. Both are "" below feature level 13. `sender` is the owner's name and address, if
+    the link shows them. `is_personal` says that the token is that of one recipient.
     """
 
     kind: str
@@ -71,6 +126,12 @@ class OpenedLink:
     secret: str = field(repr=False)
     cookie: str = field(repr=False)
     identity: str = field(repr=False)
+    is_personal: bool
+    is_selection: bool
+    sender: tuple[str, str] | None
+    message: str
+    asks_name: bool
+    bytes_left: int | None
 
 
 @dataclass(slots=True)
@@ -84,7 +145,10 @@ class CountedDownload:
 
 @message("share_links.create")
 class CreateLink(Request[CreatedLink]):
-    """`expires` is a time or a duration, or "" for the default. `origin` is the URL that the owner is using."""
+    """`expires` is a time or a duration, or "" for the default. `origin` is the URL that the owner is using.
+
+    With `needs_code`, the `recipients` are added to the `emails`.
+    """
 
     session: int
     kind: str
@@ -94,6 +158,10 @@ class CreateLink(Request[CreatedLink]):
     emails: list[str]
     max_downloads: int
     origin: str
+    recipients: list[str]
+    needs_code: bool
+    names: list[bytes]
+    details: LinkDetails
 
 
 @message("share_links.list")
@@ -102,6 +170,24 @@ class ListLinks(Request[OwnLinks]):
 
     session: int
     origin: str
+
+
+@message("share_links.show")
+class ShowLink(Request[UsedLink]):
+    """Shows an unexpired link of the session's user."""
+
+    session: int
+    link: int
+    origin: str
+
+
+@message("share_links.withdraw")
+class WithdrawLink(Request[None]):
+    """Locks one recipient out of a link of the session's user."""
+
+    session: int
+    link: int
+    email: str
 
 
 @message("share_links.revoke")
@@ -116,6 +202,7 @@ class RevokeLink(Request[None]):
 class OpenLink(Request[OpenedLink]):
     """Looks up the link of a request. `proof` is the cookie that unlocks it, and `password` that of Basic
     authentication. `cookie` is the one that identifies the visitor, or "", and `software` is the User-Agent.
+    `name` is what the visitor calls themselves.
     """
 
     token: str = field(repr=False)
@@ -124,6 +211,7 @@ class OpenLink(Request[OpenedLink]):
     password: str = field(repr=False)
     cookie: str = field(repr=False)
     software: str
+    name: str
 
 
 @message("share_links.send_code")

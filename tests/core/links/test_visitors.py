@@ -8,6 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.fs.resumable import REPLACEABLE_AFTER_MS
 from raftmft.core.links import downloads, identities, repeats, visitors
 from raftmft.core.outcome import Code
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links import warnings
 from tests.support.core.links_world import BIG, ELSEWHERE, HERE, Linking
 from tests.support.core.machine_world import content, path
@@ -163,9 +164,9 @@ def test_the_owner_is_warned_of_what_keeps_outsiders_away(w, monkeypatch):
     def warned(origin="https://files.example.com", certificate="site.pem", **terms):
         link = w.machine.share_links.records.get(w.link("in", "request", **terms))
         settings = SimpleNamespace(https_port=443, https_certificate=certificate)
-        return "\n".join(warnings.warnings_of(w.machine, settings, link, origin))
+        return "\n".join(warnings.warnings_of(w.machine, settings, Mailer(w.machine, None, settings), link, origin))
 
-    assert warned() == "" and "certificate" in warned(certificate="") and "mail_rule" in warned(emails=("a@b",))
+    assert warned() == "" and "certificate" in warned(certificate="") and "mail set" in warned(emails=("a@b",))
     for host in ("127.0.0.1:8443", "10.1.2.3", "[fd00::1]", "localhost", "files", "mft.corp.internal.", "[broken"):
         assert "cannot be reached" in warned(f"https://{host}"), host
     w.ok(c.ConfigSet("https.public_url", "https://files.example.com"))

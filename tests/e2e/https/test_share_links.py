@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import base64
-import email
 import io
 import os
-import queue
 import re
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from aiosmtpd.controller import Controller
 
-from tests.support.accounts.slapd import free_port
-from tests.support.clients.https import TIMEOUT_S, Session, curl
+from tests.support.clients.https import Session, curl
+from tests.support.cluster.harness import wait_for
 from tests.support.cluster.share_links import create, listed
+from tests.support.mailbox import Mailbox
 
 CONTENT = os.urandom(300_000)
 
@@ -44,22 +42,13 @@ def visitor(nodes):
 
 @pytest.fixture
 def mailbox(nodes):
-    """The queue of a real mail server, through which the cluster sends codes."""
-    received = queue.Queue()
+    with Mailbox() as mailbox:
+        nodes.run("config", "set", "rules.allowed_hosts", mailbox.server)
+        yield mailbox
 
-    class Handler:
-        async def handle_DATA(self, _server, _session, envelope):
-            received.put((envelope.rcpt_tos, email.message_from_bytes(envelope.content).get_payload()))
-            return "250 OK"
 
-    server = Controller(Handler(), "127.0.0.1", free_port(), server_hostname="post", ready_timeout=TIMEOUT_S)
-    server.start()
-    address = f"127.0.0.1:{server.port}"
-    nodes.run("config", "set", "rules.allowed_hosts", address)
-    nodes.run("rule", "add", "codes", "--on", "link-used", "--disabled", "--do",
-             f"mail server={address} tls=no from=files@example.org to=ops@example.org")
-    yield received
-    server.stop()
+def code_in(received):
+    return re.search(r"\d{8}", received.text)[0]
 
 
 def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owner, visitor):
@@ -118,15 +107,15 @@ def test_visitors_at_one_address_are_told_apart_on_every_node(nodes, owner, visi
 def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mailbox):
     terms = {"kind": "request", "emails": ["Eve@example.org"]}
     assert owner.post("/api/links", json={"path": "/in", **terms}).status_code == 409
+    nodes.run("rule", "add", "codes", "--on", "link-used", "--disabled", "--do",
+              f"mail server={mailbox.server} tls=no from=files@example.org to=ops@example.org")
     nodes.run("config", "set", "links.mail_rule", "codes")
     link, number = create(owner, "/in", **terms)
     assert visitor.put(f"{link}/files/x", data=b"x").status_code == 401
     for address in ("other@example.org", "eve@example.org", "eve@example.org"):
         assert visitor.post(f"{link}/code", json={"email": address}).status_code == 204
-    recipients, text = mailbox.get(timeout=TIMEOUT_S)
-    unlocking = {"email": "eve@example.org", "code": re.search(r"\d{8}", text)[0]}
+    unlocking = {"email": "eve@example.org", "code": code_in(mailbox.next_to("eve@example.org"))}
     first = nodes.https_url("n1") + link
-    assert recipients == ["eve@example.org"]
     assert [visitor.post(f"{first}/unlock", json=unlocking).status_code for _ in range(2)] == [204, 403]
 
     proof = {"cookie": f"__Secure-raftmft-link={visitor.cookies['__Secure-raftmft-link']}"}
@@ -148,6 +137,42 @@ def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mail
     transfers = listed(nodes, "transfer", "list", "--kind", "upload", "--name", "taken*")["transfers"]
     assert [one["link"] for one in transfers] == [number] * 3 + [None]
     audit = nodes.run("audit", "query", "-o", "json").stdout
-    assert f"ok: link {number} upload by eve@example.org".encode() in audit and mailbox.empty()
+    assert f"ok: link {number} upload by eve@example.org".encode() in audit and len(mailbox.received) == 1
     logs = b"".join(log.read_bytes() for log in Path(nodes.node("n1")["data_dir"]).parent.rglob("*.log"))
     assert logs and not any(secret.encode() in audit + logs for secret in (link[3:], unlocking["code"], "sesame"))
+    nodes.run("config", "set", "links.mail_rule", "")
+
+
+def test_each_recipient_gets_a_personal_link_by_mail(nodes, owner, visitor, mailbox):
+    terms = {"path": "/out", "names": ["a.bin"], "recipients": ['"Lee, Eve" <Eve@example.org>; joe@example.org']}
+    mailbox.set_up(nodes)
+    assert "https.public_url" in owner.post("/api/links", json=terms).json()["error"]
+    nodes.run("config", "set", "https.public_url", "https://files.example.com")
+    answer = owner.post("/api/links", json={**terms, "require_code": True}, headers={"host": "elsewhere.example.net"})
+    about = f"/api/links/{answer.json()['id']}"
+    eve, joe = (mailbox.next_to(f"{name}@example.org").url.removeprefix("https://files.example.com")
+                for name in ("eve", "joe"))
+    assert eve != joe and "sender" not in visitor.get(f"{eve}/info").json()
+
+    assert visitor.post(f"{eve}/code", json={"email": "joe@example.org"}).status_code == 204
+    code = {"code": code_in(mailbox.next_to("eve@example.org"))}
+    assert [visitor.post(f"{link}/unlock", json=code).status_code for link in (joe, eve)] == [403, 204]
+    with zipfile.ZipFile(io.BytesIO(visitor.get(f"{eve}/zip?dir=/").content)) as archive:
+        assert archive.namelist() == ["a.bin"]
+    assert visitor.get(f"{eve}/files/sub/b.bin").status_code == 404
+    wait_for("the download to be listed", lambda: owner.get(about).json()["uses"])
+    assert [(use["email"], use["path"]) for use in owner.get(about).json()["uses"]] == [("eve@example.org", "a.bin")]
+
+    assert owner.post(f"{about}/withdraw", json={"email": "Eve@example.org"}).status_code == 204
+    assert [visitor.get(f"{link}/files/a.bin").status_code for link in (eve, joe)] == [404, 401]
+    assert [one["withdrawn"] for one in listed(nodes, "link", "show", about.rpartition("/")[2])["recipients"]] == [
+        True, False]
+
+
+def test_a_request_link_needs_a_name_and_has_a_size_limit(owner, visitor):
+    link, number = create(owner, "/in", kind="request", ask_name=True, max_bytes=len(CONTENT) + 5)
+    assert visitor.put(f"{link}/files/x", data=b"x").json()["code"] == "name_required"
+    name = {"x-uploader-name": "Zoë".encode()}
+    assert [visitor.put(f"{link}/files/x", data=data, headers=name).status_code
+            for data in (CONTENT, b"6 byte", iter([b"6 byte"]), b"fits")] == [201, 413, 413, 201]
+    assert [use["name"] for use in owner.get(f"/api/links/{number}").json()["uses"]] == ["Zoë"] * 2

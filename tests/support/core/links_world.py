@@ -33,13 +33,21 @@ class Linking(Ruled):
     def link(self, *arguments, **terms):
         return self.ok(self.creation(*arguments, **terms))["id"]
 
-    def arrival(self, link, address=HERE, member="id-n1", user="ann", visitor=""):
-        login = partial(c.VisitorLogin, visitor=visitor) if visitor else c.ProtocolLogin
+    def sending(self, name, *to, kind="share", names=(), **terms):
+        recipients = tuple(c.Addressee(email, f"hash {self.index} {email}", b"sealed") for email in to)
+        return c.ShareLinkSend(self.ann, kind, path(name), f"hash {self.index}", self.now_ms + DAY_MS,
+                               recipients=recipients, names=tuple(name.encode() for name in names), **terms)
+
+    def send(self, *arguments, **terms):
+        return self.ok(self.sending(*arguments, **terms))["id"]
+
+    def arrival(self, link, address=HERE, member="id-n1", user="ann", visitor="", **who):
+        login = partial(c.VisitorLogin, visitor=visitor, **who) if visitor else c.ProtocolLogin
         return login(member, self.machine.members.epoch(member), user, address, method_of(link, ""),
                      self.machine.users.get(user).credential, protocol="https", source=f"link:{link}")
 
-    def visit(self, link, address=HERE, member="id-n1", visitor=""):
-        return self.ok(self.arrival(link, address, member, visitor=visitor or address))["session"]
+    def visit(self, link, address=HERE, member="id-n1", visitor="", **who):
+        return self.ok(self.arrival(link, address, member, visitor=visitor or address, **who))["session"]
 
     def wait(self, time_ms):
         self.now_ms += time_ms

@@ -1,7 +1,77 @@
-"""The messages about share links and request links."""
+"""The messages about share links and request links. core/links/ provides their values."""
 
 from __future__ import annotations
 
-from raftmft.features.mail.letter import Template
+from raftmft.core.links import notices, unlocking
+from raftmft.features.mail.letter import Button, Draft, Letter, Template, time_text
+from raftmft.text.amounts import size_text
+from raftmft.text.display import counted
 
-TEMPLATES: dict[str, Template] = {}
+
+def _share(draft: Draft) -> Letter:
+    values = draft.values
+    entries, count = values["entries"], values["count"]
+    items = [f"{name} ({'folder' if size is None else size_text(size)})" for name, size in entries]
+    if count > len(entries):
+        items.append(f"and {count - len(entries)} more")
+    if count == len(entries) and entries and all(size is not None for _, size in entries):
+        what = "a file" if count == 1 else counted(count, "file")
+    else:
+        what = "a folder" if count == 1 else "files"
+    return _to_recipient(draft, f"has sent you {what}", items, "Download", [])
+
+
+def _request(draft: Draft) -> Letter:
+    limit = [f"You can send up to {size_text(most)}."] if (most := draft.values["max_bytes"]) else []
+    return _to_recipient(draft, "asks you for files", [], "Upload files", limit)
+
+
+def _to_recipient(draft: Draft, news: str, items: list[str], label: str, terms: list[str]) -> Letter:
+    values = draft.values
+    sender, reply_to = values["sender"], values["reply_to"]
+    terms = [*terms, f"The link works until {time_text(draft.expires_ms)}."]
+    if values["has_password"]:
+        terms.append("It needs a password, which you get from the sender separately.")
+    if values["needs_code"]:
+        terms.append("When you open it, you will get a code at this address.")
+    else:
+        terms.append("It is meant only for you, so do not forward this message.")
+    who = f"{sender} ({reply_to})" if reply_to and reply_to != sender else sender
+    return Letter(f"{sender} {news}", [f"{who} {news}."], values["message"], items,
+                  button=Button(label, f"/s/{draft.secret}"), closing=[" ".join(terms)], sender_name=sender,
+                  reply_to=reply_to)
+
+
+def code_letter(code: str) -> Letter:
+    """Returns the message with the one-time code of a link."""
+    return Letter("Your one-time code", ["Enter this code on the page of the link that you have opened:"],
+                  code=code, closing=[
+                      f"It works once, within {unlocking.CODE_LIFETIME_MS // 60_000} minutes. If you did not ask for "
+                      "a code, you can ignore this message."])
+
+
+def _fact(what: str, who: str, name: str) -> str:
+    if what == notices.UNDELIVERED:
+        return f"The message to {who} could not be delivered"
+    return f"{who or 'A visitor'} {'downloaded' if what == notices.DOWNLOADED else 'sent you'} {name}"
+
+
+def _notice(draft: Draft) -> Letter:
+    facts, more = draft.values["facts"], draft.values["more"]
+    button = Button("See the details", f"/#/links/{draft.values['link']}")
+    if len(facts) == 1:
+        return Letter(_fact(*facts[0]), [f"{_fact(*facts[0])}."], button=button)
+    kinds, visitors = {what for what, _, _ in facts}, {who for _, who, _ in facts}
+    files = counted(len(facts) + more, "file")
+    if notices.UNDELIVERED in kinds:
+        subject = "Your link did not reach every recipient"
+    elif len(visitors) == 1 and not more:
+        subject = _fact(facts[0][0], facts[0][1], files)
+    else:
+        subject = f"{files} were downloaded" if notices.DOWNLOADED in kinds else f"{files} have arrived"
+    items = [_fact(*fact) for fact in facts] + ([f"and {more} more"] if more else [])
+    return Letter(subject, [f"{subject}."], items=items, button=button)
+
+
+TEMPLATES: dict[str, Template] = {"link-share": _share, "link-request": _request, notices.TEMPLATE: _notice,
+                                  unlocking.TEMPLATE: lambda draft: code_letter(draft.secret)}

@@ -52,7 +52,7 @@ LINK_REFUSED = "this link cannot be used at the moment"
 
 class Verified(NamedTuple):
     """A valid credential. `source` is KIND:ID (see ProtocolLogin), and `until_ms` is when the credential must be
-    verified again, such as its expiry, or 0. `visitor` is that of a VisitorLogin.
+    verified again, such as its expiry, or 0. The last three fields are those of a VisitorLogin.
     """
 
     user: str
@@ -60,6 +60,8 @@ class Verified(NamedTuple):
     source: str
     until_ms: int = 0
     visitor: str = ""
+    email: str = ""
+    name: str = ""
 
 
 class WrongSecret(Rejected):
@@ -170,7 +172,8 @@ class HttpsLogins:
 
     async def _admit(self, request: LogInByCredential, verified: Verified, credential: int) -> dict[str, Any]:
         user, address = verified.user, request.address
-        login = partial(VisitorLogin, visitor=verified.visitor) if verified.visitor else ProtocolLogin
+        as_visitor = partial(VisitorLogin, visitor=verified.visitor, email=verified.email, name=verified.name)
+        login = as_visitor if verified.visitor else ProtocolLogin
         command = login(self._member, self._epoch.number, user, address, verified.method, credential,
                         client=clipped(request.client, MAX_CLIENT_CHARS), protocol=HTTPS, source=verified.source)
         return await self._logins.protocol_login(command)

@@ -47,8 +47,11 @@ def unlock(body: type) -> Json:
 
 _INFO = object_of(locked=BOOLEAN, needs_password=BOOLEAN, needs_code=BOOLEAN)
 _INFO["properties"] |= {"kind": TEXT, "name": TEXT, "type": TEXT, "size": nullable(INTEGER), "expires": TIME,
-                        "downloads_left": nullable(INTEGER), "may_repeat": BOOLEAN}
-INFO = _operation("Describe a link", {200: answer("A locked link has only the required properties.", _INFO)})
+                        "downloads_left": nullable(INTEGER), "may_repeat": BOOLEAN, "knows_email": BOOLEAN,
+                        "sender": nullable(object_of(name=TEXT, email=nullable(TEXT))), "message": nullable(TEXT),
+                        "needs_name": BOOLEAN, "bytes_left": nullable(INTEGER)}
+INFO = _operation("Describe a link",
+                  {200: answer("A locked link has only the required properties and knows_email.", _INFO)})
 GET = _operation(
     "Download a shared file, or list a shared folder",
     {200: {"description": "The file, or a page of the folder as at /files.",
@@ -67,7 +70,8 @@ _SENT: dict[int, Json | str] = {
     202: answer("The file is stored, and awaits inspection.", _STORED), 409: "The file cannot be stored now.",
     413: "The file exceeds a size limit.", **WRONG_CONTENT,
     422: "An inspection has refused the file.", 507: "The recipient has no space."}
-_SENDING = [openapi.parameter("path", "path", "The name of the file. It may be empty for a form."), *CHECKSUMS]
+_SENDING = [openapi.parameter("path", "path", "The name of the file. It may be empty for a form."), *CHECKSUMS,
+            openapi.parameter("X-Uploader-Name", "header", "The name of the person who sends the file.")]
 POST = _operation("Send the file of a form through a request link", _SENT, _SENDING,
                   body={"required": True, "content": FORM})
 PUT = _operation(

@@ -1,13 +1,13 @@
-"""The routes with which users create, list and revoke their share links."""
+"""The routes with which users create, send, list and revoke their share links."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
-from urllib.parse import quote_from_bytes
+from urllib.parse import quote_from_bytes, unquote_to_bytes
 
-from raftmft.core.audit.formats import iso
+from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.access.fields import REQUEST, SHARE
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession
@@ -18,19 +18,28 @@ from raftmft.protocols.https.files.formats import text_of
 from raftmft.protocols.https.http.heads import checked_path, decode_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
-from raftmft.wire.worker.share_links import CreateLink, ListLinks, OwnLink, RevokeLink
+from raftmft.text.mail_addresses import addresses_of
+from raftmft.wire.worker import share_links as m
 
 _KIND = {**TEXT, "enum": [SHARE, REQUEST]}
+_RECIPIENT = object_of(email=TEXT, mail={**TEXT, "enum": ["waiting", "sent", "failed"]}, withdrawn=BOOLEAN,
+                       files=INTEGER, last_used=nullable(TIME))
+_USE = object_of(time=TIME, email=nullable(TEXT), name=nullable(TEXT), path=TEXT, size=INTEGER)
 _LINK = {"id": INTEGER, "kind": _KIND, "path": TEXT, "href": TEXT, "type": {**TEXT, "enum": ["file", "directory"]},
          "created": TIME, "expires": TIME, "has_password": BOOLEAN, "emails": array_of(TEXT),
          "max_downloads": nullable(INTEGER), "downloads": INTEGER, "uploads": INTEGER, "last_used": nullable(TIME),
          "problem": {**nullable(TEXT), "description": "Why the link does not work at the moment."},
-         "warnings": {**array_of(TEXT), "description": "Why the link may not work for a visitor from outside."}}
+         "warnings": {**array_of(TEXT), "description": "Why the link may not work for a visitor from outside."},
+         "recipients": array_of(_RECIPIENT), "selected": INTEGER, "names": array_of(TEXT), "notify": BOOLEAN,
+         "max_bytes": nullable(INTEGER), "used_bytes": INTEGER}
+_ID = openapi.parameter("id", "path", "The link's id.", INTEGER)
 
 
 @dataclass(frozen=True, slots=True)
 class NewLink:
-    """The body that creates a link. `href` replaces `path` for a name that is not UTF-8."""
+    """The body that creates a link. `href` replaces `path` for a name that is not UTF-8, and `names` are then
+    percent-encoded too.
+    """
 
     path: str | None = None
     href: str | None = None
@@ -39,6 +48,21 @@ class NewLink:
     password: str | None = field(default=None, repr=False)
     max_downloads: int | None = None
     emails: list[str] | None = None
+    names: list[str] | None = None
+    recipients: list[str] | None = None
+    message: str | None = None
+    require_code: bool = False
+    show_sender: bool = False
+    notify: bool = False
+    ask_name: bool = False
+    max_bytes: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Withdrawal:
+    """The body that locks a recipient out."""
+
+    email: str
 
 
 def routes(site: Site) -> list[Route]:
@@ -49,25 +73,41 @@ def routes(site: Site) -> list[Route]:
     async def show(request: Request) -> Response:
         return await site.access.serve(request, partial(_list, site, request))
 
+    async def show_one(request: Request) -> Response:
+        return await site.access.serve(request, partial(_show, site, request))
+
+    async def withdraw(request: Request) -> Response:
+        return await site.access.serve(request, partial(_withdraw, site, request))
+
     async def revoke(request: Request) -> Response:
-        return await site.access.serve(request, partial(_revoke, site, request.params["id"]))
+        return await site.access.serve(request, partial(_revoke, site, request))
 
     operation = partial(openapi.operation, tags=["Links"])
     return [
         Route("GET", "/api/links", show, operation("List your links", {200: openapi.answer(
             "The unexpired links, oldest first, and what a new one may have.",
             object_of(links=array_of(object_of(**_LINK)), kinds=array_of(_KIND), max_days=INTEGER,
-                      can_send_codes=BOOLEAN))})),
+                      can_send_codes=BOOLEAN, can_mail=BOOLEAN, can_notify=BOOLEAN, can_have_details=BOOLEAN,
+                      required_protection=array_of(TEXT)))})),
         Route("POST", "/api/links", create, operation(
             "Create a share link or a request link", body=NewLink,
             description="Give path, or the href of a listing. kind is share or request. expires is a time or a "
-                        "duration like 7d. With emails, a visitor needs a code that is sent to one of them.",
+                        "duration like 7d. With emails, a visitor needs a code that is sent to one of them. Each of "
+                        "the recipients is mailed a link of their own. names selects entries of a shared folder.",
             responses={201: openapi.answer("The link. Its url and token cannot be shown again.",
                                            object_of(**_LINK, url=TEXT, token=TEXT)),
-                       409: "No mail server is configured for codes.", 413: "The body is too large."})),
+                       409: "Mail is not set up, or a file awaits inspection.",
+                       413: "The body is too large."})),
+        Route("GET", "/api/links/{id}", show_one, operation(
+            "Show a link, and who has used it", {200: openapi.answer(
+                "The link with its latest 1,000 uses, newest first.",
+                object_of(**_LINK, message=nullable(TEXT), uses=array_of(_USE)))}, parameters=[_ID])),
+        Route("POST", "/api/links/{id}/withdraw", withdraw, operation(
+            "Withdraw a link from one recipient",
+            {204: "The recipient's link has stopped working.", 413: "The body is too large."}, parameters=[_ID],
+            body=Withdrawal)),
         Route("DELETE", "/api/links/{id}", revoke, operation(
-            "Revoke a link", {204: "The link has stopped working, and its transfers are cut."},
-            parameters=[openapi.parameter("id", "path", "The link's id.", INTEGER)])),
+            "Revoke a link", {204: "The link has stopped working, and its transfers are cut."}, parameters=[_ID])),
     ]
 
 
@@ -79,24 +119,54 @@ async def _create(site: Site, request: Request, files: FileSession) -> Response:
         raise HttpError(400, "max_downloads must be at least 1; omit it for no limit", "invalid")
     if body.password == "":
         raise HttpError(400, "the password is empty; omit it for a link without one", "invalid")
-    created = await site.ask(CreateLink(
+    if body.max_bytes is not None and body.max_bytes < 1:
+        raise HttpError(400, "max_bytes must be at least 1; omit it for no limit", "invalid")
+    if body.names == []:
+        raise HttpError(400, "names is empty; omit it to share the whole folder", "invalid")
+    try:
+        recipients = [address for text in body.recipients or () for address in addresses_of(text)]
+    except ValueError as error:
+        raise HttpError(400, str(error), "invalid") from None
+    if body.require_code and not (recipients or body.emails):
+        raise HttpError(400, "a code needs recipients to whom it can be sent", "invalid")
+    names = [unquote_to_bytes(name) if body.href else name.encode() for name in body.names or ()]
+    details = m.LinkDetails(body.message or "", body.show_sender, body.notify, body.ask_name, body.max_bytes or 0)
+    created = await site.ask(m.CreateLink(
         files.user.id, body.kind, await files.resolve(_path_of(body)), body.expires or "", body.password or "",
-        body.emails or [], body.max_downloads or 0, request.origin))
+        body.emails or [], body.max_downloads or 0, request.origin, recipients, body.require_code, names, details))
     url = f"{created.public_url or request.origin}/s/{created.token}"
     return json_response({**_shown(created.link), "url": url, "token": created.token}, 201)
 
 
 async def _list(site: Site, request: Request, files: FileSession) -> Response:
-    own = await site.ask(ListLinks(files.user.id, request.origin))
+    own = await site.ask(m.ListLinks(files.user.id, request.origin))
     return json_response({"links": [_shown(link) for link in own.links], "kinds": own.kinds, "max_days": own.max_days,
-                          "can_send_codes": own.can_send_codes})
+                          "can_send_codes": own.can_send_codes, "can_mail": own.can_mail, "can_notify": own.can_notify,
+                          "can_have_details": own.can_have_details, "required_protection": own.protections})
 
 
-async def _revoke(site: Site, number: str, files: FileSession) -> Response:
+async def _show(site: Site, request: Request, files: FileSession) -> Response:
+    used = await site.ask(m.ShowLink(files.user.id, _id_of(request), request.origin))
+    return json_response({**_shown(used.link), "message": used.link.details.message or None, "uses": [
+        {"time": iso(use.time_ms), "email": use.email or None, "name": use.name or None, "path": use.path,
+         "size": use.size} for use in used.uses]})
+
+
+async def _withdraw(site: Site, request: Request, files: FileSession) -> Response:
+    await site.ask(m.WithdrawLink(files.user.id, _id_of(request), (await request.json(Withdrawal)).email))
+    return Response(204)
+
+
+async def _revoke(site: Site, request: Request, files: FileSession) -> Response:
+    await site.ask(m.RevokeLink(files.user.id, _id_of(request)))
+    return Response(204)
+
+
+def _id_of(request: Request) -> int:
+    number = request.params["id"]
     if not number.isdigit() or len(number) > 18:
         raise HttpError(404, "there is no such link; use an id from GET /api/links", "not_found")
-    await site.ask(RevokeLink(files.user.id, int(number)))
-    return Response(204)
+    return int(number)
 
 
 def _path_of(body: NewLink) -> bytes:
@@ -107,11 +177,14 @@ def _path_of(body: NewLink) -> bytes:
     raise HttpError(400, "give either a path like /reports/a.pdf, or an href like /files/reports/a.pdf", "invalid")
 
 
-def _shown(link: OwnLink) -> dict[str, Any]:
+def _shown(link: m.OwnLink) -> dict[str, Any]:
     path = path_bytes(link.path)
     return {"id": link.id, "kind": link.kind, "path": text_of(path), "href": f"/files{quote_from_bytes(path)}",
             "type": "file" if link.is_file else "directory", "created": iso(link.created_ms),
             "expires": iso(link.expires_ms), "has_password": link.has_password, "emails": list(link.emails),
             "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
-            "last_used": iso(link.used_ms) if link.used_ms else None, "problem": link.problem or None,
-            "warnings": link.warnings}
+            "last_used": iso_or_none(link.used_ms), "problem": link.problem or None, "warnings": link.warnings,
+            "recipients": [{"email": one.email, "mail": one.state, "withdrawn": one.is_withdrawn, "files": one.files,
+                            "last_used": iso_or_none(one.used_ms)} for one in link.recipients],
+            "selected": link.selected, "names": [text_of(name) for name in link.names],
+            "notify": link.details.notifies, "max_bytes": link.details.max_bytes or None, "used_bytes": link.used_bytes}

@@ -12,13 +12,16 @@ from __future__ import annotations
 
 import re
 import secrets
+import unicodedata
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from urllib.parse import unquote_to_bytes
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import REQUEST, SHARE
+from raftmft.core.links.identities import MAX_NAME_CHARS
 from raftmft.core.links.records import UNAVAILABLE, USED_UP
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -37,12 +40,14 @@ from raftmft.protocols.https.http.routing import Route
 from raftmft.protocols.https.links import operations
 from raftmft.protocols.https.tus import routes as tus
 from raftmft.protocols.https.tus.routes import ScopedHandler
+from raftmft.text.display import clipped
 from raftmft.wire.worker import https_logins
 from raftmft.wire.worker import share_links as m
 
 PREFIX = "/s/{token}"
 PROOF_COOKIE = "__Secure-raftmft-link"
 VISITOR_COOKIE = "__Secure-raftmft-visitor"
+NAME_HEADER, NAME_COOKIE = "x-uploader-name", "__Secure-raftmft-name"
 VISITOR_COOKIE_BYTES, VISITOR_COOKIE_LIFETIME_S = 16, 7 * 86_400
 _HEXADECIMAL = re.compile("[0-9a-f]{32,64}")
 _PURPOSE_HEADERS = ("sec-purpose", "purpose", "x-purpose", "x-moz")
@@ -50,9 +55,9 @@ _PURPOSE_HEADERS = ("sec-purpose", "purpose", "x-purpose", "x-moz")
 
 @dataclass(frozen=True, slots=True)
 class CodeWanted:
-    """The body that asks for a one-time code."""
+    """The body that asks for a one-time code. A recipient's own link needs no `email`."""
 
-    email: str
+    email: str = ""
     password: str = field(default="", repr=False)
 
 
@@ -89,13 +94,17 @@ class _Visitors:
         self._site = site
 
     async def describe(self, request: Request) -> Response:
-        """Returns what a locked link needs, or what an unlocked one offers. It does not name the owner or the path."""
+        """Returns what a locked link needs, or what an unlocked one offers. It never has the path, and names the owner
+        only if the owner has chosen that.
+        """
         link = await self._open(request)
         about = {"locked": not link.secret, "needs_password": link.needs_password, "needs_code": link.needs_code}
         if not link.secret:
-            return json_response(about)
+            return json_response(about | ({"knows_email": True} if link.is_personal else {}))
         return json_response({
-            **about, "kind": link.kind, "name": text_of(link.path[-1]) if link.path else "",
+            **about, "kind": link.kind, "name": text_of(link.path[-1]) if link.path and not link.is_selection else "",
+            "sender": link.sender and {"name": link.sender[0], "email": link.sender[1] or None},
+            "message": link.message or None, "needs_name": link.asks_name, "bytes_left": link.bytes_left,
             "type": "directory" if link.file_size is None else "file", "size": link.file_size,
             "expires": iso(link.expires_ms), "downloads_left": link.downloads_left, "may_repeat": link.may_repeat})
 
@@ -128,6 +137,9 @@ class _Visitors:
         if link.kind != kind:
             raise HttpError(403, f"this link is only for {'downloads' if link.kind == SHARE else 'uploads'}",
                             "permission")
+        if link.asks_name and not _visitor_name(request):
+            raise HttpError(400, "this link needs your name; open it in a browser, or send the header "
+                                 "X-Uploader-Name", "name_required")
         if link.file_size is not None and request.rest[1:] == link.path[-1]:  # lets curl -O choose the right name
             request.rest = b"/"
         with _for_visitor():
@@ -160,7 +172,8 @@ class _Visitors:
             with _for_visitor():
                 link = await self._site.ask(m.OpenLink(
                     request.params["token"], request.client.address, request.cookie(PROOF_COOKIE),
-                    basic.secret if basic else "", _visitor_cookie(request), request.client.software))
+                    basic.secret if basic else "", _visitor_cookie(request), request.client.software,
+                    _visitor_name(request)))
         except HttpError as error:
             if error.code != m.WRONG_GUESS:
                 raise
@@ -177,6 +190,16 @@ async def _page(request: Request) -> Response:
 def _visitor_cookie(request: Request) -> str:
     cookie = request.cookie(VISITOR_COOKIE)
     return cookie if _HEXADECIMAL.fullmatch(cookie) else ""
+
+
+def _visitor_name(request: Request) -> str:
+    """Returns the name in the header, or in the cookie that the page sets. Both may be percent-encoded."""
+    data = unquote_to_bytes((request.headers.get(NAME_HEADER) or request.cookie(NAME_COOKIE)).encode("latin-1"))
+    try:
+        name = data.decode()
+    except UnicodeDecodeError:
+        name = data.decode("latin-1")
+    return clipped(unicodedata.normalize("NFC", " ".join(name.split())), MAX_NAME_CHARS)
 
 
 def _set_visitor_cookie(request: Request, cookie: str) -> None:

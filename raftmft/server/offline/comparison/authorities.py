@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterator
 
 from raftmft.core import commands as c
-from raftmft.core.command import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
+from raftmft.core.command import ADMIN_PANEL, AUTOMATION, CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import DIRECTORY, OPTION
 from raftmft.core.options import FTP_CAS_KEY
@@ -142,6 +142,13 @@ def _links(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation
         if not later.get(token_hash):
             yield Revocation("link", f"{link} of {owner}", "used up" if token_hash in later else "revoked", "revoke it",
                              (c.ShareLinkRevoke(link, actor=ACTOR),))
+    withdrawn = new.by_key("SELECT token_hash, is_withdrawn FROM link_recipients", level=CONFINED_LINKS)
+    for link, email, token_hash in old.rows(
+            "SELECT link, email, token_hash FROM link_recipients WHERE NOT is_withdrawn ORDER BY link, email",
+            level=CONFINED_LINKS):
+        if withdrawn.get(token_hash):
+            yield Revocation("link", f"{link} for {email}", "withdrawn", "withdraw it",
+                             (c.ShareLinkWithdraw(link, email, actor=ACTOR),))
 
 
 def _bans(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:

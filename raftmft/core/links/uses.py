@@ -1,0 +1,60 @@
+"""Remembers who has received or sent which file through a link, for its owner. Requires feature level 13.
+
+A download is listed once it is complete (fs/downloads.py), and each file of a zip archive is listed by itself. Only a
+link's latest MAX_USES are kept. The audit log has all of them.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.identity.access.fields import SHARE
+from raftmft.core.links.identities import Identities, Visitor
+from raftmft.core.links.notices import DOWNLOADED, UPLOADED, Notices
+from raftmft.core.links.records import ShareLink, ShareLinkRecords
+from raftmft.core.names import path_text
+from raftmft.core.state import State
+
+MAX_USES = 1000
+
+
+class Use(NamedTuple):
+    """A file that was transferred. `path` is relative to the link's folder. `email` and `name` are the visitor's."""
+
+    time_ms: int
+    email: str
+    name: str
+    path: str
+    size: int
+
+
+class Uses:
+    """Records and lists the uses of links."""
+
+    def __init__(self, state: State, records: ShareLinkRecords, identities: Identities, notices: Notices) -> None:
+        self._state, self._records, self._identities, self._notices = state, records, identities, notices
+
+    def of(self, link: int) -> list[Use]:
+        """Returns a link's uses, newest first."""
+        return [Use(*row) for row in self._state.db.execute(
+            "SELECT time_ms, email, name, path, size FROM link_uses WHERE link = ? ORDER BY number DESC", (link,))
+        ] if self._identities.is_on else []
+
+    def downloaded(self, session: int, member: str, path: str, size: int) -> None:
+        """Notes a complete download of any session."""
+        visitor = self._identities.visitor_of(session)
+        if visitor is not None and (link := self._records.get(visitor.link)) is not None:
+            folder = path_text(link.path[:-1] if link.version else link.path)
+            self.add(link, visitor, member, path.removeprefix(folder).removeprefix("/"), size)
+
+    def add(self, link: ShareLink, visitor: Visitor, member: str, path: str, size: int) -> None:
+        """Notes that a visitor has transferred a file."""
+        db = self._state.db
+        (last,) = db.execute("SELECT coalesce(max(number), 0) FROM link_uses WHERE link = ?", (link.id,)).fetchone()
+        db.execute("INSERT INTO link_uses VALUES (?,?,?,?,?,?,?)",
+                   (link.id, last + 1, self._state.now_ms, visitor.email, visitor.name, path, size))
+        db.execute("DELETE FROM link_uses WHERE link = ? AND number = ?", (link.id, last + 1 - MAX_USES))
+        db.execute("UPDATE link_recipients SET files = files + 1, used_ms = ? WHERE link = ? AND email = ?",
+                   (self._state.now_ms, link.id, visitor.email))
+        if link.details.notifies:
+            self._notices.add(link, DOWNLOADED if link.kind == SHARE else UPLOADED, visitor.label, path, member=member)
