@@ -16,6 +16,8 @@ const VisitorPage = lazy(() => import("./links/visitor.js"), "VisitorPage");
 /** A page gets `me` (from /api/me), `onChanged` (loads `me` again), and `rest` (the address after its name). */
 const PAGES = {
   files: { label: "Files", icon: "dir", Page: FilesPage, setsTitle: true },
+  send: { label: "Send", icon: "send", Page: lazy(() => import("./links/send.js"), "SendPage"),
+          isOffered: (me) => me.links?.length > 0 },
   links: { label: "Links", icon: "share", Page: lazy(() => import("./links/page.js"), "LinksPage"),
            isOffered: (me) => me.links?.length > 0 },
   trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage"),

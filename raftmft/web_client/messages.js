@@ -17,6 +17,8 @@ const TEXTS = [
   ["quota", /^the recipient .* (\d+) bytes are needed and (\d+) are free/, (needed, free) =>
     `The recipient has no space for this file: ${size(needed)} is needed, and ${size(free)} is free.`],
   ["quota", /^the quota of (\d+) bytes/, (bytes) => `There is not enough space. The quota is ${size(bytes)}.`],
+  ["too_large", /link has space for at most (\d+) bytes$/, (bytes) =>
+    (bytes ? `The file is too large. This link has space for ${size(bytes)} more.` : "This link accepts no more files.")],
   ["too_large", /at most (\d+) bytes$/, (bytes) => `The file is too large. The limit is ${size(bytes)}.`],
   ["unavailable", /no quorum/, UNAVAILABLE],
   ["outcome_unknown", /^/, "The server did not confirm the change. Check whether it was made."],

@@ -371,6 +371,8 @@ def test_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
         expect(visitor.get_by_text("maximum number of downloads")).to_be_visible()
 
         visitor.goto(create_link(owner, "inbox", "Request files", {}))
+        visitor.get_by_label("Your name").fill("Zoë; " + MARKUP)
+        button(visitor, "Continue").click()
         choose(visitor, sent, label="Choose files")
         expect(upload_rows(visitor, "done")).to_have_count(1)
         assert not faults(visitor)
@@ -381,6 +383,8 @@ def test_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
         owner.get_by_role("link", name="Links", exact=True).click()
         expect(owner.locator("tbody tr")).to_contain_text(["0 downloads", "1 upload", "1 of 1 download"])
         check_accessibility(owner, "links")
+        owner.locator("tbody tr", has_text="1 upload").get_by_role("link").click()
+        expect(owner.get_by_role("table", name="Uploads")).to_contain_text(f"offer (2).txtZoë; {MARKUP}")
         button(owner, "Revoke the link to /links/inbox").first.click()
         confirm(owner, "Revoke")
         visitor.reload()

@@ -55,9 +55,9 @@ function FolderPage({ me, onChanged }) {
   function actionsFor(entries) {
     const entry = entries.length === 1 && entries[0];
     const link = (kind, iconName, label) => me.links?.includes(kind)
-      && { icon: iconName, label, run: open(LinkDialog, { entry, kind }), isOnlyInMenu: kind === "request" };
+      && { icon: iconName, label, run: open(LinkDialog, { entries, kind }), isOnlyInMenu: kind === "request" };
     return [
-      entry && may("read") && link("share", "share", "Share"),
+      may("read") && link("share", "share", "Share"),
       entry.type === "directory" && link("request", "empty", "Request files"),
       entry && may("rename") && { icon: "rename", label: "Rename", run: open(RenameDialog, { entry }) },
       may("rename") && { icon: "move", label: "Move", run: open(MoveDialog, { entries, rootName: ROOT_NAME }) },

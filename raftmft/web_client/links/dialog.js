@@ -1,30 +1,29 @@
-// The dialog that creates a share link or a request link, and then shows its address once.
+// The dialog that sends a link, or creates one and then shows its address once.
 
 import { api, useAnswer } from "../api.js";
 import { Dialog, FormDialog } from "../dialog.js";
 import { Field, useAttempt } from "../fields.js";
-import { counted, sentence } from "../shared/phrases.js";
+import { lastSegment, parentOf } from "../paths.js";
+import { counted } from "../shared/phrases.js";
 import { html, useEffect, useRef, useState } from "../shared/preact.js";
-import { errorNotice, loading, text, when } from "../widgets.js";
+import { errorNotice, loading, toast, when } from "../widgets.js";
+import { linkBody, LinkFields, useSubmitLabel, warningNotice } from "./form.js";
 
-const DAYS = [1, 3, 7, 14, 30, 90, 180, 365];
-const DEFAULT_DAYS = 7;
 const INTRODUCTIONS = {
   file: "Anyone with the link can download this file. The link stops working if the file is changed or moved.",
   directory: "Anyone with the link can download everything in this folder, including files that are added later.",
+  selection: "Anyone with the link can download these items. A file that is changed or moved is no longer shared.",
   request: "Anyone with the link can send files to this folder, but cannot see what it contains.",
 };
 
-const periods = (maxDays) => [["1h", "1 hour"],
-  ...[...DAYS.filter((days) => days < maxDays), maxDays].map((days) => [`${days}d`, counted(days, "day")])];
+/** Shows the page of a link that was mailed. */
+export function showSent({ id, recipients }) {
+  toast(`Your message to ${recipients.length === 1 ? recipients[0].email : counted(recipients.length, "recipient")
+  } is on its way.`);
+  location.assign(`#/links/${id}`);
+}
 
-export const warningNotice = (title, warnings) => warnings.length > 0 && html`
-  <div role="note" class="notice warn link-warnings">
-    <strong>${title}</strong>
-    <ul>${warnings.map((warning) => html`<li>${text(sentence(warning))}</li>`)}</ul>
-  </div>`;
-
-function Created({ link, onClose }) {
+export function Created({ link, onClose }) {
   const { error, attempt } = useAttempt();
   const [isCopied, setCopied] = useState(false);
   const button = useRef();
@@ -54,17 +53,23 @@ function Created({ link, onClose }) {
     <//>`;
 }
 
-/** `entry` is an entry of a listing, and `kind` is "share" or "request". */
-export function LinkDialog({ entry, kind, onClose }) {
+/** `entries` are entries of one listing, and `kind` is "share" or "request". A request has only one. */
+export function LinkDialog({ entries, kind, onClose }) {
   const { value: terms, error } = useAnswer("/api/links");
   const [created, setCreated] = useState();
-  const title = kind === "share" ? `Share “${entry.name}”` : `Request files into “${entry.name}”`;
+  const [submit, onInput] = useSubmitLabel();
+  const [{ name, path, type }] = entries;
+  const isSelection = entries.length > 1;
+  const title = kind === "request" ? `Request files into “${name}”`
+    : `Share ${isSelection ? counted(entries.length, "item") : `“${name}”`}`;
 
-  async function create({ expires, password, max_downloads, emails = "" }) {
-    setCreated(await api("POST", "/api/links", {
-      kind, href: `/files${entry.path}`, expires, password: password || null,
-      max_downloads: max_downloads ? Number(max_downloads) : null, emails: emails.split(/[\s,;]+/).filter(Boolean),
-    }));
+  async function create(values) {
+    const target = isSelection
+      ? { href: `/files${parentOf(path)}`, names: entries.map((entry) => lastSegment(entry.path)) }
+      : { href: `/files${path}` };
+    const link = await api("POST", "/api/links", { ...linkBody(kind, terms, values), ...target });
+    if (link.recipients.length) return showSent(link);
+    setCreated(link);
     return false;
   }
 
@@ -76,16 +81,8 @@ export function LinkDialog({ entry, kind, onClose }) {
       <//>` : loading();
   }
   return html`
-    <${FormDialog} title=${title} submit="Create link" onSubmit=${create} onClose=${onClose}>
-      <p>${INTRODUCTIONS[kind === "request" ? kind : entry.type] ?? INTRODUCTIONS.directory}</p>
-      <${Field} label="Valid for" name="expires" options=${periods(terms.max_days)}
-        value=${`${Math.min(DEFAULT_DAYS, terms.max_days)}d`} />
-      <${Field} label="Password (optional)" name="password" type="password" autocomplete="new-password" />
-      ${kind === "share" && html`
-        <${Field} label="Maximum downloads (optional)" name="max_downloads" type="number" min="1" max="1000000"
-          hint=${entry.type === "file" ? null : "Each file and each zip file counts as one download."} />`}
-      ${terms.can_send_codes && html`
-        <${Field} label="Only for these email addresses (optional)" name="emails" inputmode="email" autocomplete="off"
-          hint="Separate them with commas. A visitor must enter a code that is sent to one of them." />`}
+    <${FormDialog} title=${title} submit=${submit} onSubmit=${create} onClose=${onClose}>
+      <p>${INTRODUCTIONS[kind === "request" ? kind : isSelection ? "selection" : type] ?? INTRODUCTIONS.directory}</p>
+      <div onInput=${onInput}><${LinkFields} kind=${kind} terms=${terms} isSingle=${!isSelection && type === "file"} /></div>
     <//>`;
 }

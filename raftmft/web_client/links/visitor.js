@@ -6,20 +6,37 @@ import { download } from "../files/download.js";
 import { FileList } from "../files/list.js";
 import { size } from "../shared/format.js";
 import { counted } from "../shared/phrases.js";
-import { html, useEffect, useRef, useState } from "../shared/preact.js";
+import { html, useEffect, useMemo, useRef, useState } from "../shared/preact.js";
 import { Card, Frame } from "../site.js";
 import { UploadArea } from "../uploads/area.js";
-import { uploads } from "../uploads/queue.js";
+import { uploads, useUploads } from "../uploads/queue.js";
 import { errorNotice, icon, text, when } from "../widgets.js";
+import { quote } from "./details.js";
 
 /** The browser's download manager gives no sign that it has begun, so the count is read again after this time. */
 const RECOUNT_MS = 2000;
+const NAME_COOKIE = "__Secure-raftmft-name";
+const MAX_NAME_CHARS = 100;
+
+const storedName = () => decodeURIComponent(document.cookie.match(`${NAME_COOKIE}=([^;]*)`)?.[1] ?? "");
+function storeName(base, name) {
+  document.cookie = `${NAME_COOKIE}=${encodeURIComponent(name.toWellFormed?.() ?? name)}; Path=${base}; Secure; SameSite=Lax`;
+}
+
+/** Names the sender, if the link shows one, and quotes the message. */
+const origin = ({ sender, message }, label) => html`
+  ${sender && html`
+    <p class="link-sender">
+      ${label} <strong>${text(sender.name)}</strong>
+      ${sender.email && sender.email !== sender.name && html`${" "}(${text(sender.email)})`}
+    </p>`}
+  ${quote(message)}`;
 
 function Unlock({ base, link, onUnlocked }) {
   const { error, isBusy, attempt } = useAttempt();
   const [asked, setAsked] = useState();
   const form = useRef();
-  useEffect(() => form.current.querySelector("input").focus(), [asked]);
+  useEffect(() => form.current.querySelector("input, button").focus(), [asked]);
 
   async function submit(values) {
     if (link.needs_code && !asked) {
@@ -31,14 +48,18 @@ function Unlock({ base, link, onUnlocked }) {
     }
   }
   const firstStep = html`
-    <p>${link.needs_code ? "To open this link, enter the email address to which it was sent."
-                         : "To open this link, enter the password that its sender gave you."}</p>
-    ${link.needs_code && html`<${Field} label="Email address" name="email" type="email" autocomplete="email" required />`}
+    <p>${!link.needs_code ? "To open this link, enter the password that its sender gave you."
+      : link.knows_email ? "To open this link, you need a code. It goes to the address at which you got the link."
+      : "To open this link, enter the email address to which it was sent."}</p>
+    ${link.needs_code && !link.knows_email && html`
+      <${Field} label="Email address" name="email" type="email" autocomplete="email" required />`}
     ${link.needs_password && html`
       <${Field} label="Password" name="password" type="password" autocomplete="off" required />`}`;
   const secondStep = html`
     <p role="status">
-      If ${text(asked?.email)} is an address of this link, a code was sent to it. It is valid for 10 minutes.
+      ${link.knows_email ? "A code was sent to you."
+                         : html`If ${text(asked?.email)} is an address of this link, a code was sent to it.`}
+      ${" It is valid for 10 minutes."}
     </p>
     <${Field} label="Code" name="code" inputmode="numeric" autocomplete="one-time-code" required
       hint="You can ask for another code after a minute." />`;
@@ -69,12 +90,52 @@ function SharedFile({ base, link, reload, recount }) {
   }
   return html`
     <${Card} title="A file was shared with you">
+      ${origin(link, "From")}
       <div class="shared-file">${icon("file")}<p><strong>${text(link.name)}</strong><small>${size(link.size)}</small></p></div>
       ${errorNotice(error)}
       <button class="primary" disabled=${link.downloads_left === 0 && !link.may_repeat} onClick=${attempt(save)}>
         ${icon("download")}Download
       </button>
       <p class="note">${terms(link)}</p>
+    <//>`;
+}
+
+function Request({ base, link }) {
+  const [name, setName] = useState(storedName);
+  const [isAsking, setAsking] = useState(link.needs_name && !name);
+  const { error, attempt } = useAttempt();
+  const sent = useUploads().reduce((bytes, item) => bytes + (item.state === "done" ? item.size : 0), 0);
+  const sentBefore = useMemo(() => sent, [link]);
+  const left = link.bytes_left && Math.max(0, link.bytes_left - (sent - sentBefore));
+  function accept(values) {
+    storeName(base, values.name.trim());
+    if (!storedName()) throw new Error("Enter your name. This page needs cookies to remember it.");
+    setName(storedName());
+    setAsking(false);
+  }
+
+  if (isAsking) {
+    return html`
+      <${Card} title="Send files">
+        ${origin(link, "Requested by")}
+        <form onSubmit=${attempt(accept)}>
+          <${Field} label="Your name" name="name" autocomplete="name" maxlength=${MAX_NAME_CHARS} required value=${name}
+            hint="The recipient sees it next to your files." />
+          ${errorNotice(error)}
+          <button class="primary">Continue</button>
+        </form>
+      <//>`;
+  }
+  return html`
+    <${Frame} title="Send files" bar=${link.needs_name && html`
+      <div class="who">${text(name)}<button onClick=${() => setAsking(true)}>Change name</button></div>`}>
+      <div class="page-head"><h1 tabindex="-1">Send files</h1></div>
+      ${origin(link, "Requested by")}
+      <p class="intro">
+        Other visitors of this link cannot see the files that you send. ${terms(link)}
+        ${left !== null && (left ? ` It has space for ${size(left)}.` : " It accepts no more files.")}
+      </p>
+      <${UploadArea} base=${base} mayCreateFolders=${false} />
     <//>`;
 }
 
@@ -107,17 +168,12 @@ export function VisitorPage({ base }) {
   if (!link) return null;
   if (link.locked) return html`<${Unlock} base=${base} link=${link} onUnlocked=${reload} />`;
   if (link.type === "file") return html`<${SharedFile} base=${base} link=${link} reload=${reload} recount=${recount} />`;
-  if (link.kind === "request") {
-    return html`
-      <${Frame} title="Send files">
-        <div class="page-head"><h1 tabindex="-1">Send files</h1></div>
-        <p class="intro">Other visitors of this link cannot see the files that you send. ${terms(link)}</p>
-        <${UploadArea} base=${base} mayCreateFolders=${false} />
-      <//>`;
-  }
+  if (link.kind === "request") return html`<${Request} base=${base} link=${link} />`;
   const name = link.name || "Shared files";
   return html`
     <${Frame} title=${name}>
-      <${FileList} base=${base} rootName=${name} onDownload=${recount}><p class="intro">${terms(link)}</p><//>
+      <${FileList} base=${base} rootName=${name} onDownload=${recount}>
+        ${origin(link, "From")}<p class="intro">${terms(link)}</p>
+      <//>
     <//>`;
 }

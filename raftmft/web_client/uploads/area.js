@@ -57,8 +57,11 @@ for (const name of ["dragover", "drop"]) {
   });
 }
 
-/** Uploads what is dropped anywhere on the page. Returns whether files are being dragged over it. */
-function useDrop(target) {
+/**
+ * Passes a promise of what is dropped anywhere on the page to `take`, which uploads it by default. Returns whether files
+ * are being dragged over the page.
+ */
+export function useDrop(target, take = (files) => enqueue(target, files)) {
   const [isOver, setOver] = useState(false);
   const depth = useRef(0); // each element on the way has its own dragenter and dragleave
   const onFiles = (name, handler) => useEvent(name, (event) => {
@@ -71,7 +74,7 @@ function useDrop(target) {
   onFiles("drop", (event) => {
     depth.current = 0;
     takenDrop = event;
-    enqueue(target, droppedFiles(event.dataTransfer, target));
+    take(droppedFiles(event.dataTransfer, target));
   });
   return isOver;
 }
@@ -95,11 +98,21 @@ export function DropOverlay({ target, name }) {
     <div class="drop-overlay"><p>${icon("upload")} Drop to upload to <strong>${text(name)}</strong></p></div>`;
 }
 
+/** Returns the uploads to a directory, which the panel in the corner then omits. */
+export function useUploadsIn(directory, base = "") {
+  useEffect(() => {
+    const show = (detail) => dispatchEvent(new CustomEvent("uploadarea", { detail }));
+    show(directory);
+    return () => show(null);
+  }, [base, directory]);
+  return useUploads().filter((item) => item.base === base && item.directory === directory);
+}
+
 /** A drop zone, and the files that were sent through it. Showing it continues uploads that a 401 has stopped. */
 export function UploadArea({ base = "", directory = "/", mayReplace = false, mayCreateFolders = true }) {
   const target = { base, directory, mayReplace, mayCreateFolders };
   const isOver = useDrop(target);
-  const items = useUploads().filter((item) => item.base === base && item.directory === directory);
+  const items = useUploadsIn(directory, base);
   const release = useRef();
   useEvent("unauthorized", () => { // a link's page removes this area if the visitor must unlock the link again
     clearTimeout(release.current);
@@ -108,9 +121,6 @@ export function UploadArea({ base = "", directory = "/", mayReplace = false, may
   useEffect(() => () => clearTimeout(release.current), []);
   useEffect(() => {
     if (base) uploads.release();
-    const show = (detail) => dispatchEvent(new CustomEvent("uploadarea", { detail }));
-    show(directory);
-    return () => show(null);
   }, [base, directory]);
   return html`
     <div class="drop-zone ${isOver ? "over" : ""}">

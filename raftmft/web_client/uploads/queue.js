@@ -274,6 +274,18 @@ export const uploads = {
     startWaiting();
   },
 
+  /** Resolves with the items of a directory, once each of them is done or was removed. */
+  finished: (directory) => new Promise((resolve) => {
+    function check() {
+      const some = items.filter((item) => item.directory === directory);
+      if (some.some((item) => item.state !== "done")) return;
+      listeners.delete(check);
+      resolve(some);
+    }
+    listeners.add(check);
+    check();
+  }),
+
   notice: () => notice,
   setNotice(text) {
     notice = text;
@@ -329,6 +341,7 @@ export const uploads = {
         item.release?.();
       }
       items = [];
+      dispatchEvent(new Event("userchanged"));
     }
     if (name === null) forgetAll();
     user = name;

@@ -1,0 +1,92 @@
+// The fields of a new link, and the request that they describe. `terms` is the answer of GET /api/links.
+
+import { Field } from "../fields.js";
+import { size } from "../shared/format.js";
+import { counted, sentence } from "../shared/phrases.js";
+import { html, useState } from "../shared/preact.js";
+import { text } from "../widgets.js";
+
+const DAYS = [1, 3, 7, 14, 30, 90, 180, 365];
+const DEFAULT_DAYS = 7;
+const [MIB, GIB] = [2 ** 20, 2 ** 30];
+const SIZE_LIMITS = [10 * MIB, 100 * MIB, GIB, 10 * GIB, 100 * GIB].map((bytes) => [String(bytes), size(bytes)]);
+const MAX_MESSAGE_CHARS = 2000;
+
+const periods = (maxDays) => [["1h", "1 hour"],
+  ...[...DAYS.filter((days) => days < maxDays), maxDays].map((days) => [`${days}d`, counted(days, "day")])];
+
+export const warningNotice = (title, warnings) => warnings.length > 0 && html`
+  <div role="note" class="notice warn link-warnings">
+    <strong>${title}</strong>
+    <ul>${warnings.map((warning) => html`<li>${text(sentence(warning))}</li>`)}</ul>
+  </div>`;
+
+/** Returns what the user's groups require. If either protection suffices, a code is chosen where it can be mailed. */
+function needsOf({ required_protection: required, can_mail: canMail }) {
+  const either = required.includes("password-or-code") && !required.includes("password") && !required.includes("code");
+  return { password: required.includes("password") || (either && !canMail), code: required.includes("code"), either };
+}
+
+/** Returns the label of the button that creates a link, and a handler for the form's input that keeps it current. */
+export function useSubmitLabel(recipients = "") {
+  const [isMailed, setMailed] = useState(Boolean(recipients.trim()));
+  const onInput = ({ target }) => target.name === "recipients" && setMailed(Boolean(target.value.trim()));
+  return [isMailed ? "Send" : "Create link", onInput];
+}
+
+/** `values` are those of an earlier form. `isSingle` says that one file is shared. */
+export function LinkFields({ kind, terms, isSingle, values = {} }) {
+  const needs = needsOf(terms);
+  const options = html`
+    <${Field} label="Valid for" name="expires" options=${periods(terms.max_days)}
+      value=${values.expires ?? `${Math.min(DEFAULT_DAYS, terms.max_days)}d`} />
+    <${Field} label=${needs.password ? "Password" : "Password (optional)"} name="password" type="password"
+      autocomplete="new-password" value=${values.password} required=${needs.password}
+      hint="Give it to the recipients separately, for example by phone." />
+    ${terms.can_mail && !needs.code && html`
+      <${Field} label="Require a code that is sent to each recipient" name="require_code" type="checkbox"
+        checked=${values.require_code ?? needs.either}
+        hint=${needs.either ? "Your administrator requires a code or a password." : "A forwarded link is then useless."} />`}
+    ${!terms.can_mail && terms.can_send_codes && html`
+      <${Field} label=${`Only for these email addresses${needs.code ? "" : " (optional)"}`} name="emails"
+        inputmode="email" autocomplete="off" value=${values.emails} required=${needs.code}
+        hint="A visitor must enter a code that is sent to one of them. You pass the link on yourself." />`}
+    ${kind === "share" && html`
+      <${Field} label="Maximum downloads (optional)" name="max_downloads" type="number" min="1" max="1000000"
+        value=${values.max_downloads}
+        hint=${`For all recipients together.${isSingle ? "" : " Each file and each zip file counts as one download."}`} />`}`;
+  return html`
+    ${terms.can_mail && html`
+      <${Field} label="To" name="recipients" inputmode="email" autocomplete="email" autocapitalize="off"
+        spellcheck=${false} value=${values.recipients} required=${needs.code}
+        hint=${`Email addresses, separated by commas. ${needs.code
+          ? "Each recipient must confirm theirs with a code." : "Leave this empty to get a link that you can copy."}`} />`}
+    ${terms.can_have_details && html`
+      <${Field} label="Message (optional)" name="message" type="textarea" rows="3" maxlength=${MAX_MESSAGE_CHARS}
+        value=${values.message} />
+      ${kind === "request" && html`
+        <${Field} label="Size limit" name="max_bytes" options=${[...SIZE_LIMITS, ["", "None"]]}
+          value=${values.max_bytes ?? String(GIB)} hint="For all files together." />`}`}
+    ${terms.can_notify && html`
+      <${Field} label=${`Email me when files ${kind === "share" ? "are downloaded" : "arrive"}`} name="notify"
+        type="checkbox" checked=${values.notify ?? true} />`}
+    ${terms.can_mail && !needs.password ? html`<details><summary>Expiry and protection</summary>${options}</details>`
+                                        : options}`;
+}
+
+/** Returns the body of POST /api/links, without the path. Throws an Error if the values contradict each other. */
+export function linkBody(kind, terms, values) {
+  const { expires, password, max_downloads, emails = "", recipients = "", message, max_bytes, notify = false } = values;
+  const needs = needsOf(terms);
+  const isMailed = Boolean(recipients.trim());
+  const needsCode = isMailed && (needs.code || values.require_code === true);
+  if (!isMailed && values.require_code && !(needs.either && password)) {
+    throw new Error(`A code needs a recipient. Enter one, or ${needs.either ? "set a password" : "turn the code off"
+    } under “Expiry and protection”.`);
+  }
+  const body = { kind, expires, password: password || null, emails: emails.split(/[\s,;]+/).filter(Boolean),
+                 max_downloads: max_downloads ? Number(max_downloads) : null };
+  return !terms.can_have_details ? body : {
+    ...body, recipients: isMailed ? [recipients] : [], require_code: needsCode, message, notify, show_sender: true,
+    ask_name: kind === "request", max_bytes: max_bytes ? Number(max_bytes) : null };
+}
