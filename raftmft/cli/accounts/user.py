@@ -90,10 +90,12 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
 
 
 @user.command("list", epilog="Example: raftmft user list -o json")
-def list_users(client: Client, output: str) -> None:
+@click.option("--contains", metavar="TEXT", help="Only users with this text in their name, display name or address.")
+def list_users(client: Client, output: str, contains: str | None) -> None:
     """List the users."""
-    users = client.get("/api/v1/users")["users"]
-    print_list(output, users, COLUMNS, _row)
+    users = client.get("/api/v1/users", contains=contains)["users"]
+    used = [field for field in ("display_name", "email") if any(u.get(field) for u in users)]
+    print_list(output, users, (*COLUMNS, *map(label, used)), lambda u: (*_row(u), *(u[field] or "-" for field in used)))
 
 
 COLUMNS = ("name", "uid", "login", "keys", "password", "files", "used", "sessions", "access", "last login")

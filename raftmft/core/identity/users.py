@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import EXPECTED_FILES, Handlers
+from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -36,6 +36,12 @@ _COLUMNS = ("uid, name, home, password_hash, quota_bytes, max_sessions, read_onl
 ORDERS = {"name": "name COLLATE NOCASE", "files": "files", "used_bytes": "file_bytes + partial_bytes",
           "quota_bytes": "quota_bytes", "sessions": "(SELECT count(*) FROM sessions WHERE uid = users.uid)",
           "last_login": "(SELECT time_ms FROM last_logins WHERE uid = users.uid)"}
+_PERSON_CONTAINS = (
+    "EXISTS (SELECT 1 FROM terms WHERE kind = 'user' AND terms.name = users.name AND ("
+    "instr(lower(json_extract(fields, '$.email')), lower(?2)) OR "
+    "instr(lower(json_extract(fields, '$.display_name')), lower(?2)) OR "
+    "instr(lower(json_extract(fields, '$.display_name')), lower(?3))))")
+"""SQLite lowers only ASCII, so ?3 is the text with capital initials."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,14 +287,15 @@ class Users:
 
 def search_users(db: sqlite3.Connection, level: int, *, contains: str = "", after: str = "", limit: int = -1,
                  sort: str = "", offset: int = 0) -> list[str]:
-    """Returns the names that include `contains`, or a page of them, ordered by name or by a key of ORDERS.
+    """Returns the users whose name, display name or address includes `contains`, or a page of them.
 
-    This may read all users, so call it in a thread.
+    They are ordered by name or by a key of ORDERS. This may read all users, so call it in a thread.
     """
     order = order_by(sort, ORDERS if level >= EXPECTED_FILES else {**ORDERS, "last_login": "NULL"}, "name")
+    person = _PERSON_CONTAINS if level >= CONFINED_LINKS else "0"
     return [name for name, in db.execute(
-        f"SELECT name FROM users WHERE name > ? AND instr(lower(name), lower(?)) {order} LIMIT ? OFFSET ?",
-        (after, contains, limit, offset))]
+        f"SELECT name FROM users WHERE name > ?1 AND (instr(lower(name), lower(?2)) OR {person}) {order} "
+        "LIMIT ?4 OFFSET ?5", (after, contains, contains.title(), limit, offset))]
 
 
 def _user(row: tuple[Any, ...]) -> UserRow:

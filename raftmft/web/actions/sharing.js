@@ -1,8 +1,13 @@
 // Actions on groups, shared folders and grants.
 
+import { T } from "../texts.js";
 import { field, fieldsOf, flag, needed, operator, picker } from "./fields.js";
 
-const [ofGroup, ofFolder] = [fieldsOf("group"), fieldsOf("folder")];
+const ofGroup = fieldsOf("group", {
+  first: ["protocols", "totp_required", "links", "link_protection"],
+  changed: { link_protection: {
+    choices: Object.keys(T.linkProtections), words: (value) => T.linkProtections[value] } } });
+const ofFolder = fieldsOf("folder");
 /** The folder is part of the route, and `path` is renamed because its label differs from that of other paths. */
 export const ofGrant = fieldsOf("grant", {
   first: ["folder", "rights"],

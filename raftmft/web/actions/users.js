@@ -4,7 +4,9 @@ import { invited } from "../pages/invitations.js";
 import { field, fieldsOf, file, flag, manager, needed, operator, password, secret, ttl, whole } from "./fields.js";
 import { accessRevoke } from "./revocation.js";
 
-const ofUser = (more) => fieldsOf("user", { first: ["keys", password, "must_change_password", "groups"], ...more });
+const ofUser = (more) => fieldsOf("user", {
+  first: ["display_name", "email", "keys", password, "must_change_password", "groups", "protocols", "links"],
+  ...more });
 
 export const USERS = {
   sessionEnd: manager("DELETE /sessions/{id}", "sessions kill {id}"),

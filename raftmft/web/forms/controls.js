@@ -24,10 +24,10 @@ export function Control({ type, ...rest }) {
 
 /** The control for a field of an action (actions/fields.js). `subject` has the stored values, in the API's form. */
 export function Field({ field, subject = {}, hints = {} }) {
-  const { name, type, choices, offers, required, of, multiple, most, label, help } = field;
+  const { name, type, choices, words, offers, required, of, multiple, most, label, help } = field;
   const stored = ["password", "file"].includes(type) ? subject[`has_${name}`] : undefined;
   return html`
-    <${Control} ...${{ name, type, choices, offers, required, of, multiple, most, stored }}
+    <${Control} ...${{ name, type, choices, words, offers, required, of, multiple, most, stored }}
       label=${T.labels[name] ?? label} value=${typedOf(field, subject[name])}
       hint=${hints[name] ?? (name in T.labels ? T.hints[name] : help)} />`;
 }

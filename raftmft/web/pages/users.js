@@ -7,23 +7,30 @@ import { quoted } from "../shared/format.js";
 import { T } from "../texts.js";
 import {
   badge, buttons, code, emptyState, facts, Filter, href, Input, link, List, Loaded, pageActions, PagedTable, section,
-  Table, when,
+  Table, text, when,
 } from "../widgets.js";
 import { invitationFact } from "./invitations.js";
 import { folderLink, Grants, groupLinks, limit, quota, termsOf, used } from "./terms.js";
 
+/** The display name and the address, unless they repeat the user name. */
+function personOf({ name, display_name, email }) {
+  const parts = [display_name, email].filter((part) => part && part.toLowerCase() !== name.toLowerCase());
+  return parts.map((part) => html`<small class="about-user">${text(part)}</small>`);
+}
+
 export function Users({ query: { text: contains, after } }) {
   const onboard = mayDo(useContext(Panel).role, MANAGER)
     && html`<a class="button" href=${href("onboard")}>${T.pages.onboard}</a>`;
+  const invite = onboard && html`<a class="button" href=${href("onboard", { kind: "person" })}>${T.invitePerson}</a>`;
   return html`
-    ${pageActions(onboard, buttons(["userAdd", "userImport"]))}
-    <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
+    ${pageActions(invite, onboard, buttons(["userAdd", "userImport"]))}
+    <${Filter}><${Input} name="text" label=${T.findPerson} value=${contains} /><//>
     <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.pages.users}
       words="user list" sorts=${["name", "last_login", "sessions", "files", "used_bytes", "quota_bytes"]}
       select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }),
         actions: ({ enabled }) => [enabled ? "userDisable" : "userEnable", "userRemove"] }}
       empty=${emptyState(...T.empty.users, onboard)} columns=${{
-        name: (name) => link(name, "user", { name }),
+        name: (name, user) => [link(name, "user", { name }), personOf(user)],
         state: badge,
         last_login: (last) => when(last),
         groups: groupLinks,
@@ -40,7 +47,8 @@ export function User({ query: { name = "?", at } }) {
   const show = (user) => {
     const { name, has_password, has_totp, read_only, sessions, files } = user;
     return html`
-      ${facts({ state: badge(user.state), last_login: when(user.last_login),
+      ${facts({ ...(user.display_name && { display_name: user.display_name }), ...(user.email && { email: user.email }),
+        state: badge(user.state), last_login: when(user.last_login),
         ...(user.last_address && { last_address: user.last_address }), has_password, has_totp, read_only, sessions,
         groups: groupLinks(user.groups), files, used_bytes: used(user.used_bytes, user),
         quota_bytes: quota(user.quota_bytes), ...termsOf(user), ...invitationFact(user),

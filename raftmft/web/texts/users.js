@@ -5,7 +5,7 @@ import { action, counted, listed } from "../shared/phrases.js";
 export const USERS = {
   pages: { onboard: "Onboard a partner", sheet: "Connection sheet" },
   about: {
-    onboard: "Create a user with its login, folders and limits, and get a connection sheet to send.",
+    onboard: "Invite a person to the web client, or set up a program and get its connection sheet.",
     sheet: "Everything that this user needs to connect. It contains no password.",
   },
   empty: {
@@ -15,6 +15,24 @@ export const USERS = {
 
   onboarding: {
     progress: "Steps", back: "Back", next: "Next", create: "Create user",
+    whichKind: "Person or program?",
+    kinds: {
+      person: ["Person", "A colleague or contact who uses a web browser. They get an invitation by email, and choose "
+        + "their own password."],
+      program: ["Program", "A script or a client for SFTP, FTPS or the HTTPS API. You set its key or password, and get "
+        + "a connection sheet to send."],
+    },
+    person: {
+      title: "Invite a person", about: "They choose their own password, and sign in with their email address.",
+      fullName: "Full name", mail: "The invitation and password resets go to this address.",
+      noMail: "Mail is not set up, so you will get the invitation as a link to pass on.",
+      mayLink: "May send and request files", links: "Allows links for people who have no account.",
+      userName: "User name", defaultName: "Default: the email address. It cannot be changed later.",
+      invite: "Invite", invitation: "Invitation", again: "Invite another person",
+      copy: "Copy link", copied: "The link has been copied.", cannotCopy: "Select the link, and copy it.",
+      failed: (reason) => `The user exists, but could not be invited: ${reason}`,
+      retry: "Try again", getLink: "Get a link instead",
+    },
     steps: {
       account: "Account", login: "Login", access: "Access", limits: "Limits", review: "Review",
       sheet: "Connection sheet",
@@ -32,11 +50,13 @@ export const USERS = {
       note: "For administrators only, such as a contact or a ticket number.",
       password: "Leave empty to allow only keys.",
       must_change_password: "Unattended scripts usually cannot change a password.",
+      protocols: "A list of sftp, https and ftps, or all. Leave empty to use those of the user's groups, or else the "
+        + "option login.protocols, which is sftp by default.",
       groups: "The user gets the folders and limits of these groups.",
       quota_bytes: "Applies to the home directory. Example: 50GiB.",
     },
     managerHints: { groups: "Choose at least one of the groups that you manage." },
-    grantHints: { at: "Where the partner sees the folder, such as /inbox. Enter / to replace the home directory. "
+    grantHints: { at: "Where the user sees the folder, such as /inbox. Enter / to replace the home directory. "
       + "Default: the folder's name.", subdirectory: "Mounts only this directory of the folder, such as /{user}." },
     generate: "Generate password", show: "Show password", hide: "Hide password",
     needsLogin: "The partner needs a public key or a password. Enter at least one.",
@@ -61,17 +81,29 @@ export const USERS = {
     fileName: (name) => `sftp-${name}.txt`,
   },
 
+  findPerson: "Name or address contains", invitePerson: "Invite a person",
+  linkProtections: {
+    "": "None", password: "A password", code: "A code sent by email", "password-or-code": "A password or a code",
+  },
+
   imported: ({ dry_run, added, disabled }) => `${counted(added.length, "user")} ${dry_run ? "to add" : "added"}${
     disabled.length ? `, ${disabled.length} of them disabled` : ""}.`,
   notJson: (label) => `${label}: this is not valid JSON. See the example below the field.`,
 
   labels: {
+    display_name_attribute: "Display name attributes", email_attribute: "Email address attribute",
     encoding: "Encoding", ignore: "Ignore", import_file: "File",
     new_folder: "Name of the new folder", no_passwords: "Do not import passwords",
     public_address: "Address that partners connect to", remarks: "Remarks",
     remove_password: "Remove the password", removed_keys: "Removed SSH keys", replacement_password: "New password",
   },
   hints: {
+    display_name: "The name that other people see in mail and on the pages of links.",
+    email: "For invitations, password resets and notifications. It also works as the user name on the web.",
+    totp_required: "Members who have none set one up at their next sign-in to the web client.",
+    link_protection: "Members cannot create links without it.",
+    display_name_attribute: "The first of these that has a value is used. Leave empty to set names by hand.",
+    email_attribute: "Leave empty to set addresses by hand.",
     encoding: "Needed only if the file is not Unicode or Windows-1252. Example: cp1250.",
     ignore: "If the preview suggests --ignore WHAT, enter WHAT here, one per line.",
     import_file: "A CSV file with a header row such as user,password,key, or a JSON dump from SFTPGo.",

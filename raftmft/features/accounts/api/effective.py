@@ -17,8 +17,8 @@ from raftmft.node.config.common.spelling import tidy_path
 EFFECTIVE = {"rules": [{"path": str, "folder": (str, None), "rights": [str], "rule": str, "groups": [str]}],
              "limits": [{"limit": str, "value": None, "of": str}], "protocols": [str]}
 _LIMITS = ("expires", "quota_bytes", "max_files", "max_sessions", "max_upload_bytes", "upload_rate", "download_rate",
-           "names", "networks", "hours", "protocols", "links", "ftp_certificate_required", "ftp_allow_unclean_close",
-           "ftp_raw_names")
+           "names", "networks", "hours", "protocols", "links", "link_protection", "totp_required",
+           "ftp_certificate_required", "ftp_allow_unclean_close", "ftp_raw_names")
 _OF_CLUSTER = {"max_sessions": SESSIONS_KEY, "upload_rate": UPLOAD_KEY, "download_rate": DOWNLOAD_KEY}
 
 

@@ -85,7 +85,8 @@ class UsersApi:
         name = Field("name", "text", "the new user's name", required=True)
         return [
             Operation("GET", users, "List the users, sorted by name", self._list, {"users": [USER]}, managers=True,
-                      query=(Field("contains", "text", "only users with this text in their name"),
+                      query=(Field("contains", "text", "only users with this text in their name, display name or "
+                                                       "email address"),
                              Field("after", "text", "only users after this name"), limit_field("users"),
                              *sort_fields(ORDERS))),
             Operation("POST", users, "Add a user", self._add, {"uid": int, **enrollment.SHAPE}, OPERATOR,
