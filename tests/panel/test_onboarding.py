@@ -1,5 +1,9 @@
-"""A partner is onboarded in the panel, and connects with nothing but the connection sheet and its own key."""
+"""A partner is onboarded in the panel, and connects with nothing but the connection sheet and its own key.
 
+A person is then invited with five inputs, and can use the web client.
+"""
+
+import json
 import re
 import shlex
 import subprocess
@@ -9,6 +13,7 @@ from playwright.sync_api import expect
 
 from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, begin, do, enter, picture, row, visit
+from tests.support.clients.https import Session
 
 
 def connect_as_told(sheet: str, directory: Path, key: Path, batch: str) -> subprocess.CompletedProcess:
@@ -54,6 +59,8 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     expect(row(page, "müller")).to_contain_text("suppliers")
 
     page.get_by_role("main").get_by_role("link", name="Onboard a partner").click()
+    assert not faults(page)
+    page.get_by_role("link", name="Program").click()
     enter(step, "Name", "demo")
     refused("the user demo already exists")
     enter(step, "Name", "acme")
@@ -86,7 +93,6 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     proceed("Limits")
     enter(step, "File name patterns", "*.csv")
     proceed("Access", "Back")
-    picture(page, "onboarding")
     proceed("Limits")
     proceed("Review")
     expect(step).to_contain_text(re.compile(r"acme.*suppliers.*SHA256:.*orders \(new\).*\*\.csv"))
@@ -116,3 +122,19 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     expect(shown).to_contain_text("-P 2022 'müller@files.example.com'")
     page.emulate_media(media="print")
     assert page.locator("body").inner_text().strip() == shown.inner_text().strip()
+    page.emulate_media(media="screen")
+
+    visit(page, "onboard")
+    page.get_by_role("link", name="Person").click()
+    enter(step, "Full name", "Zoë Example")
+    enter(step, "Email address", "Zoe@Example.org")
+    step.get_by_label("suppliers").check()
+    picture(page, "onboarding")
+    assert not faults(page)
+    step.get_by_role("button", name="Invite").click()
+    expect(step.locator("code")).to_contain_text(cluster.https_url())  # there is no mail server
+    assert not faults(page)
+    assert json.loads(cluster.run("user", "show", "zoe@example.org", "-o", "json").stdout).items() >= {
+        "display_name": "Zoë Example", "groups": ["suppliers"], "links": "share,request"}.items()
+    cluster.run("user", "set", "zoe@example.org", "--password-stdin", input=b"sesame")
+    assert Session(cluster, auth=("zoe@example.org", "sesame")).get("/api/me").json()["email"] == "Zoe@example.org"

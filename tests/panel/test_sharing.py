@@ -221,7 +221,7 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     visit(page, "groups")
     expect(row(page, "")).to_have_count(1)
     visit(page, "sessions")
-    visit(page, "onboard")
+    visit(page, "onboard?kind=program")
     step = page.locator(".step:not([hidden])")
     for title, fields in (("Account", {"Name": "carrier"}), ("Login", {"Password": "sesame"}), ("Access", {}),
                           ("Limits", {}), ("Review", {})):

@@ -17,7 +17,7 @@ from raftmft.core.commands import ConfigSet
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
-from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.sockets import Listeners
@@ -114,6 +114,12 @@ class ClientPorts:
         loads = self._node.view.loads()
         return {member.id: https_url(member.host, port) for member in self._node.view.members()
                 if (port := loads.get(member.id, {}).get("https_port"))}
+
+    async def is_served(self, protocol: str) -> bool:
+        """Returns whether any member has a port for this protocol. For FTPS, it asks the members."""
+        if protocol == FTPS:
+            return any(ftp and (ftp.port or ftp.implicit_port) for _, ftp in await self.ftp_members.collect())
+        return protocol != HTTPS or bool(self.urls())
 
     def authority(self) -> bytes:
         """Returns the PEM bundle with which clients verify the cluster's HTTPS certificate. Raises RaftmftError."""

@@ -1,15 +1,24 @@
-"""Creates a partner's user, new shared folders and grants in one log entry, so that either all exist or none."""
+"""Creates a partner's user, new shared folders and grants in one log entry, so that either all exist or none.
+
+It refuses a user who could not log in, because of the allowed protocols, the members' ports or the kind of credential.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import trio
 
-from raftmft.core.identity.access.fields import FOLDER, USER, Change, Fields
+from raftmft.core.identity.access.fields import EMAIL, FOLDER, USER, Change, Fields, moment_ms
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
-from raftmft.core.options import LENGTH_KEY
+from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.mail.server import stored_server
+from raftmft.core.names import user_name_problem
+from raftmft.core.options import LENGTH_KEY, PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import FTPS, HTTPS, PROTOCOLS, SFTP
+from raftmft.features.accounts.protocol_checks import closed_port, restriction
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, Call, Operation
 from raftmft.node.auth.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
@@ -18,42 +27,58 @@ from raftmft.node.config.plan import about, table
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.proposing import arrange
 from raftmft.node.config.tenants import MODELS, User
+from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.panel.forms import form_of
 
 MAX_NEW_FOLDERS = 50
+_NAMES = {SFTP: "SFTP", HTTPS: "the web client or HTTPS", FTPS: "FTPS"}
 _FIELDS = {"grants", *(field["name"] for field in form_of(User))}
 
 
 class Onboarding:
-    """The routes behind the page "Onboard a partner"."""
+    """The routes behind the page "Onboard a partner". `is_served` says whether a member has a protocol's port."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+    def __init__(self, state: ReplicatedState, epoch: Epoch, is_served: Callable[[str], Awaitable[bool]]) -> None:
+        self._state, self._epoch, self._is_served = state, epoch, is_served
         self._hashing = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
         """Returns the routes."""
         return [
-            Operation("GET", "/panel/onboard", "Get the minimum length of a password", self._policy, role=OPERATOR,
+            Operation("GET", "/panel/onboard", "Get what the forms need to know", self._policy, role=OPERATOR,
                       managers=True),
             Operation("POST", "/panel/onboard", "Onboard a partner", self._onboard, role=OPERATOR, managers=True, body=(
-                Field("name", "text", "", required=True), Field("password", "text", "", most=MAX_PASSWORD_BYTES),
+                Field("name", "text", ""), Field("password", "text", "", most=MAX_PASSWORD_BYTES),
+                Field("person", "flag", "the user will be invited to the web client; the name defaults to the address"),
                 Field("user", "object", "the user's fields, with its grants"),
                 Field("folders", "object", "the fields of each new shared folder, by name"),
                 Field("check", "text", "change nothing, and check only the given values, or the whole change",
                       choices=("values", "all"))))]
 
     async def _policy(self, _: Call) -> Any:
-        return {"min_password_length": self._state.machine.options.get(LENGTH_KEY)}
+        machine = self._state.machine
+        return {"min_password_length": machine.options.get(LENGTH_KEY), "web_problem": await self._web_problem(),
+                "can_mail": bool(stored_server(machine.settings) and machine.options.get(PUBLIC_URL_KEY))}
+
+    async def _web_problem(self) -> str:
+        """Returns why nobody can be invited, or ""."""
+        if self._epoch.level < CONFINED_LINKS:
+            return not_yet(CONFINED_LINKS, self._epoch.level)
+        if not await self._is_served(HTTPS):
+            return f"nobody can sign in to the web client, because {closed_port(HTTPS)}; set it, and restart the node"
+        return ""
 
     async def _onboard(self, call: Call) -> Any:
         await self._epoch.barrier()
         password, check = call.body.get("password"), call.body.get("check")
+        if call.body.get("person") and (web_problem := await self._web_problem()):
+            raise Rejected(Code.CONFLICT, web_problem)
         with validating():
             folders, user = self._changes(call)
+        reach = {} if check == "values" else await self._reach(user.fields, call)
         if password and (problem := password_problem(self._state.machine.options, user.name, password)):
             raise BadRequest(problem)
         if check == "all":
@@ -65,7 +90,32 @@ class Onboarding:
             await arrange(self._epoch, [*folders, user], call.actor)
         return {"name": user.name, "folders": [folder.name for folder in folders],
                 "keys": [parse_key_line(line)[1] for line in user.fields.get("keys", ())],
-                "groups": user.fields.get("groups", []), "grants": user.fields.get("grants", [])}
+                "groups": user.fields.get("groups", []), "grants": user.fields.get("grants", []), **reach}
+
+    async def _reach(self, user: Fields, call: Call) -> Fields:
+        """Returns the `protocols` that the user can log in with, and `warnings`. Raises BadRequest if there is none."""
+        machine, is_person = self._state.machine, call.body.get("person")
+        if (part := machine.managers.part_of(call.actor)) is not None and not part.issuperset(user.get("groups", ())):
+            return {}  # the state machine refuses this, without revealing the settings of other groups
+        if user.get("expires") and moment_ms(user["expires"]) <= now_ms():
+            raise BadRequest("the account would already have expired; choose a later time")
+        if is_person and (reason := restriction(machine, user, HTTPS)):
+            raise BadRequest(f"this person would be unable to sign in, because {reason}; choose other groups, or "
+                             "add https to the group's protocols")
+        has_only_keys = user.get("keys") and not call.body.get("password") and not is_person
+        obstacles = {}
+        for protocol in PROTOCOLS:
+            obstacles[protocol] = (restriction(machine, user, protocol)
+                                   or ("" if await self._is_served(protocol) else closed_port(protocol))
+                                   or ("it needs a password" if has_only_keys and protocol != SFTP else ""))
+        if all(obstacles.values()):
+            reasons = "; ".join(f"{protocol}: {reason}" for protocol, reason in obstacles.items())
+            raise BadRequest(f"this user would be unable to log in ({reasons}); change the login, protocols or groups")
+        is_expected = {protocol: protocol in user.get("protocols", "") for protocol in PROTOCOLS}
+        is_expected[HTTPS] |= bool(call.body.get("password") or user.get(EMAIL))
+        return {"protocols": [protocol for protocol, reason in obstacles.items() if not reason],
+                "warnings": [f"this user cannot use {_NAMES[protocol]}, because {reason}"
+                             for protocol, reason in obstacles.items() if reason and is_expected[protocol]]}
 
     def _changes(self, call: Call) -> tuple[list[Change], Change]:
         """Raises ValueError or Rejected. The state machine checks again that nothing exists yet."""
@@ -84,8 +134,25 @@ class Onboarding:
             unused = self._unused(FOLDER, name, "choose another name, or add it as an existing folder")
             with about(FOLDER, name):
                 folders.append(Change("add", FOLDER, unused, MODELS[FOLDER].read(table(fields, "it"))))
-        name = self._unused(USER, call.body["name"], "choose another name")
-        return folders, Change("add", USER, name, User.read(given))
+        fields, name = User.read(given), call.body.get("name", "")
+        if call.body.get("person"):
+            fields.setdefault("protocols", HTTPS)
+            name = self._name_of_person(name, fields.get(EMAIL, ""))
+        return folders, Change("add", USER, self._unused(USER, name, "choose another name"), fields)
+
+    def _name_of_person(self, given: str, address: str) -> str:
+        if not address:
+            raise ValueError("a person needs an email address")
+        machine = self._state.machine
+        others = filter(None, [machine.catalog.user_for_sign_in(address), *machine.catalog.users_with_email(address)])
+        # Only one user can sign in with an address. A program may have it as its contact, since a name wins over that.
+        if any(given or name.lower() == address.lower() or machine.profiles.allows_protocol(name, HTTPS)
+               for name in others):
+            raise Rejected(Code.EXISTS, f"a user with the address {address} already exists; invite them from the page "
+                                        "Users, or enter another address")
+        if not given and user_name_problem(address):
+            raise ValueError("this address cannot be a user name; enter one under Advanced settings")
+        return given or address.lower()
 
     def _unused(self, kind: str, given: str, advice: str) -> str:
         name = new_name(kind, given)

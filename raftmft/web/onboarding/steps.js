@@ -1,6 +1,6 @@
 // The steps of onboarding that have inputs, and the request that their values become.
 
-import { fieldsOf, needed, password } from "../actions/fields.js";
+import { fieldsOf, folded, needed, password } from "../actions/fields.js";
 import { bodyOf, commandOf } from "../actions/perform.js";
 import { ofGrant, SHARING } from "../actions/sharing.js";
 import { USERS } from "../actions/users.js";
@@ -15,18 +15,22 @@ const PASSWORD_LENGTH = 20;
 /** The four character classes of the password policy, without characters that look alike or need quoting. */
 const CLASSES = ["abcdefghijkmnpqrstuvwxyz", "ABCDEFGHJKLMNPQRSTUVWXYZ", "23456789", "-_.+=%@,"];
 
-const OF_USER = Object.fromEntries(fieldsOf("user").map((field) => [field.name, { ...field, isFolded: false }]));
+export const OF_USER = Object.fromEntries(
+  fieldsOf("user").map((field) => [field.name, { ...field, isFolded: false }]));
 const MAIN_LIMITS = ["quota_bytes", "max_upload_bytes", "names", "networks", "expires"];
 /** The last step has every field of a user that no earlier step has. */
 export const LIMITS = fieldsOf("user", {
-  first: MAIN_LIMITS, without: ["note", "keys", "must_change_password", "groups"],
+  first: MAIN_LIMITS,
+  without: ["note", "display_name", "email", "keys", "must_change_password", "protocols", "groups"],
 }).map((field) => ({ ...field, isFolded: !MAIN_LIMITS.includes(field.name) }));
 const OF_GRANT = ofGrant.map((field) => ({ ...field, isFolded: !field.required }));
 const OF_NEW_FOLDER = [
   needed("new_folder"), ...OF_GRANT.filter(({ name }) => name !== "folder"),
   ...fieldsOf("folder").map((field) => ({ ...field, isFolded: true }))];
 
-const Account = () => html`<${Fields} fields=${[needed("name"), OF_USER.note]} hints=${WORDS.hints} />`;
+const OF_ACCOUNT = [needed("name"), OF_USER.note, ...folded(OF_USER.display_name, OF_USER.email)];
+
+const Account = () => html`<${Fields} fields=${OF_ACCOUNT} hints=${WORDS.hints} />`;
 
 function generated(length) {
   const alphabet = CLASSES.join(""); // 64 characters, so that each is equally likely
@@ -50,10 +54,12 @@ function Login({ onError }) {
       <button type="button" onClick=${(event) => generate(event).catch(onError)}>${WORDS.generate}</button>
       <button type="button" onClick=${() => show(!isShown)}>${isShown ? WORDS.hide : WORDS.show}</button>
     </div>
-    <${Field} field=${OF_USER.must_change_password} hints=${WORDS.hints} />`;
+    <${Field} field=${OF_USER.must_change_password} hints=${WORDS.hints} />
+    <${Field} field=${OF_USER.protocols} hints=${WORDS.hints} />`;
 }
 
-function Access({ mayGrant }) {
+/** Rows of existing and new folders, which `requestOf` turns into grants. */
+export function Folders() {
   const [rows, setRows] = useState([]);
   const [count, shown, list] = [useRef(0), useRef(0), useRef()];
   const add = (isNew) => setRows([...rows, { number: count.current++, isNew }]);
@@ -63,23 +69,25 @@ function Access({ mayGrant }) {
     shown.current = rows.length;
   }, [rows.length]);
   return html`
-    <${Field} field=${OF_USER.groups} hints=${mayGrant ? WORDS.hints : WORDS.managerHints} />
-    ${mayGrant && html`
-      <div ref=${list}>
-        <h3>${T.pages.folders}</h3>
-        ${rows.map((row, at) => html`
-          <fieldset class="grant" key=${row.number} aria-label=${WORDS.folderRow(at + 1)}>
-            <${Fields} fields=${row.isNew ? OF_NEW_FOLDER : OF_GRANT} hints=${WORDS.grantHints} />
-            <button type="button" class="quiet danger" onClick=${() => setRows(rows.filter((one) => one !== row))}>
-              ${T.forms.removeRow}
-            </button>
-          </fieldset>`)}
-        <div class="buttons">
-          <button type="button" onClick=${() => add(false)}>${WORDS.existingFolder}</button>
-          <button type="button" onClick=${() => add(true)}>${WORDS.newFolder}</button>
-        </div>
-      </div>`}`;
+    <div ref=${list}>
+      <h3>${T.pages.folders}</h3>
+      ${rows.map((row, at) => html`
+        <fieldset class="grant" key=${row.number} aria-label=${WORDS.folderRow(at + 1)}>
+          <${Fields} fields=${row.isNew ? OF_NEW_FOLDER : OF_GRANT} hints=${WORDS.grantHints} />
+          <button type="button" class="quiet danger" onClick=${() => setRows(rows.filter((one) => one !== row))}>
+            ${T.forms.removeRow}
+          </button>
+        </fieldset>`)}
+      <div class="buttons">
+        <button type="button" onClick=${() => add(false)}>${WORDS.existingFolder}</button>
+        <button type="button" onClick=${() => add(true)}>${WORDS.newFolder}</button>
+      </div>
+    </div>`;
 }
+
+const Access = ({ mayGrant }) => html`
+  <${Field} field=${OF_USER.groups} hints=${mayGrant ? WORDS.hints : WORDS.managerHints} />
+  ${mayGrant && html`<${Folders} />`}`;
 
 const Limits = () => html`<${Fields} fields=${LIMITS} hints=${WORDS.hints} />`;
 

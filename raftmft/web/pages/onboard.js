@@ -1,13 +1,15 @@
-// The page "Onboard a partner". Nothing is created before the last step, and then everything is created at once.
+// The page "Onboard a partner". A person gets one form (onboarding/person.js), and a program gets several steps.
+// Nothing is created before the last step, and then everything is created at once.
 //
 // The forms of all steps stay on the page, hidden, so that going back keeps what was typed.
 
 import { MANAGER } from "../actions.js";
 import { ask } from "../api.js";
+import { Person } from "../onboarding/person.js";
 import { LIMITS, requestOf, STEPS } from "../onboarding/steps.js";
 import { html, Panel, useContext, useLayoutEffect, useRef, useState } from "../preact.js";
-import { T } from "../texts.js";
-import { code, errorNotice, facts, icon, lines, link, Table, text } from "../widgets.js";
+import { sentence, T } from "../texts.js";
+import { code, errorNotice, facts, href, icon, lines, link, Table, text } from "../widgets.js";
 import { ConnectionSheet } from "./sheet.js";
 import { limit } from "./terms.js";
 
@@ -15,25 +17,40 @@ const WORDS = T.onboarding;
 const NAMES = [...Object.keys(STEPS), "review", "sheet"];
 const [ACCESS, REVIEW, SHEET] = ["access", "review", "sheet"].map((name) => NAMES.indexOf(name));
 
-export function Onboard() {
+export function Onboard({ query: { kind } }) {
   const [round, setRound] = useState(0);
-  return html`<${Flow} key=${round} isFirst=${!round} onAgain=${() => setRound(round + 1)} />`;
+  const props = { mayGrant: useContext(Panel).role !== MANAGER, onAgain: () => setRound(round + 1) };
+  if (kind === "program") return html`<${Program} key=${round} ...${props} />`;
+  return html`
+    <div class="onboarding">
+      ${kind === "person" ? html`<${Person} key=${round} ...${props} />` : html`<${Kinds} />`}
+    </div>`;
 }
 
-function Flow({ isFirst, onAgain }) {
-  const mayGrant = useContext(Panel).role !== MANAGER;
+function Kinds() {
+  const heading = useRef();
+  useLayoutEffect(() => void (document.activeElement === document.body && heading.current.focus()), []);
+  const choice = ([kind, symbol]) => html`
+    <a class="card" href=${href("onboard", { kind })}>
+      <strong>${icon(symbol)}${WORDS.kinds[kind][0]}</strong><span>${WORDS.kinds[kind][1]}</span>
+    </a>`;
+  return html`
+    <h2 ref=${heading} tabindex="-1">${WORDS.whichKind}</h2>
+    <div class="kinds">${Object.entries({ person: "user", program: "transfers" }).map(choice)}</div>`;
+}
+
+function Program({ mayGrant, onAgain }) {
   const [step, setStep] = useState(0);
   const [{ busy, error }, setState] = useState({});
   const [request, setRequest] = useState();
-  const [page, hasMoved] = [useRef(), useRef(!isFirst)];
+  const page = useRef();
   const fail = ({ message }) => setState({ error: message });
   const go = (to) => {
-    hasMoved.current = true;
     setState({});
-    setStep(to);
+    if (to < 0) location.hash = href("onboard");
+    else setStep(to);
   };
   useLayoutEffect(() => {
-    if (!hasMoved.current) return;
     page.current.querySelector(".step:not([hidden]) h2").focus();
     scrollTo(0, 0);
   }, [step]);
@@ -64,7 +81,7 @@ function Flow({ isFirst, onAgain }) {
         ${errorNotice(error)}
         <div class="buttons next">
           <span role="status">${busy && T.working}</span>
-          ${at > 0 && html`<button type="button" disabled=${busy} onClick=${() => go(at - 1)}>${WORDS.back}</button>`}
+          <button type="button" disabled=${busy} onClick=${() => go(at - 1)}>${WORDS.back}</button>
           <button class="primary" onClick=${(event) => event.detail > 1 && event.preventDefault()}>
             ${at === REVIEW ? WORDS.create : WORDS.next}
           </button>
@@ -101,8 +118,11 @@ function Review({ body: { password, user, folders }, checked, commands }) {
     return checked.folders.includes(folder) ? WORDS.isNew(folder, quota && limit("quota_bytes", quota)) : folder;
   };
   return html`
+    ${checked.warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`)}
     ${facts({
-      name: checked.name, ...(user.note && { note: user.note }), groups: checked.groups.join(", ") || T.none,
+      name: checked.name, ...(user.display_name && { display_name: user.display_name }),
+      ...(user.email && { email: user.email }), ...(user.note && { note: user.note }),
+      protocols: checked.protocols.join(", "), groups: checked.groups.join(", ") || T.none,
       has_password: !!password, ...(user.must_change_password && { must_change_password: true }),
       keys: checked.keys.length ? checked.keys.map((key) => html`<div>${code(key)}</div>`) : T.none })}
     <h3>${T.pages.folders}</h3>

@@ -11,9 +11,9 @@ const ADDRESS_OPTION = "sftp.public_address";
 
 export const Sheet = ({ query: { name = "?" } }) => html`<${ConnectionSheet} key=${name} name=${name} />`;
 
-/** The clipboard API exists only on HTTPS and localhost. */
-async function copy(content) {
-  if (navigator.clipboard) return navigator.clipboard.writeText(content);
+/** The clipboard API exists only on HTTPS and localhost, and a browser may deny it. */
+export async function copy(content) {
+  if (await navigator.clipboard?.writeText(content).then(() => true, () => false)) return;
   const fill = (event) => {
     event.clipboardData.setData("text/plain", content);
     event.preventDefault();

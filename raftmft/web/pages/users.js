@@ -26,6 +26,7 @@ export function Users({ query: { text: contains, after } }) {
     ${pageActions(invite, onboard, buttons(["userAdd", "userImport"]))}
     <${Filter}><${Input} name="text" label=${T.findPerson} value=${contains} /><//>
     <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.pages.users}
+      sortBy=${{ name: ({ name }) => name }}
       words="user list" sorts=${["name", "last_login", "sessions", "files", "used_bytes", "quota_bytes"]}
       select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }),
         actions: ({ enabled }) => [enabled ? "userDisable" : "userEnable", "userRemove"] }}

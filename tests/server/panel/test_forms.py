@@ -45,16 +45,21 @@ users: {acme: {groups: [mine]}, both: {groups: [mine, other]}, big-acme: {}}
 class Panel(Cluster):
     """`panel` has the routes that the forms use."""
 
+    served = ("sftp", "https")
+
     def __init__(self, folder: Path, **options: Any) -> None:
         super().__init__(folder, **options)
         keys = [HostKey(NEXT_KEY, "next", 0, 86_400_000), HostKey(HOST_KEY, "current", 0),
                 HostKey(key_line(3), "previous", 0)]
-        areas = [names.Names(self.state, self), Onboarding(self.state, self),
+        areas = [names.Names(self.state, self), Onboarding(self.state, self, self._is_served),
                  SheetApi(self.machine, self, lambda: keys),
                  Uploads(self.state, self, DocumentsApi(self.state, self, self.vault).operations())]
         self.panel = Client([one for area in areas for one in area.operations()], self._authenticate)
         self.panel.token = "any"
         self.ok(c.AdminTokenAdd("boss", "manager", "1" * 64))
+
+    async def _is_served(self, protocol: str) -> bool:
+        return protocol in self.served
 
     async def found(self, of: str, contains: str = "") -> list[str]:
         return (await self.panel.get("/panel/names", of=of, contains=contains))["names"]
@@ -131,6 +136,35 @@ async def test_onboarding_is_one_log_entry_and_its_checks_change_nothing(world: 
 async def test_a_refused_onboarding_creates_nothing(world: Panel, change: dict[str, Any], says: str) -> None:
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change)
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change | {"check": "all"})
+
+
+async def test_a_person_gets_https_and_the_address_as_name_unless_they_could_not_sign_in(world: Panel) -> None:
+    def person(**fields: Any) -> dict[str, Any]:
+        return {"person": True, "user": {"email": "Ann Lee <Ann@Example.org>", **fields}}
+
+    await world.apply_file("groups: {scripts: {protocols: sftp}}\nusers: {job: {email: ann@example.org}}")
+    assert "group scripts allows only sftp" in await world.unchanged_by("/panel/onboard", person(groups=["scripts"]))
+    assert "needs an email address" in await world.unchanged_by("/panel/onboard", person(email=""))
+    assert "have expired" in await world.unchanged_by("/panel/onboard", person(expires="2020-01-01"))
+    world.served = ("sftp",)
+    assert "https_port" in await world.unchanged_by("/panel/onboard", person())
+    assert "https_port" in (await world.panel.get("/panel/onboard"))["web_problem"]
+    world.served, world.caller = Panel.served, MANAGER
+    assert "allows only" not in await world.unchanged_by("/panel/onboard", person(groups=["scripts"]))
+    assert (await world.panel.do("POST", "/panel/onboard", person()))["name"] == "ann@example.org"
+    assert world.machine.profiles.protocols("ann@example.org") == ["https"]
+    assert "already exists" in await world.unchanged_by("/panel/onboard", person() | {"name": "second"})
+
+
+async def test_a_program_that_could_not_log_in_is_refused_and_a_missing_protocol_is_reported(world: Panel) -> None:
+    await world.apply_file("groups: {web: {protocols: https}}")
+    for fields, says in (({"groups": ["web"], "keys": [key_line(5)]}, "https: it needs a password"),
+                         ({"groups": ["web"], "protocols": "sftp"}, "sftp: the group web allows only https"),
+                         ({"protocols": "ftps"}, "ftps: no member has the setting ftp_port")):
+        assert says in await world.unchanged_by("/panel/onboard", {"name": "new", "user": fields})
+    checked = await world.panel.do("POST", "/panel/onboard", {"name": "new", "password": "sesame", "check": "all"})
+    assert checked["protocols"] == ["sftp"] and checked["warnings"] == [
+        "this user cannot use the web client or HTTPS, because the option login.protocols allows only sftp"]
 
 
 async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:

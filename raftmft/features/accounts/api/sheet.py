@@ -17,6 +17,7 @@ from raftmft.core.options import FTP_ADDRESS_KEY, FTP_CERTIFICATES_KEY, ON, PUBL
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.features.accounts.api.effective import effective
+from raftmft.features.accounts.protocol_checks import PORT_SETTINGS
 from raftmft.features.audit.access import account_of
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
@@ -177,11 +178,12 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
     if (state := account_of(machine, sheet["user"], now_ms())) != "enabled":
         yield f"the account is {state}, so the partner cannot log in"
     if SFTP not in sheet["protocols"] and not sheet["https_urls"] and not _has_ftps(sheet):
-        missing = " or ".join({HTTPS: "https_port", FTPS: "ftp_port"}[name] for name in sheet["protocols"])
+        missing = " or ".join(PORT_SETTINGS[name] for name in sheet["protocols"])
         reason = f"no member has the setting {missing}" if missing else "may not use HTTPS either"
         yield f"the user may not use SFTP, and {reason}; see raftmft user show --effective"
     if not (sheet["user_keys"] or sheet["has_password"]):
-        yield "the user has no key and no password, and can log in only with a certificate"
+        yield ("the user has no password yet; see raftmft user invite" if sheet["https_urls"]
+               else "the user has no key and no password, and can log in only with a certificate")
     if sheet["https_urls"] and not machine.options.get(PUBLIC_URL_KEY):
         yield f"the HTTPS addresses are the members' own; to give partners another, set the option {PUBLIC_URL_KEY}"
     if _has_ftps(sheet) and not sheet["has_password"]:

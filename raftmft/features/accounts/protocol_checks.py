@@ -1,0 +1,36 @@
+"""Explains why a user, who need not exist yet, cannot use a protocol."""
+
+from __future__ import annotations
+
+from raftmft.core.identity.access.fields import EMAIL, GROUP, Fields
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.options import PROTOCOLS_KEY
+from raftmft.core.protocols import FTPS, HTTPS, is_allowed, parse_protocols
+
+PORT_SETTINGS = {HTTPS: "https_port", FTPS: "ftp_port"}
+
+
+def restriction(machine: Machine, user: Fields, protocol: str) -> str:
+    """Returns which setting denies the protocol to a user with these fields, or "" if none does."""
+    settings = {"the user's setting": user.get("protocols"),
+                **{f"the group {name}": machine.catalog.terms(GROUP, name).get("protocols")
+                   for name in user.get("groups", ())}}
+    lists = {holder: parse_protocols(text) for holder, text in settings.items() if text}
+    for holder, names in (lists or {f"the option {PROTOCOLS_KEY}": machine.options.get(PROTOCOLS_KEY)}).items():
+        if not is_allowed(protocol, [names]):
+            return f"{holder} allows only {', '.join(names)}"
+    return ""
+
+
+def closed_port(protocol: str) -> str:
+    """Returns the reason for a protocol that no member serves."""
+    return f"no member has the setting {PORT_SETTINGS[protocol]}"
+
+
+def new_user_warnings(machine: Machine, name: str, user: Fields, *, has_https_port: bool) -> list[str]:
+    """Warns if a new user has an address, as a person does, but cannot use the web client."""
+    if not user.get(EMAIL):
+        return []
+    if reason := restriction(machine, user, HTTPS):
+        return [f"{name} cannot use the web client, because {reason}; if this is a person, add https to the protocols"]
+    return [] if has_https_port else [f"{name} cannot use the web client, because {closed_port(HTTPS)}"]
