@@ -39,8 +39,14 @@ def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> d
     if access.has_password and command.password_hash is None:
         warnings.append("The password is unchanged, so anyone who knows it can log in again. To prevent that, run "
                         f"raftmft user revoke {shlex.quote(name)} with --password-stdin or --remove-password.")
-    return _answer(machine, name, access, [*warnings, *_lasting(name, access),
-                                           *_advice(machine, name, access, had_keys)])
+    warnings += _lasting(name, access)
+    if machine.totp.get(name) is not None:
+        warnings.append("The second factor is kept. If an intruder may have set it up or replaced it, run raftmft user "
+                        f"totp enable {shlex.quote(name)}.")
+    if (had_keys or command.password_hash is not None) and not access.directory:
+        warnings.append("If a file for raftmft apply has the old SSH keys or password hash, remove them there too, or "
+                        "the next apply restores them.")
+    return _answer(machine, name, access, [*warnings, *_lockout(access)])
 
 
 def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, removes_password: bool) -> Impact:
@@ -74,7 +80,7 @@ def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, r
     if access.has_password and not (sets_password or removes_password):
         impact.warnings.append("Unless you replace or remove the password, anyone who knows it can log in again.")
     afterwards = replace(access, has_password=sets_password or (access.has_password and not removes_password))
-    impact.warnings += [*_lasting(name, afterwards), *_advice(machine, name, afterwards, bool(keys))]
+    impact.warnings += [*_lasting(name, afterwards), *_lockout(afterwards)]
     return impact
 
 
@@ -117,12 +123,6 @@ def _lasting(name: str, access: Access) -> Iterator[str]:
         yield f"FTPS still accepts {counted(access.ftps_certificates, 'client certificate')}, with the password."
 
 
-def _advice(machine: Machine, name: str, access: Access, had_keys: bool) -> Iterator[str]:
-    """Describes what else may need attention after a revocation."""
-    if machine.totp.get(name) is not None:
-        yield ("The second factor is kept. If an intruder may have set it up or replaced it, run raftmft user totp "
-               f"enable {shlex.quote(name)}.")
-    if had_keys and not access.directory:
-        yield "If a file for raftmft apply lists the SSH keys, remove them there too, or it adds them again."
+def _lockout(access: Access) -> Iterator[str]:
     if not (access.has_password or access.directory or access.has_single_sign_on or access.user_cas):
         yield "The user needs a new password, key or invitation to log in again."
