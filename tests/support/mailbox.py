@@ -8,6 +8,7 @@ import email.policy
 import re
 import threading
 from base64 import b64decode
+from collections import defaultdict
 from email.message import EmailMessage
 from typing import Any, NamedTuple
 
@@ -49,6 +50,16 @@ class Received(NamedTuple):
         return part.get_content().replace("\r\n", "\n")
 
 
+class _Session(SMTP):
+    """Allows the length that RFC 4954 asks for in AUTH, because Microsoft's access tokens have about 2,000 bytes."""
+
+    line_length_limit = 12_288
+
+    def __init__(self, *arguments: Any, **more: Any) -> None:
+        super().__init__(*arguments, **more)
+        self.command_size_limits = defaultdict(lambda: self.line_length_limit)
+
+
 class Mailbox:
     """A context manager. `server` is its HOST:PORT, which the option rules.allowed_hosts must allow.
 
@@ -69,10 +80,10 @@ class Mailbox:
 
     def __enter__(self) -> Mailbox:
         self._loop = asyncio.SelectorEventLoop()
-        self._listener = self._loop.run_until_complete(self.listen(self._loop))
-        self.server = f"127.0.0.1:{self._listener.sockets[0].getsockname()[1]}"
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
+        self._listener = asyncio.run_coroutine_threadsafe(self.listen(self._loop), self._loop).result()
+        self.server = f"127.0.0.1:{self._listener.sockets[0].getsockname()[1]}"
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -103,7 +114,7 @@ class Mailbox:
 
     async def listen(self, loop: asyncio.AbstractEventLoop) -> Any:
         def session() -> SMTP:
-            return SMTP(self, hostname="post", tls_context=server_tls() if self.tls == "starttls" else None,
+            return _Session(self, hostname="post", tls_context=server_tls() if self.tls == "starttls" else None,
                         auth_require_tls=False, authenticator=self._check_password)
 
         return await loop.create_server(session, "127.0.0.1", 0, ssl=server_tls() if self.tls == "implicit" else None)
