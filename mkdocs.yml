@@ -48,6 +48,7 @@ nav:
       - accounts/limits.md
       - accounts/directories.md
       - accounts/web-accounts.md
+      - accounts/invitations.md
       - accounts/links.md
       - accounts/import.md
   - Automate and track:

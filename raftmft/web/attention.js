@@ -24,6 +24,7 @@ const KINDS = {
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "banned-proxies": ["bad", page("options")],
+  "password-reset": ["warn", page("options")],
   "gc-disagreements": ["bad", page("health")],
   clock: ["warn"],
   authority: ["warn", page("certificates")],

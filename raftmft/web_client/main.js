@@ -1,5 +1,6 @@
 // The entry point: shows a link's page, the sign-in page, or the page that the address names after "#/".
 
+import { usePasswordRoute } from "./account/password-route.js";
 import { api, useEvent } from "./api.js";
 import { FormDialog } from "./dialog.js";
 import { useAttempt } from "./fields.js";
@@ -11,6 +12,7 @@ import { uploads } from "./uploads/queue.js";
 import { errorNotice, icon, lazy, text, Toast } from "./widgets.js";
 
 const SignIn = lazy(() => import("./account/signin.js"), "SignIn");
+const PasswordPage = lazy(() => import("./account/password-links.js"), "PasswordPage");
 const VisitorPage = lazy(() => import("./links/visitor.js"), "VisitorPage");
 
 /** A page gets `me` (from /api/me), `onChanged` (loads `me` again), and `rest` (the address after its name). */
@@ -72,6 +74,7 @@ function SignedIn({ me, onChanged, signOut }) {
 function Client() {
   const [{ me, error, hasEnded }, setState] = useState({});
   const latest = useRef(0);
+  const passwordRoute = usePasswordRoute();
 
   async function refresh() {
     const request = ++latest.current;
@@ -107,6 +110,9 @@ function Client() {
     refresh();
   };
 
+  if (passwordRoute) {
+    return html`<${PasswordPage} route=${passwordRoute} me=${me} onSignedIn=${refresh} signOut=${signOut} />`;
+  }
   if (me) {
     return html`<${SignedIn} key=${me.user} me=${me} onChanged=${refresh} signOut=${signOut} /><${UploadPanel} />`;
   }

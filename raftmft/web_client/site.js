@@ -8,11 +8,11 @@ import { text } from "./widgets.js";
 const DEFAULT_LOGO = "/static/shared/icon.svg";
 let site = { name: "", logo: null };
 const loaded = api("GET", "/api/site").catch(() => ({ name: "File transfer" })).then((answer) => {
-  site = { name: answer.name, logo: answer.logo ?? DEFAULT_LOGO };
+  site = { name: answer.name, logo: answer.logo ?? DEFAULT_LOGO, hasPasswordReset: answer.password_reset };
   document.querySelector("link[rel=icon]").href = site.logo;
 });
 
-/** Returns `{name, logo}`. Both are empty until the server has answered. */
+/** Returns `{name, logo, hasPasswordReset}`. They are empty until the server has answered. */
 export function useSite() {
   const [, update] = useState(site);
   useEffect(() => void loaded.then(() => update(site)), []);

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import Duration
-from raftmft.cli.common.output import exit_if_json, print_warnings, say
+from raftmft.cli.common.output import exit_if_json, print_warnings, say, second
 from raftmft.cli.common.terms import route
 from raftmft.core.identity.access.fields import USER
 
@@ -31,10 +31,11 @@ def invite(client: Client, output: str, name: str, ttl: int, link: bool) -> None
     value = client.call("POST", f"{route(USER, name)}/invitation", {"ttl": f"{ttl}s", "link": link})
     exit_if_json(output, value)
     print_warnings(value["warnings"])
+    until = second(value["expires"])
     if value["sent_to"]:
-        click.echo(f"the invitation is being mailed to {value['sent_to']}; it is valid until {value['expires']}")
+        click.echo(f"the invitation is being mailed to {value['sent_to']}; it is valid until {until}")
     else:
-        click.echo(f"Send this link to {name}. It works once, until {value['expires']}:", err=True)
+        click.echo(f"Send this link to {name}. It works once, until {until}:", err=True)
         click.echo(value["url"])
 
 
@@ -52,4 +53,4 @@ def print_invitation(user: dict[str, Any]) -> None:
     """Prints a line about the pending invitation of a user from the admin API, if there is one."""
     if pending := user.get("invitation"):
         how = _MAIL_STATES.get(pending["mail"], "given as a link").format(pending["sent_to"])
-        click.echo(f"invitation pending until {pending['expires']}, {how}")
+        click.echo(f"invitation pending until {second(pending['expires'])}, {how}")

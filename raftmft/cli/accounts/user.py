@@ -85,8 +85,9 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
     click.echo(f"user {name} added")
     print_warnings(value.get("warnings", ()))
     if not keys and not password_stdin:
-        click.echo(f"{name} cannot log in yet, except with a certificate; add a key: raftmft user key add {name} "
-                   "FILE", err=True)
+        step = (f"invite the user: raftmft user invite {name}" if body.get("email")
+                else f"add a key: raftmft user key add {name} FILE")
+        click.echo(f"{name} cannot log in yet, except with a certificate; {step}", err=True)
 
 
 @user.command("list", epilog="Example: raftmft user list -o json")

@@ -471,6 +471,14 @@ class Sessions:
             self._leave(session_of(self._state, session), "session_killed", why)
         return [row[0] for row in rows]
 
+    def end_password_logins(self, uid: int, why: str) -> Ids:
+        """Ends a user's sessions of any protocol that began with the password, and returns their ids."""
+        rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND method GLOB 'password*' ORDER BY id",
+                                      (uid,)).fetchall()
+        for (session,) in rows:
+            self._leave(session_of(self._state, session), "session_killed", why)
+        return [row[0] for row in rows]
+
     def forget_last_login(self, uid: int) -> None:
         """Deletes the last login of a user who is being removed."""
         if self._is_level_10:

@@ -191,6 +191,7 @@ class PasswordTokens:
             raise Refuse(Code.INVALID, "the new password is empty")
         fields = {"password_hash": command.password_hash, "must_change_password": False}
         ended = self._identity.config_changes.set_own(user.name, fields)
+        ended += self._identity.sessions.end_password_logins(user.uid, "password changed")
         self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, by {token.kind}",
                            member=command.member, address=clipped(command.address))
         if self._identity.totp.get(user.name) is not None:

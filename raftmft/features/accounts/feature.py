@@ -24,6 +24,7 @@ from raftmft.features.accounts.api.user_oidc import UserOidcApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failing_directories
 from raftmft.features.accounts.model import Ban, ProviderInFile, UserCa, UserProviderInFile
+from raftmft.features.accounts.web.password_links import PasswordLinks, unavailable_resets
 from raftmft.features.accounts.web.self_service import SelfService
 from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.features.accounts.web.single_sign_on import SingleSignOn
@@ -119,6 +120,8 @@ class SignInFeature(Feature):
         https.logins.verifiers[SIGN_IN] = sign_ins.verify
         https.handlers += [sign_ins, SelfService(state, epoch, logins, sign_ins),
                            SingleSignOn(state, epoch, logins, sign_ins, node.vault, node.keys.present)]
+        self._password_links = PasswordLinks(self._machine, epoch, logins, sign_ins, node.vault, node.me)
+        https.handlers.append(self._password_links)
 
     @staticmethod
     def plan(plan: Plan) -> None:
@@ -126,7 +129,10 @@ class SignInFeature(Feature):
         enrollment.warn_in_plan(plan)
 
     def tasks(self) -> list[Task]:
-        return [Task("web-sign-ins", self._sign_ins.run)]
+        return [Task("web-sign-ins", self._sign_ins.run), Task("password-resets", self._password_links.requests.run)]
+
+    def attention(self, now_ms: int) -> Iterator[Entry]:
+        return unavailable_resets(self._machine)
 
     def operations(self) -> list[Operation]:
         state, epoch = self._node.state, self._node.epoch

@@ -31,6 +31,13 @@ def after_reset(machine: Machine, name: str) -> dict[str, Any]:
     return _answer(machine, name, replace(access, has_password=False), warnings)
 
 
+def after_invitation(machine: Machine, name: str) -> list[str]:
+    """Returns the warnings for an invitation that resets a password: what its link will not end."""
+    access = machine.access.of(name, now_ms())
+    lasting = replace(access, sessions=0, sign_ins=0, password_tokens=0)
+    return list(_revocable(machine, name, lasting)) if access.has_password else []
+
+
 def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> dict[str, Any]:
     """Like `after_reset`, once the command is applied. Whatever it could have ended is newer than the command."""
     name = command.name

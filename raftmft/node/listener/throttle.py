@@ -47,7 +47,7 @@ class AddressRates:
     def __len__(self) -> int:
         return len(self._full_at)
 
-    def take(self, address: Address, rate: int, now_s: float) -> float | None:
+    def take(self, address: Address, rate: float, now_s: float) -> float | None:
         """Counts a connection and returns its delay in seconds. Returns None, without counting, if it is refused."""
         key = _key(address)
         full_at = max(now_s, self._full_at.get(key, now_s)) + 1 / rate

@@ -40,10 +40,11 @@ class CachedBranding:
         self._asking = asyncio.Lock()
 
     async def describe(self, _: Request) -> Response:
-        """Returns the name, and the logo's address or null. The address changes with the logo."""
+        """Returns the name, the logo's address (which changes with the logo) or null, and the offer of resets."""
         branding = await self._current()
         logo = f"/logo?v={branding.logo_sha256[:16]}" if branding.logo_sha256 else None
-        return json_response({"name": branding.name or DEFAULT_NAME, "logo": logo})
+        return json_response({"name": branding.name or DEFAULT_NAME, "logo": logo,
+                              "password_reset": branding.has_password_reset})
 
     async def logo(self, request: Request) -> Response:
         """Returns the logo."""

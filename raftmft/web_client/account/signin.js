@@ -3,7 +3,7 @@
 import { api, useAnswer } from "../api.js";
 import { Field, useAttempt } from "../fields.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "../shared/preact.js";
-import { Card } from "../site.js";
+import { Card, useSite } from "../site.js";
 import { errorNotice, loading, toast } from "../widgets.js";
 import { RecoveryCodes, SeedFields } from "./enrollment.js";
 import { checkRepeated, newPasswordFields, SignInCode, startSingleSignOn } from "./forms.js";
@@ -26,6 +26,7 @@ function Form({ onSubmit, children }) {
 function PasswordStep({ credentials, oidcError, signIn }) {
   const { error, isBusy, attempt } = useAttempt();
   const methods = useAnswer("/api/sign-in");
+  const { hasPasswordReset } = useSite();
   useEffect(() => void (credentials && attempt(() => signIn(credentials))()), []);
   return html`
     <${Card} title="Sign in">
@@ -40,6 +41,7 @@ function PasswordStep({ credentials, oidcError, signIn }) {
       <//>
       ${methods.value?.oidc && html`
         <button type="button" class="other-way" onClick=${attempt(startSingleSignOn)}>Use single sign-on</button>`}
+      ${hasPasswordReset && html`<p class="aside"><a href="#/forgot-password">Forgot password?</a></p>`}
     <//>`;
 }
 

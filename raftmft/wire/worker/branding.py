@@ -16,6 +16,8 @@ class Branding:
     logo_type: str = ""
     logo: bytes = field(default=b"", repr=False)
     """The image, unless the worker has it already."""
+    has_password_reset: bool = False
+    """Whether the sign-in page offers to reset a password."""
 
 
 @message("https.branding")

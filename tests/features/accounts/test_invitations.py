@@ -49,6 +49,13 @@ async def test_the_administrator_gets_the_link_and_the_reason_if_it_cannot_be_ma
     assert "has no mail server" in await warnings(OWN_URL)
 
 
+async def test_an_invitation_that_resets_a_password_warns_about_other_access(site: Site) -> None:
+    for user in ("ann", "newcomer"):
+        site.ok(c.ApiKeyAdd(user, "nightly", user.encode().hex().zfill(64), 0))
+    assert (await site.invite())["warnings"][0].endswith("through 1 API key.")
+    assert not (await site.invite("newcomer"))["warnings"]
+
+
 async def test_a_paused_cluster_mails_no_invitation(site: Site) -> None:
     site.ok(c.ClusterPause("/backup", "s", 1, 1))
     answer = await site.invite()

@@ -103,7 +103,7 @@ def test_the_name_and_logo_follow_the_state_and_a_logo_cannot_run_scripts(world,
     monkeypatch.setattr(branding, "time", clock)
     with serving_routes(branding.routes(types.SimpleNamespace(ask=ask))) as served:
         get = getter(served)
-        assert json.loads(get("/api/site").body) == {"name": "File transfer", "logo": None}
+        assert json.loads(get("/api/site").body) == {"name": "File transfer", "logo": None, "password_reset": False}
         assert get("/logo").status == 404
         world.ok(c.ConfigSet("https.site_name", "Müller & <Söhne>"))
         world.ok(c.LogoSet(SVG))

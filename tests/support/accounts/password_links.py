@@ -10,11 +10,15 @@ from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.mail.outbox import SEALED_AS, Message
 from raftmft.features.accounts.api.invitations import InvitationsApi
+from raftmft.features.accounts.web.password_links import PasswordLinks
+from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.features.mail.letter import Draft, Letter
 from raftmft.features.mail.templates import TEMPLATES
 from raftmft.node.auth.logins import Logins, hash_password
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.errors import Rejected
+from raftmft.wire.worker.routing import Routes
 from tests.support.node.api_world import MEMBERS, Client, World
 
 PUBLIC_URL, OWN_URL = "https://files.example.org", "https://n1.example.org:8443"
@@ -40,6 +44,16 @@ class Site(World):
         self.logins, self.vault = Logins(self.state, self, "id-n1", self.key), Vault(self.state, self, self.key)
         self.https_urls = {"id-n1": OWN_URL, "id-n2": "https://a.example.org"}
         self.api = Client(InvitationsApi(self.machine, self, self.vault, "id-n1", lambda: self.https_urls).operations())
+        self.sign_ins = SignIns(self.state, self, self.logins)
+        self.links = PasswordLinks(self.machine, self, self.logins, self.sign_ins, self.vault, "id-n1")
+        self._routes = Routes(self.sign_ins, self.links)
+
+    async def ask(self, message: Any) -> Any:
+        """The reply to a worker's message, or the code of the refusal."""
+        try:
+            return await self._routes.handler_of(message)(None, message)
+        except Rejected as refusal:
+            return refusal.code
 
     def key(self) -> bytes:
         return bytes(32)

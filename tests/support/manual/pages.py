@@ -29,6 +29,8 @@ HERE = (
     *ROUTINE_OPERATIONS,
 )
 ELSEWHERE = {
+    "docs/accounts/invitations.md":
+        "its commands need an HTTPS port; tests/panel/test_client_password_links.py runs them",
     "docs/automation/connections.md":
         "its servers are examples; tests/e2e/automation/test_connections.py uses real ones",
     "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",

@@ -17,6 +17,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.web_accounts.commands import UserInvitationWithdraw, UserInvite
 from raftmft.core.web_accounts.password_tokens import INVITATION, INVITATION_MS, MAX_INVITATION_MS
 from raftmft.features.accounts.password_tokens import new_token, token_hash
+from raftmft.features.accounts.remaining_access import after_invitation
 from raftmft.features.mail.templates.accounts import path_of
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
@@ -73,6 +74,7 @@ class InvitationsApi:
             warnings.append("the link works only after raftmft resume")
         if not public_url and PUBLIC_URL_KEY not in value["not_sent"]:
             warnings.append(f"the link has a member's own address; to use another, set the option {PUBLIC_URL_KEY}")
+        warnings += after_invitation(machine, name)
         return {"sent_to": value["sent_to"] or None,
                 "url": None if value["sent_to"] else origin + path_of(INVITATION, token),
                 "expires": iso(value["expires_ms"]), "warnings": warnings}

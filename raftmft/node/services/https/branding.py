@@ -18,7 +18,8 @@ class BrandingService:
     async def _get(self, _: object, request: GetBranding) -> Branding:
         machine = self._state.machine
         name, logo = machine.options.get(SITE_NAME_KEY), machine.logo.info()
+        has_password_reset = machine.password_tokens.is_reset_offered
         if logo is None:
-            return Branding(name)
+            return Branding(name, has_password_reset=has_password_reset)
         image = b"" if logo.sha256 == request.known_sha256 else machine.logo.image()
-        return Branding(name, logo.sha256, logo.media_type, image)
+        return Branding(name, logo.sha256, logo.media_type, image, has_password_reset)

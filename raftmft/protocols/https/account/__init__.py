@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from raftmft.protocols.https.account.anonymous import AnonymousRequests
+from raftmft.protocols.https.account.password_links import PasswordLinks
 from raftmft.protocols.https.account.self_service import SelfService
 from raftmft.protocols.https.account.sign_in import SignIn
 from raftmft.protocols.https.common.site import Site
@@ -10,4 +12,5 @@ from raftmft.protocols.https.http.routing import Route
 
 def routes(site: Site) -> list[Route]:
     """Returns the routes of this area."""
-    return [*SignIn(site).routes(), *SelfService(site).routes()]
+    anonymous = AnonymousRequests(site)
+    return [*SignIn(anonymous).routes(), *PasswordLinks(anonymous).routes(), *SelfService(site).routes()]

@@ -6,25 +6,16 @@ its choice. The exception is the provider's callback, which works only with the 
 
 from __future__ import annotations
 
-from collections import Counter
 from dataclasses import asdict, dataclass, field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.errors import RaftmftError
 from raftmft.protocols.https.access import SIGN_IN_COOKIE
-from raftmft.protocols.https.account.answers import OIDC_COOKIE, ask, oidc_cookie, sign_in_cookie
-from raftmft.protocols.https.common.errors import RETRY_AFTER
-from raftmft.protocols.https.common.site import Reply, Site
+from raftmft.protocols.https.account.anonymous import MAX_FIELD_CHARS, AnonymousRequests, check_lengths
+from raftmft.protocols.https.account.answers import OIDC_COOKIE, oidc_cookie, sign_in_cookie
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
 from raftmft.wire.worker import accounts as m
-from raftmft.wire.worker import message
 
-MAX_WAITING_OF_HOST, MAX_WAITING, MAX_HOSTS_WAITING = 16, 48, 128
-"""Limits the anonymous requests that wait for the node, because each occupies a slot on the link, which sessions need
-too. Between the last two numbers, only a host with none waiting may add one, so that a few cannot lock others out.
-"""
-MAX_FIELD_CHARS = 1024
 _CALLBACK_FIELDS = ("state", "code", "error")
 _OUTCOMES = {403: "refused", 429: "limit"}
 """What the sign-in page is told about a failed callback. It is a word, so that a link cannot put text on the page."""
@@ -55,9 +46,8 @@ class CodeBody:
 class SignIn:
     """The routes of a browser that is not signed in. Programs use Basic or API keys, so OpenAPI omits them."""
 
-    def __init__(self, site: Site) -> None:
-        self._site = site
-        self._waiting: Counter[str] = Counter()
+    def __init__(self, anonymous: AnonymousRequests) -> None:
+        self._ask = anonymous.ask
 
     def routes(self) -> list[Route]:
         """Returns the routes."""
@@ -72,8 +62,7 @@ class SignIn:
     async def _sign_in(self, request: Request) -> Response:
         request.check_same_origin()
         body = await request.json(SignInBody)
-        if any(len(text or "") > MAX_FIELD_CHARS for text in asdict(body).values()):
-            raise HttpError(400, f"a field may have at most {MAX_FIELD_CHARS} characters", "invalid")
+        check_lengths(*asdict(body).values())
         sign_in = m.SignInByPassword(composed(body.user.strip()), request.client.address, body.password,
                                      body.code or "", body.new_password or None)
         if body.secret:
@@ -130,20 +119,6 @@ class SignIn:
             enrolled = await self._ask(request, m.EnrollByOidc(sign_in, body.secret[:MAX_FIELD_CHARS]))
             return _enrolled(enrolled, _signed_in(enrolled))
         return json_response({}, headers={"set-cookie": _signed_in(await self._ask(request, sign_in))})
-
-    async def _ask(self, request: Request, question: message.Request[Reply]) -> Reply:
-        host = request.client.address.rpartition(":")[0]
-        of_host, total = self._waiting[host], self._waiting.total()
-        if of_host >= MAX_WAITING_OF_HOST or total >= (MAX_WAITING if of_host else MAX_HOSTS_WAITING):
-            raise HttpError(429, "too many sign-ins at once; try again", "limit", RETRY_AFTER)
-        self._waiting[host] += 1
-        try:
-            return await ask(self._site, question)
-        except RaftmftError:  # its text may name a directory or its servers
-            raise HttpError(503, "signing in is not possible at the moment; try again later", "unavailable",
-                            RETRY_AFTER) from None
-        finally:
-            self._waiting -= Counter([host])
 
 
 def _enrolled(enrolled: m.Enrolled, cookies: list[str]) -> Response:

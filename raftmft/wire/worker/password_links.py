@@ -1,0 +1,52 @@
+"""Messages of the pages at which people choose a password with a mailed link, or ask for such a link."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Request, message
+
+
+@message("account.reset_request")
+class RequestReset(Request[None]):
+    """Asks for a password reset for a user name or an email address. The reply is the same for any text."""
+
+    user: str
+    address: str
+
+
+@dataclass(slots=True)
+class PasswordLink:
+    """The account that a valid token belongs to, and the rules for its new password."""
+
+    user: str
+    has_password: bool
+    needs_code: bool
+    min_length: int
+    kinds: int
+
+
+@message("account.link_show")
+class ShowPasswordLink(Request[PasswordLink]):
+    """Describes a token, without using it up."""
+
+    token: str = field(repr=False)
+    address: str
+
+
+@dataclass(slots=True)
+class PasswordChosen:
+    """`cookie` is that of a new sign-in if the user has a second factor. `access` counts what still gives access."""
+
+    cookie: str = field(repr=False)
+    access: dict[str, int]
+
+
+@message("account.link_redeem")
+class RedeemPasswordLink(Request[PasswordChosen]):
+    """Uses up a token, and sets the password. `code` is needed if the user has a second factor."""
+
+    token: str = field(repr=False)
+    address: str
+    new_password: str = field(repr=False)
+    code: str = field(repr=False)
