@@ -26,7 +26,8 @@ _which = combined(
 def event() -> None:
     """List, retry and drop the events of rules.
 
-    An event is one run of a rule's actions, such as for one uploaded file.
+    An event is one run of a rule's actions, such as for one uploaded file. The cluster's own messages are the
+    events of the rule :mail.
     """
 
 

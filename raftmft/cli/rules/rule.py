@@ -184,6 +184,8 @@ def secret(output: str) -> None:
 
 def subject(facts: dict[str, Any]) -> str:
     """Returns a short description of what an event is about."""
+    if facts["event"] == "mail":
+        return str(facts["detail"])
     return f"{facts['event']} {facts['file'] or facts['user'] or facts['detail']}"
 
 

@@ -44,6 +44,7 @@ from raftmft.core.identity.credentials.commands import (
     UserTotp,
 )
 from raftmft.core.identity.staging import KEPT_MS, Staging
+from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.retention.commands import RetentionSet
@@ -63,7 +64,7 @@ STOPPED = ". Because of this concurrent change, only a part was done: "
 Step = Change | Command
 _COMMANDS = {kind.__name__: kind for kind in (
     RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
-    BanRemove, UserProviderSet, ExpectationSet, ConnectionSet, PullJobSet, PullJobRemove)}
+    BanRemove, UserProviderSet, ExpectationSet, ConnectionSet, PullJobSet, PullJobRemove, MailServerSet)}
 _ALONE = (RuleSet, RetentionSet, ProviderSet, UserProviderSet, SyslogSet, ExpectationSet, ConnectionSet,
           PullJobRemove)
 """These commands use the Raft index of their entry as an id, or delete many rows, so each needs its own step."""

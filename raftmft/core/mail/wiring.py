@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.core.mail.backlog import MailBacklog
 from raftmft.core.mail.limits import MailLimits
 from raftmft.core.mail.outbox import Outbox
 from raftmft.core.mail.server import MailServerStore
@@ -14,5 +15,6 @@ class MailDomain:
 
     def __init__(self, context: Context, rules: RulesDomain) -> None:
         self.outbox = Outbox(context, rules)
+        self.backlog = MailBacklog(context.state, rules.events)
         self.limits = MailLimits(context)
         self.handlers = MailServerStore(context, rules.events).handlers

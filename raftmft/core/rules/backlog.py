@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from raftmft.core.rules.events import TOLD_EVERY_MS
 from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.rules.store import MAIL
 from raftmft.core.state import State
 
 MAX_EVENTS_EXAMINED = 1000
@@ -23,7 +24,7 @@ class Delayed:
 
 
 class Backlog:
-    """The queries behind the status document's entries about events."""
+    """The queries behind the status document's entries about the events of rules. Mail has its own."""
 
     def __init__(self, state: State, rules: RuleRegistry) -> None:
         self._state, self._rules = state, rules
@@ -45,8 +46,8 @@ class Backlog:
         """
         rows = self._state.db.execute(
             "SELECT rule, attempts, error, json_extract(facts, '$.time') < ? FROM events INDEXED BY events_by_state "
-            "WHERE state = 'waiting' ORDER BY id LIMIT ?",
-            (before_ms, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.exist else []
+            "WHERE state = 'waiting' AND rule != ? ORDER BY id LIMIT ?",
+            (before_ms, MAIL, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.exist else []
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
         retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
         for rule, its_attempts, error, is_old in rows[:MAX_EVENTS_EXAMINED]:

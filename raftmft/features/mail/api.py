@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core.identity.admins.commands import AdminDid
@@ -11,7 +10,7 @@ from raftmft.core.levels import CONFINED_LINKS, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.mail.server import stored_server
-from raftmft.core.options import LINK_MAIL_KEY, PUBLIC_URL_KEY
+from raftmft.core.options import HOSTS_KEY, LINK_MAIL_KEY, PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.rules.events import STATES
 from raftmft.core.rules.store import MAIL
@@ -31,8 +30,8 @@ from raftmft.text.mail_addresses import address_of
 
 MAX_TESTS = 4
 _SERVER = {**dict.fromkeys(model.MailServer.fields(), str), "secrets": [str]}
-_MAIL = {"server": (_SERVER, None), "public_url": str, "link_rule": str, "blocked_hosts": [str],
-         "messages": dict.fromkeys(STATES, int), "problems": [str]}
+_MAIL = {"server": (_SERVER, None), "public_url": str, "link_rule": str, "allowed_hosts": [str], "blocked_hosts": [str],
+         "lacks_secrets": bool, "messages": dict.fromkeys(STATES, int), "problems": [str]}
 _BODY = (*fields_of(model.MailServer),
          *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=model.MAX_SECRET_CHARS)
            for name, text in model.SECRETS.items()))
@@ -62,14 +61,11 @@ class MailApi:
         await self._epoch.barrier()
         machine = self._machine
         stored, counts = stored_server(machine.settings), machine.rules.counts(MAIL)
+        found = list(problems.of_settings(machine, self._vault))
         return {"server": stored and stored.spec, "public_url": machine.options.get(PUBLIC_URL_KEY),
-                "link_rule": machine.options.get(LINK_MAIL_KEY), "blocked_hosts": list(problems.blocked_hosts(machine)),
-                "messages": {state: counts[state] for state in STATES}, "problems": list(self._problems())}
-
-    def _problems(self) -> Iterator[str]:
-        yield from problems.of_server(self._machine, self._vault)
-        if stored_server(self._machine.settings) and not self._machine.options.get(PUBLIC_URL_KEY):
-            yield problems.NO_URL
+                "link_rule": machine.options.get(LINK_MAIL_KEY), "allowed_hosts": list(machine.options.get(HOSTS_KEY)),
+                "blocked_hosts": list(problems.blocked_hosts(machine)), "lacks_secrets": model.NO_SECRETS in found,
+                "messages": {state: counts[state] for state in STATES}, "problems": found}
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()

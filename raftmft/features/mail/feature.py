@@ -2,15 +2,41 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.mail.server import stored_server
+from raftmft.core.rules.events import DONE, FAILED, WAITING
+from raftmft.core.rules.store import MAIL
 from raftmft.features.base import Feature, Node
+from raftmft.features.mail import attention, document, problems
 from raftmft.features.mail.api import MailApi
 from raftmft.features.mail.impact import MailPreviews, RulesUsing
 from raftmft.features.mail.mailer import Mailer
+from raftmft.features.mail.model import MailServerInFile
+from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.finding import Finding, judged
 from raftmft.node.api.operations import Operation
+from raftmft.node.config.sections import Section
+
+GAUGES = {
+    "mail_waiting": "Mail messages of the cluster, such as invitations, that are queued or waiting for a retry",
+    "mail_delayed": "Waiting mail messages that have failed three times or are 15 minutes old, among 1,000 of them",
+    "mail_failed": "Mail messages that could not be delivered in the last 7 days, unless they were dropped",
+}
+COUNTERS = {"mail_sent": "Mail messages of the whole cluster that a mail server has accepted, without those of rules"}
 
 
 class MailFeature(Feature):
     """The feature of rules delivers the queued messages with `mailer`, and sets `rules_using`."""
+
+    sections = {"mail": Section(MailServerInFile, "the cluster's mail server", document.export_server, needs_admin=True,
+                                is_named=False, level=CONFINED_LINKS)}
+    panel = "mail"
+    gauges, counters = GAUGES, COUNTERS
+    plan = staticmethod(document.plan_all)
+    omitted_secrets = staticmethod(document.omitted_secrets)
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -21,3 +47,18 @@ class MailFeature(Feature):
         node = self._node
         return [*MailApi(self._machine, node.epoch, node.vault, node.settings).operations(),
                 *MailPreviews(node.state, node.epoch, lambda view: self.rules_using(view)).operations()]
+
+    def attention(self, now_ms: int) -> Iterator[Entry]:
+        return attention.entries(self._machine, self._node.vault, now_ms)
+
+    def findings(self, now_ms: int) -> list[Finding]:
+        if (stored := stored_server(self._machine.settings)) is None:
+            return []
+        problem = next(problems.of_settings(self._machine, self._node.vault), "")
+        return [judged("mail", problem or f"the mail server is {stored.spec['server']}", "see raftmft mail show",
+                       warning=bool(problem))]
+
+    def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        counts = self._machine.rules.counts(MAIL)
+        return {"mail_waiting": counts[WAITING], "mail_delayed": count_of(status, attention.DELAYED),
+                "mail_failed": counts[FAILED], "mail_sent": counts[DONE]}

@@ -20,7 +20,7 @@ from raftmft.text.display import counted
 
 RulesUsing = Callable[[StateView], Sequence[str]]
 """Returns the names of the enabled rules that use the cluster's server. It runs in a thread."""
-STOPS = "Invitations, password resets and the mail of links are no longer sent."
+STOPS = "invitations, password resets and the mail of links are no longer sent"
 
 
 class MailPreviews(Previews):
@@ -38,7 +38,7 @@ class MailPreviews(Previews):
         if (stored := stored_server(self._machine.settings)) is None:
             raise Rejected(Code.NOT_FOUND, NO_SERVER)
         impact = Impact()
-        impact.warnings.append(STOPS)
+        impact.warnings.append(f"{STOPS.capitalize()}.")
         if rules := await read_view(self._machine.path, self._rules_using):
             impact.warnings.append(f"{counted(len(rules), 'rule')} ({some_of(rules)}) can no longer send mail.")
         if waiting := self._machine.rules.counts(MAIL)[WAITING]:

@@ -96,6 +96,8 @@ def changed(before: Fields, fields: Fields, secrets: Mapping[str, str | None]) -
         raise ValueError("a password needs a user, and cannot be combined with OAuth" if "password" in surplus
                          else f"{_words(surplus[0])} is only for OAuth; also give a tenant or a token URL")
     reused = [name for name in allowed if name in before.get("secrets", ()) and name not in secrets]
+    if token_url_of(before) != token_url_of(spec) and "refresh_token" in reused and spec["tenant"]:
+        reused.remove("refresh_token")  # It is from another provider, and Microsoft 365 needs none.
     if reused and not has_same_receiver(before, spec):
         raise ValueError(f"give {' and '.join(map(_words, reused))} again when you change the server, its encryption "
                          "or the login")

@@ -19,6 +19,13 @@ from raftmft.text.addresses import address_text
 NO_URL = f"invitations and links cannot be sent until the option {PUBLIC_URL_KEY} is set"
 
 
+def of_settings(machine: Machine, vault: Sealer) -> Iterator[str]:
+    """Yields what keeps any message from being sent, if there is a server."""
+    yield from of_server(machine, vault)
+    if stored_server(machine.settings) and not machine.options.get(PUBLIC_URL_KEY):
+        yield NO_URL
+
+
 def of_server(machine: Machine, vault: Sealer) -> Iterator[str]:
     """Yields what keeps every message from being sent."""
     if (stored := stored_server(machine.settings)) is None:

@@ -20,8 +20,8 @@ from raftmft.core.rules.commands import EventAttempt, EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
 from raftmft.core.rules.store import MAIL
 from raftmft.errors import RaftmftError
-from raftmft.features.mail.attempt import MessageAttempt
 from raftmft.features.rules.attempt import Attempt, Services
+from raftmft.features.rules.mail_attempt import MessageAttempt
 from raftmft.logs.lines import fields
 from raftmft.node.egress.answers import sanitized
 from raftmft.node.egress.errors import Failed

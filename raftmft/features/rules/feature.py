@@ -8,6 +8,7 @@ from typing import Any
 
 from raftmft.features.audit.feature import AuditFeature
 from raftmft.features.base import Feature, Node
+from raftmft.features.mail.attention import DELAYED as DELAYED_MAIL
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.rules import attention, document, impact, mail_servers
 from raftmft.features.rules.api import RulesApi
@@ -32,7 +33,7 @@ GAUGES = {
     "events_waiting": "Events of rules that are queued, running or waiting for a retry, in the whole cluster",
     "events_failed": "Events that have failed and are not retried automatically; see raftmft event list --failed",
     "events_missed": "Events that were discarded because the queue of their rule was full",
-    "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest waiting events",
+    "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest; also delayed mail",
     "events_overdue": "Events that have waited for more than 15 minutes without an error, among the 1,000 oldest",
     "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
     "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
@@ -42,8 +43,8 @@ GAUGES = {
 COUNTERS = {
     "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
 }
-_FROM_ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events",
-                   "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors"}
+_FROM_ATTENTION = {"events_overdue": "overdue-events", "inspections_stuck": "stuck-inspections",
+                   "inspectors_failing": "failing-inspectors"}
 """The metrics whose value is the count of an entry of `attention`, with that entry's kind."""
 
 
@@ -97,6 +98,7 @@ class RulesFeature(Feature):
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {**{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
+                "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL),
                 **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
                 "inspector_failures": self._node.outages.inspector_failures,
                 "rules_broken": len(status["broken_rules"]),

@@ -7,7 +7,7 @@ from contextlib import suppress
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
-from raftmft.core.rules.store import RuleStore, triggers_of
+from raftmft.core.rules.store import MAIL, RuleStore, triggers_of
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.features.rules.references import rules_naming
 from raftmft.features.rules.scheduler import due_run
@@ -36,7 +36,8 @@ def _add_events(impact: Impact, view: StateView, pause: Pause, drop_events: bool
     old = dict(view.rows("SELECT rule, count(*) FROM events WHERE state = 'waiting' AND id <= ? GROUP BY rule",
                          pause.last_event))
     new = view.total("events WHERE state = 'waiting' AND id > ?", pause.last_event).number
-    events = f"{counted(sum(old.values()), 'event')} from the backup ({some_of(old)})"
+    sources = ["the cluster's own mail" if rule == MAIL else rule for rule in old]
+    events = f"{counted(sum(old.values()), 'event')} from the backup ({some_of(sources)})"
     if old and drop_events:
         impact.count("events", Amount(sum(old.values())))
         impact.lines.append(f"Drops {events}.")

@@ -9,6 +9,7 @@ from raftmft.core.identity.access.catalog import missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.rules.events import DONE, FAILED, WAITING
+from raftmft.core.rules.store import MAIL
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
@@ -71,7 +72,10 @@ def event_drop(view: StateView, number: int | None, rule: str | None, waiting: b
                             size="size", level=AUTOMATION)
     impact = Impact()
     impact.lose("events", events)
-    if events.number:
+    is_mail = rule == MAIL or view.total("events WHERE id = ? AND rule = ?", number, MAIL, level=AUTOMATION).number
+    if events.number and is_mail:
+        impact.lines.append("Dropped mail is never sent, and its recipient is not notified.")
+    elif events.number:
         impact.lines.append("The remaining actions never run. If a file was deleted or replaced since its event, the "
                             "event's copy of it is lost.")
     return impact

@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from tests.support.cluster.harness import wait_for
+from tests.support.mailbox import Mailbox
 
 pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2,
                                   "features.rules.delivery.LOOK_EVERY_S": 0.2})
@@ -62,13 +63,28 @@ def test_a_failed_event_stays_visible_and_continues_when_its_rule_is_fixed(clust
         cluster.run(*words.split())
 
 
-def test_the_owner_is_killed_between_delivery_and_its_record(cluster, hook):
+@pytest.fixture
+def mailbox(cluster, hook):
+    with Mailbox() as mailbox:
+        mailbox.set_up(cluster)
+        cluster.run("config", "set", "https.public_url", "https://files.example.org")
+        yield mailbox
+
+
+def test_the_owner_is_killed_between_delivery_and_its_record(cluster, hook, mailbox):
+    cluster.run("user", "set", "demo", "--email", "demo@example.org", "--protocols", "all")
     cluster.run("rule", "add", "r", "--on", "upload", "--on", "member-down", "--do", hook.action)
     cluster.settle()
     cluster.sftp("n1", f"put {__file__} for-a-rule\n")
     first = wait_for("the first delivery", lambda: [one for one in hook.heard if one["event"] == "upload"])[0]
+    mailbox.replies["DATA"] = "451 later"
+    cluster.run("user", "invite", "demo", node=first["member"])
+    (queued,) = json.loads(cluster.run("event", "list", "--rule", ":mail", "-o", "json").stdout)
+    assert queued["member"] == first["member"] and wait_for("a deferred invitation", lambda: mailbox.seen)
     cluster.kill(first["member"])
+    mailbox.replies.clear()
     hook.may_answer.set()
     wait_for("the same again, and the death", lambda: hook.heard.count(first) > 1 and any(
         one["detail"] == f"the member {first['member']} is down" for one in hook.heard))
     assert {one["key"] for one in hook.heard if one["event"] == "upload"} == {first["key"]}
+    assert mailbox.next_to("demo@example.org").message["Message-ID"] == mailbox.seen[0]["Message-ID"]

@@ -58,7 +58,7 @@ async def test_correcting_the_server_sends_the_backlog_immediately_with_the_same
 async def test_an_expired_message_fails_with_its_last_error(w, monkeypatch):
     number = await w.queue(expires_ms=w.now_ms + 3_600_000)
     await w.attempted(number)
-    monkeypatch.setattr("raftmft.features.mail.attempt.now_ms", lambda: w.now_ms + 3_600_000)
+    monkeypatch.setattr("raftmft.features.rules.mail_attempt.now_ms", lambda: w.now_ms + 3_600_000)
     await w.set_server()
     event = await w.attempted(number, 2)
     assert (event.state, event.error) == ("failed", f"the message expired before it could be sent: {mailer.NO_SERVER}")

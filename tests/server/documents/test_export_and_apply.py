@@ -48,7 +48,7 @@ NOT_CONFIGURATION = {
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
     "link_details", "link_recipients", "link_files", "link_uses",
-    "lookups", "rule_totals",
+    "lookups", "rule_totals", "mail_limits",
     "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }
 """Tables of stored files, of work in progress, and of the members' own bookkeeping."""
@@ -309,7 +309,7 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
 
 
 @pytest.mark.parametrize(("section", "status"), [
-    ("user_oidc", 403),
+    ("user_oidc", 403), ("mail", 403),
     ("rules", 403), ("retention", 403), ("oidc", 403), ("syslog", 403), ("directories", 403), ("options", 403),
     ("user_cas", 200), ("bans", 200), ("users", 200)])
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:

@@ -21,6 +21,7 @@ from raftmft.features.accounts.api.users import UsersApi
 from raftmft.features.audit.evidence_api import EvidenceApi
 from raftmft.features.connections.api import ConnectionsApi
 from raftmft.features.expectations.api import ExpectationsApi
+from raftmft.features.mail.api import MailApi
 from raftmft.features.pulls.api import PullJobsApi
 from raftmft.features.pulls.runs_api import PullRunsApi
 from raftmft.features.retention.api import RetentionApi
@@ -62,6 +63,7 @@ class Cluster(World):
                   TotpApi(self.machine, self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
                   ConnectionsApi(self.machine, self, vault, self.settings),
+                  MailApi(self.machine, self, vault, self.settings),
                   PullJobsApi(self.machine, self, None), PullRunsApi(self.machine, self, None),
                   *all_previews(state, self, None),
                   UserOidcApi(state, self, vault), EvidenceApi(state, self, None, vault)]

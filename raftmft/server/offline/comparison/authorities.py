@@ -13,6 +13,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import ADMIN_PANEL, AUTOMATION, CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import DIRECTORY, OPTION
+from raftmft.core.mail.server import stored_server
 from raftmft.core.options import FTP_CAS_KEY
 from raftmft.core.retention.keepers import TOKEN
 from raftmft.server.offline.comparison.accounts import arranged
@@ -107,6 +108,9 @@ def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     query = "SELECT issuer, claim FROM user_provider"
     for issuer, _ in set(old.rows(query, level=WEB_ACCESS)) - set(new.rows(query, level=WEB_ACCESS)):
         yield Revocation("user provider", issuer, "removed or replaced", "remove it", (c.UserProviderSet(actor=ACTOR),))
+    had_server, has_server = (stored_server(state.settings) for state in (old, new))
+    if had_server is not None and had_server != has_server:
+        yield Revocation("mail server", had_server.spec["server"], "changed or removed", "review its settings")
     for name in old.catalog.names(DIRECTORY):
         had, has = (state.catalog.terms(DIRECTORY, name) for state in (old, new))
         if not new.catalog.has(DIRECTORY, name):

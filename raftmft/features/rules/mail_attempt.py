@@ -1,4 +1,4 @@
-"""One attempt to send a queued message. features/rules/delivery.py starts it, and commits its result."""
+"""One attempt to send a queued message. delivery.py starts it, and commits its result."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ EXPIRED = "the message expired before it could be sent"
 
 
 class MessageAttempt:
-    """Has the interface of an attempt at a rule's action (features/rules/attempt.py)."""
+    """Has the interface of an attempt at a rule's action (attempt.py)."""
 
     input_step = 0
 

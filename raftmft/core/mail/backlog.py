@@ -1,0 +1,34 @@
+"""Summarizes the messages that have failed or are late. It only reads, and no query grows with the queue."""
+
+from __future__ import annotations
+
+import json
+
+from raftmft.core.rules.backlog import MAX_EVENTS_EXAMINED
+from raftmft.core.rules.events import Events
+from raftmft.core.rules.store import MAIL
+from raftmft.core.state import State
+
+
+class MailBacklog:
+    """The queries behind the status document's entries about mail."""
+
+    def __init__(self, state: State, events: Events) -> None:
+        self._state, self._events = state, events
+
+    def last_failure(self) -> str:
+        """Returns the error of the newest failed message, or "" if there is none among the newest failed events."""
+        row = self._state.db.execute(
+            "SELECT error FROM (SELECT id, rule, error FROM events INDEXED BY events_by_state WHERE state = 'failed' "
+            "ORDER BY id DESC LIMIT ?) WHERE rule = ? ORDER BY id DESC LIMIT 1", (MAX_EVENTS_EXAMINED, MAIL)).fetchone()
+        return str(row[0]) if row else ""
+
+    def delayed(self, attempts: int, before_ms: int) -> list[str]:
+        """Returns the last error, or "", of each waiting message that has had this many attempts or was due before
+        `before_ms`. It examines MAX_EVENTS_EXAMINED messages.
+        """
+        return [error for error, in self._state.db.execute(
+            "SELECT error FROM (SELECT error, attempts, facts FROM events INDEXED BY events_due WHERE "
+            "state = 'waiting' AND member IN (SELECT value FROM json_each(?)) AND rule = ? LIMIT ?) WHERE "
+            "attempts >= ? OR json_extract(facts, '$.time') < ?",
+            (json.dumps(self._events.owners()), MAIL, MAX_EVENTS_EXAMINED, attempts, before_ms))]
