@@ -18,7 +18,8 @@ const WORDS = T.events;
 const stateOf = ({ state, attempts }) => (state === "waiting" && attempts ? "retrying" : state);
 const toneOf = (event) => ({ failed: "bad", retrying: "warn" })[stateOf(event)];
 const actionsOf = ({ state }) => (state === "done" ? [] : ["eventRetry", "eventDrop"]);
-const subjectOf = ({ facts }) => facts.file || facts.user || facts.detail;
+const isMail = ({ rule }) => rule === ":mail";
+const subjectOf = (one) => (isMail(one) ? one.facts.detail : one.facts.file || one.facts.user || one.facts.detail);
 const problemOf = ({ error, waits_for }) => (waits_for ? T.waitsFor(waits_for) : error);
 /** Returns whether an event is about to run, as opposed to waiting for a later attempt. */
 const isRunning = ({ state, attempts }) => state === "waiting" && !attempts;
@@ -67,8 +68,9 @@ export function Event({ query: { id = "?" } }) {
   useFollowing(state, state.value?.state === "waiting");
   const show = (one) => {
     const { event, time, user, file, address, detail, size: bytes } = one.facts;
+    const toRule = isMail(one) ? link(one.rule, "mail") : link(one.rule, "rule", { name: one.rule });
     const values = {
-      rule: seesRules ? link(one.rule, "rule", { name: one.rule }) : one.rule, trigger: event, time: when(time), user,
+      rule: seesRules ? toRule : one.rule, trigger: event, time: when(time), user,
       path: file, size: file && size(bytes), client_address: address, what: detail, member: one.member,
       actions_done: String(one.actions_done), failed_attempts: one.attempts, next_attempt: one.due && when(one.due),
       id: String(one.id),
