@@ -76,6 +76,7 @@ nav:
       - operations/configuration.md
       - operations/https.md
       - operations/ftps.md
+      - operations/mail.md
       - operations/members.md
       - operations/autoscaling.md
       - operations/availability.md

@@ -33,6 +33,7 @@ ELSEWHERE = {
         "its commands need an HTTPS port; tests/panel/test_client_password_links.py runs them",
     "docs/automation/connections.md":
         "its servers are examples; tests/e2e/automation/test_connections.py uses real ones",
+    "docs/operations/mail.md": "its servers are examples; tests/features/mail/ uses real ones",
     "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
     "docs/recovery/restore-files.md":
         "its snapshots are examples; tests/e2e/backup/test_file_restore.py makes real ones",
