@@ -9,7 +9,7 @@ from typing import Any
 from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
 from raftmft.core.identity.commands import Arrange, PlanStep
-from raftmft.features.accounts import access_document, enrollment, export
+from raftmft.features.accounts import access_document, export, group_policies
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.bans import BansApi
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -126,7 +126,7 @@ class SignInFeature(Feature):
     @staticmethod
     def plan(plan: Plan) -> None:
         access_document.plan_all(plan)
-        enrollment.warn_in_plan(plan)
+        group_policies.warn_in_plan(plan)
 
     def tasks(self) -> list[Task]:
         return [Task("web-sign-ins", self._sign_ins.run), Task("password-resets", self._password_links.requests.run)]

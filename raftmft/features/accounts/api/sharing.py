@@ -7,20 +7,11 @@ from typing import Any
 
 from raftmft.cluster.walks import Walk
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.identity.access.fields import (
-    FOLDER,
-    GROUP,
-    SECTIONS,
-    SUBDIRECTORY,
-    TOTP_REQUIRED,
-    USER,
-    Change,
-    Fields,
-)
+from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS, SUBDIRECTORY, USER, Change, Fields
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
-from raftmft.features.accounts import enrollment
+from raftmft.features.accounts import group_policies
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.base import FeatureKinds
@@ -58,7 +49,7 @@ class SharingApi:
         members, grants = f"{V1}/groups/{{name}}/members", f"{V1}/folders/{{name}}/grants"
         return [
             *self._of_kind(GROUP), *self._of_kind(FOLDER),
-            Operation("POST", members, "Add users to a group", self._join, enrollment.SHAPE, OPERATOR,
+            Operation("POST", members, "Add users to a group", self._join, group_policies.SHAPE, OPERATOR,
                       body=(Field("users", "texts", "the users' names", required=True),)),
             Operation("DELETE", members, "Remove a user from a group", self._leave, {}, OPERATOR,
                       query=(Field(USER, "text", "the user's name", required=True),)),
@@ -79,7 +70,7 @@ class SharingApi:
                       body=(Field("name", "text", f"the new {kind}'s name", required=True), *body_of(kind))),
             Operation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
             Operation("PATCH", one, f"Change the given fields of a {kind}", partial(self._change, "set", kind),
-                      enrollment.SHAPE if kind == GROUP else {}, OPERATOR, body=body_of(kind)),
+                      group_policies.SHAPE if kind == GROUP else {}, OPERATOR, body=body_of(kind)),
             Operation("DELETE", one, f"Remove a {kind} and its grants", partial(self._remove, kind),
                       {"warnings": [str]}, OPERATOR, query=force),
         ]
@@ -101,7 +92,8 @@ class SharingApi:
             raise BadRequest("nothing to set; give at least one field")
         fields = tidied(kind, call.body) | call.query
         await self._make(call, Change(verb, kind, _name(call), fields))
-        return await enrollment.warnings_for(self._machine, group=_name(call)) if fields.get(TOTP_REQUIRED) else {}
+        sets_policy = any(map(fields.get, group_policies.POLICIES))
+        return await group_policies.warnings_for(self._machine, group=_name(call)) if sets_policy else {}
 
     async def _remove(self, kind: str, call: Call) -> Any:
         await self._change("remove", kind, call)
@@ -112,7 +104,7 @@ class SharingApi:
             raise BadRequest("users is empty; name at least one")
         users = [self._known_as(USER, user) for user in call.body["users"]]
         await self._make(call, *(Change("join", USER, user, {GROUP: _name(call)}) for user in users))
-        return await enrollment.warnings_for(self._machine, users=users)
+        return await group_policies.warnings_for(self._machine, users=users)
 
     async def _leave(self, call: Call) -> Any:
         user = self._known_as(USER, call.query[USER])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.features.accounts import enrollment
+from raftmft.features.accounts import group_policies
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.auth.totp import Codes
@@ -26,7 +26,7 @@ class TotpApi:
         return [
             Operation("POST", one, "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
                       self._enable, {"secret": str, "uri": str}, OPERATOR, (_NAME,), body=(secret,), managers=True),
-            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, enrollment.SHAPE,
+            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, group_policies.SHAPE,
                       OPERATOR, (_NAME,), managers=True),
         ]
 
@@ -35,4 +35,4 @@ class TotpApi:
 
     async def _disable(self, call: Call) -> Any:
         value = await self._codes.disable(call.path["name"], call.actor)
-        return value | await enrollment.warnings_for(self._machine, users=[call.path["name"]])
+        return value | await group_policies.warnings_for(self._machine, users=[call.path["name"]])

@@ -20,7 +20,7 @@ from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, s
 from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.features.accounts import enrollment
+from raftmft.features.accounts import group_policies
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
@@ -89,7 +89,7 @@ class UsersApi:
                                                        "email address"),
                              Field("after", "text", "only users after this name"), limit_field("users"),
                              *sort_fields(ORDERS))),
-            Operation("POST", users, "Add a user", self._add, {"uid": int, **enrollment.SHAPE}, OPERATOR,
+            Operation("POST", users, "Add a user", self._add, {"uid": int, **group_policies.SHAPE}, OPERATOR,
                       body=(name, keys, *_LIMITS), managers=True),
             Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
             Operation("GET", f"{one}/effective", "Show a user's effective rights and limits, and where each comes from",
@@ -149,7 +149,7 @@ class UsersApi:
             body["groups"] = list(part) if len(part) == 1 else []
         if await self._arranged("add", name, call):
             uid = getattr(machine.users.get(name), "uid", 0)
-            return {"uid": uid, **await enrollment.warnings_for(machine, users=[name])}
+            return {"uid": uid, **await group_policies.warnings_for(machine, users=[name])}
         return await self._epoch.value(c.UserAdd(
             name, await self._hash(name, body), _key_lines(body.get("keys", ())),
             body.get("quota_bytes", 0), body.get("max_sessions", 0), body.get("read_only", False), call.actor))
@@ -166,7 +166,7 @@ class UsersApi:
         machine = self._state.machine
         if "password" in body:
             value = value | after_reset(machine, name)
-        if "groups" in body and (more := await enrollment.warnings_for(machine, users=[name])):
+        if "groups" in body and (more := await group_policies.warnings_for(machine, users=[name])):
             value = value | {"warnings": [*value.get("warnings", ()), *more["warnings"]]}
         return value
 

@@ -1,4 +1,4 @@
-"""Warns about users who cannot log in until they enroll the second factor that a group requires."""
+"""Warns about what a group's policies stop: logins without a second factor, and links without a protection."""
 
 from __future__ import annotations
 
@@ -6,9 +6,19 @@ from collections.abc import Callable, Collection, Iterable
 from functools import cache
 
 from raftmft.core.command import CONFINED_LINKS
-from raftmft.core.identity.access.fields import DEFAULTS, GROUP, OPTION, TOTP_REQUIRED, USER, Change, Fields
+from raftmft.core.identity.access.fields import (
+    DEFAULTS,
+    GROUP,
+    LINK_PROTECTION,
+    OPTION,
+    TOTP_REQUIRED,
+    USER,
+    Change,
+    Fields,
+)
 from raftmft.core.identity.credentials.commands import UserTotp
 from raftmft.core.identity.credentials.totp import Totp
+from raftmft.core.links.records import lacking_protection
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import OPTIONS, PROTOCOLS_KEY
 from raftmft.core.protocols import HTTPS, is_allowed, parse_protocols
@@ -17,8 +27,10 @@ from raftmft.features.base import Lookup
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import Plan
 from raftmft.node.config.view import StateView, read_view
+from raftmft.node.host.clock import now_ms
 from raftmft.text.display import counted
 
+POLICIES = (TOTP_REQUIRED, LINK_PROTECTION)
 SHAPE = {"warnings?": [str]}
 """The shape of what `warnings_for` returns."""
 
@@ -29,17 +41,20 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
 
     def read(view: StateView) -> list[str]:
         totp = Totp(view.context.state, view.context.settings, view.context.audit)
-        names = filter(totp.is_outstanding, view.catalog.members(group) if group else set(users))
-        return _warnings(names, cache(view.catalog.show), view.context.options.get(PROTOCOLS_KEY), has_provider)
+        names, lookup = view.catalog.members(group) if group else set(users), cache(view.catalog.show)
+        default = view.context.options.get(PROTOCOLS_KEY)
+        return [*_of_logins(filter(totp.is_outstanding, names), lookup, default, has_provider),
+                *_of_links(_unprotected_links(view, names, lookup, now_ms()))]
 
-    if len(users) == 1 and not machine.totp.is_outstanding(*users):
+    if len(users) == 1 and not any(machine.catalog.terms(GROUP, name).keys() & POLICIES
+                                   for name in machine.catalog.groups_of(*users)):
         return {}  # the usual change of one user needs no thread
     lines = await read_view(machine.path, read)
     return {"warnings": lines} if lines else {}
 
 
 def warn_in_plan(plan: Plan) -> None:
-    """Warns about the users who must enroll after a plan, and did not have to before."""
+    """Warns about the logins and links that work before a plan, and not after it."""
     if plan.stored.level < CONFINED_LINKS:
         return
     catalog, context = plan.stored.catalog, plan.stored.view.context
@@ -66,13 +81,15 @@ def warn_in_plan(plan: Plan) -> None:
     for (kind, name), fields in changed.items():
         if "groups" in fields:
             candidates.add(name)
-        elif kind == GROUP and fields.get(TOTP_REQUIRED):
+        elif kind == GROUP and any(map(fields.get, POLICIES)):
             candidates.update(catalog.members(name))
     totp = Totp(context.state, context.settings, context.audit)
     names = [name for name in candidates
              if any(group[TOTP_REQUIRED] for group in _groups(afterwards, name))
              and not seeds.get(name, totp.get(name)) and not totp.is_outstanding(name)]
-    for line in _warnings(names, afterwards, default, has_provider):
+    links, links_before = (_unprotected_links(plan.stored.view, candidates, lookup, plan.now_ms)
+                           for lookup in (afterwards, cache(catalog.show)))
+    for line in (*_of_logins(names, afterwards, default, has_provider), *_of_links(links - links_before)):
         plan.warn(line)
 
 
@@ -81,8 +98,26 @@ def _groups(lookup: Lookup, user: str) -> list[Fields]:
     return [fields for name in names if (fields := lookup(GROUP, name)) is not None]
 
 
-def _warnings(names: Iterable[str], lookup: Lookup, default_protocols: tuple[str, ...],
-              has_provider: bool) -> list[str]:
+def _unprotected_links(view: StateView, users: Iterable[str], lookup: Lookup, time_ms: int) -> set[tuple[str, int]]:
+    """Returns the owner and id of each unexpired link that lacks a protection that the owner's groups require."""
+    query = ("SELECT id, l.password_hash != '', emails != '' FROM users CROSS JOIN share_links l USING (uid) "
+             "WHERE users.name = ? AND +expires_ms > ?")
+    found = set()
+    for user in users:
+        if links := view.rows(query, user, time_ms, level=CONFINED_LINKS):
+            required = [group[LINK_PROTECTION] for group in _groups(lookup, user) if group[LINK_PROTECTION]]
+            found |= {(user, link) for link, *has in links if lacking_protection(required, *has)}
+    return found
+
+
+def _of_links(links: Collection[tuple[str, int]]) -> list[str]:
+    owners = some_of({user for user, _ in links})
+    return [f"{counted(len(links), 'link')} of {owners} cannot be used without the protection that a group requires; "
+            "see raftmft link list"] if links else []
+
+
+def _of_logins(names: Iterable[str], lookup: Lookup, default_protocols: tuple[str, ...],
+               has_provider: bool) -> list[str]:
     """`names` are the users who must enroll. Disabled ones are omitted."""
     users = {name: fields for name in names if (fields := lookup(USER, name)) is not None and fields["enabled"]}
 

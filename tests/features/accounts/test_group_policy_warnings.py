@@ -1,8 +1,9 @@
-"""What administrators are told when a group requires a second factor that its members do not have."""
+"""What administrators are told when a group's policy stops its members' logins or links."""
 
 from pathlib import Path
 
 from raftmft.core import commands as c
+from raftmft.node.host.clock import now_ms
 from tests.support.node.document_world import Cluster
 
 FILE = """
@@ -59,3 +60,18 @@ async def test_export_and_apply_keep_an_enrolled_factor_and_its_recovery_codes(t
     for file in (await cluster.export(), FILE % "true", "users: {ann: {groups: [staff], totp: true}}"):
         await cluster.apply_file(file)
         assert machine.totp.get("ann").sealed == sealed and machine.totp.recovery.count(ann.uid) == 10
+
+
+async def test_the_links_that_lack_a_required_protection_are_counted(tmp_path: Path) -> None:
+    cluster, file = Cluster(tmp_path), "groups: {staff: {links: share, protocols: https%s}}"
+    machine, cluster.now_ms = cluster.machine, now_ms()
+    await cluster.apply_file(file % "" + "\nusers: {ann: {groups: [staff]}}")
+    session = cluster.ok(c.ProtocolLogin("id-n1", machine.members.epoch("id-n1"), "ann", "192.0.2.1:1", "password",
+                                         machine.users.get("ann").credential, protocol="https"))["session"]
+    cluster.ok(c.Mkdir(session, (b"a",), 0o755))
+    for token, password_hash in (("0" * 64, ""), ("1" * 64, "$argon2id$hash")):
+        cluster.ok(c.ShareLinkCreate(session, "share", (b"a",), token, now_ms() + 3_600_000, password_hash))
+    line = "1 link of ann cannot be used without the protection that a group requires; see raftmft link list"
+    for warnings in ([line], []):
+        assert (await cluster.apply_file(file % ", link_protection: password"))["warnings"] == warnings
+    assert (await cluster.do("PATCH", "/groups/staff", link_protection="code"))["warnings"][0].startswith("2 links")
