@@ -54,7 +54,9 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
     memberships = _memberships(people, groups or {}, tree.min_uid)
     for name, (where, (_, password, uid, _, comment, home, _)) in people.items():
         with found.at(where), found.user(name, where) as account:
-            account.fields.update(note=note_of(*comment.split(",")),
+            full_name, *details = comment.split(",")
+            account.take_name(full_name)
+            account.fields.update(note=note_of(*details),
                                   groups=[new_name("group", group) for group in memberships[name]])
             for pattern in tree.key_files or KEY_FILES:
                 _keys(account, root, _key_file(pattern, name, uid, home))

@@ -43,14 +43,19 @@ _SPELLINGS = {
     "protocols": "protocols, allowed protocols",
     "expires": "expires, expiry, expiry date, expiration, expiration date, expires at, expires on, valid until, "
                "end date, ablauf, ablaufdatum, gültig bis, date d'expiration, caducidad",
-    "note": "note, notes, remark, remarks, comment, comments, description, full name, first name, last name, email, "
-            "email address, mail, company, partner, department, contact, phone, notiz, bemerkung, kommentar, "
-            "beschreibung, firma, vorname, nachname, telefon, commentaire, société, empresa, display name",
+    "display_name": "display name, full name, real name, anzeigename, vollständiger name, nom complet, nombre completo",
+    "first_name": "first name, given name, vorname, prénom",
+    "last_name": "last name, surname, family name, nachname, nom de famille, apellido, apellidos",
+    "email": "email, email address, mail, mail address, contact email, primary email, email adresse, mailadresse, "
+             "courriel, adresse email, correo, correo electrónico",
+    "note": "note, notes, remark, remarks, comment, comments, description, company, partner, department, contact, "
+            "phone, notiz, bemerkung, kommentar, beschreibung, firma, telefon, commentaire, société, empresa",
     "number": "id, uid, no, nr, number, index",
 }
 NAMING = ("user", "name", "user_id")
-"""The first of these columns that a table has contains the login names. The others become notes."""
-REPEATABLE = ("keys", "groups", "note", "number")
+"""The first of these columns that a table has has the login names. Otherwise, "name" is the person's."""
+NAME_PARTS = ("display_name", "first_name", "last_name", "name")
+REPEATABLE = ("keys", "groups", "note", "number", "email", "display_name", "first_name", "last_name")
 LEAST_BARE_BYTES = 1 << 20
 """A smaller size without a unit was most likely meant in MB or GB."""
 _SIZES = ("quota_bytes", "max_upload_bytes", "upload_rate", "download_rate")

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
+from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL
 from raftmft.core.identity.credentials.key_restrictions import parse_limits, split_options
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.identity.credentials.saslprep import composed
@@ -22,6 +23,8 @@ from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.tenants import User
 from raftmft.node.keys import hashes
 from raftmft.text.display import clipped, counted, one_line
+from raftmft.text.display_names import display_name_of
+from raftmft.text.mail_addresses import address_of
 
 MAX_FILE_BYTES = 64 << 20
 MAX_MISTAKES_SHOWN = 20
@@ -61,6 +64,26 @@ class Account:
             self.remark(f"imported without a password: {problem}", where)
         else:
             self.fields["password_hash"] = stored
+
+    def take_name(self, text: str) -> None:
+        """Imports the display name."""
+        self.fields[DISPLAY_NAME] = display_name_of(text)
+
+    def take_address(self, text: str) -> None:
+        """Imports the email address. A second or unusable one is added to the note."""
+        if not text.strip():
+            return
+        if EMAIL not in self.fields:
+            try:
+                self.fields[EMAIL] = address_of(text)
+                return
+            except ValueError:
+                self.remark("the email address is not one address like name@example.org, and is kept only in the note")
+        self.add_note(text)
+
+    def add_note(self, *texts: str) -> None:
+        """Appends to the note."""
+        self.fields["note"] = note_of(self.fields.get("note", ""), *texts)
 
     def take_key(self, line: str, where: str = "") -> None:
         """Imports a line of authorized_keys, if it is usable. A key is never imported without its options."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
+from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, FOLDER, GROUP, USER
 from raftmft.core.identity.credentials.password_policy import problem_of
-from raftmft.core.levels import SAFE_TRASH
+from raftmft.core.levels import CONFINED_LINKS, SAFE_TRASH
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Account, Fields, Findings
 from raftmft.features.accounts.importing.similar_names import match_groups, report_similar
@@ -27,6 +27,7 @@ def prepare(found: Findings, cluster: Cluster) -> list[Account]:
     new = [account for account in found.users.values() if account.name not in known]
     _check_existing_names(cluster, found, new, known)
     _check_level(cluster, new)
+    _keep_people_in_notes(cluster, found, new)
     if plain := [account for account in new if account.password]:
         _check_passwords(cluster, found, plain)
     found.check()
@@ -73,6 +74,16 @@ def _check_level(cluster: Cluster, accounts: list[Account]) -> None:
     if needing and cluster.level() < SAFE_TRASH:
         raise ConfigError(f"{needing[0].where}: a mount with a subpath needs feature level {SAFE_TRASH}; upgrade all "
                           "members of the cluster, then import again")
+
+
+def _keep_people_in_notes(cluster: Cluster, found: Findings, accounts: list[Account]) -> None:
+    """Moves display names and addresses into the notes if the cluster has no fields for them yet."""
+    people = [account for account in accounts if account.fields.keys() & {DISPLAY_NAME, EMAIL}]
+    if people and cluster.level() < CONFINED_LINKS:
+        for account in people:
+            account.add_note(account.fields.pop(DISPLAY_NAME, ""), account.fields.pop(EMAIL, ""))
+        found.remarks.append(f"display names and email addresses need feature level {CONFINED_LINKS}, and are kept "
+                             "only in the notes")
 
 
 def _check_passwords(cluster: Cluster, found: Findings, accounts: list[Account]) -> None:

@@ -89,10 +89,11 @@ def _named(found: Findings, kind: str, things: Iterator[tuple[str, Fields]], sha
 def _account(account: Account, user: Fields) -> None:
     filters = user["filters"]
     account.fields.update(
-        note=note_of(user["description"], user["email"]), max_sessions=user["max_sessions"],
+        note=note_of(user["description"]), max_sessions=user["max_sessions"],
         groups=[new_name("group", member["name"]) for member in user["groups"]],
         upload_rate=user["upload_bandwidth"] * KIB, download_rate=user["download_bandwidth"] * KIB,
         max_upload_bytes=filters["max_upload_file_size"])
+    account.take_address(user["email"])
     if user["expiration_date"] > 0:
         account.fields["expires"] = expiry_of(user["expiration_date"] // 1000)
     if user["status"] != 1 or "SSH" in filters["denied_protocols"] or filters["is_anonymous"]:

@@ -17,8 +17,8 @@ from raftmft.core.identity.credentials.key_restrictions import split_options
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
-from raftmft.features.accounts.importing.columns import NAMING, REPEATABLE, Column, column_of, value_of
-from raftmft.features.accounts.importing.findings import Account, Findings, note_of
+from raftmft.features.accounts.importing.columns import NAME_PARTS, NAMING, REPEATABLE, Column, column_of, value_of
+from raftmft.features.accounts.importing.findings import Account, Findings
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
 
@@ -101,8 +101,8 @@ def _columns(titles: list[str], ignored: frozenset[str], with_passwords: bool) -
     naming = [field for field in NAMING if field in fields]
     if not naming or naming == ["name", "user_id"]:
         raise ValueError("it is unclear which column contains the login names; give it the title 'user'")
-    return [replace(column, field="user" if column.field == naming[0] else "note") if column.field in NAMING
-            else column for column in columns]
+    meanings = {"user_id": "note", naming[0]: "user"}
+    return [replace(column, field=meanings.get(column.field, column.field)) for column in columns]
 
 
 def _row(found: Findings, where: str, columns: list[Column], cells: list[str]) -> None:
@@ -124,15 +124,29 @@ def _row(found: Findings, where: str, columns: list[Column], cells: list[str]) -
         for column, cell in row:
             with found.at(f"{where}, column '{column.title}'"):
                 _cell(account, column, cell, found.now)
+        _display_name(account, row)
         if account.password and "password_hash" in account.fields:
             raise ValueError("there is a password and a hash; keep one of them")
         if missing := [column.title for column in columns[len(cells):] if column.title]:
             account.remark(f"the line ends before the column '{missing[0]}'; the remaining cells are treated as empty")
 
 
+def _display_name(account: Account, row: list[tuple[Column, str]]) -> None:
+    """Takes a full name, or else joins the first and the last name. Names that are left over become a note."""
+    cells = [(column.field, cell) for column, cell in row
+             if column.field in NAME_PARTS and cell.strip().casefold() not in _NOTHING]
+    first = dict(reversed(cells))
+    if "display_name" in first:
+        used = ["display_name"]
+    else:  # beside a first name, "name" is the last name
+        used = [part for part in ("first_name", "last_name" if "last_name" in first else "name") if part in first]
+    account.take_name(" ".join(first[part] for part in used))
+    account.add_note(*(cell for part, cell in cells if part not in used or cell != first[part]))
+
+
 def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
     field, fields, text = column.field, account.fields, cell.strip()
-    if text.casefold() in _NOTHING or field in ("", "user", "number"):
+    if text.casefold() in _NOTHING or field in ("", "user", "number", *NAME_PARTS):
         if field == "enabled":  # if active users are ticked, the others are inactive
             fields["enabled"] = False
             account.remark(f"imported as disabled: the column '{column.title}' is empty")
@@ -145,7 +159,9 @@ def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
     elif field == "keys":
         _keys(account, text)
     elif field == "note":
-        fields["note"] = note_of(fields.get("note", ""), text)
+        account.add_note(text)
+    elif field == "email":
+        account.take_address(text)
     else:
         value = value_of(column, text.replace("\n", ", "), now)
         if field == "groups":

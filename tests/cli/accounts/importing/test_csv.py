@@ -26,8 +26,8 @@ def test_a_table_means_the_same_however_it_was_saved(tmp_path: Path, encoding: s
     found = found_in(write(tmp_path / "users", text.getvalue().encode(encoding)))
     assert found.users["müller"].password == 'a;b,"c"€' and found.groups == {"a": {}, "b": {}}
     assert found.document()["users"] == {
-        "müller": {"note": "Müller, Söhne", "quota_bytes": 1_500_000_000, "expires": "2027-03-01T23:59:59Z",
-                   "groups": ["a", "b"]},
+        "müller": {"display_name": "Müller, Söhne", "quota_bytes": 1_500_000_000,
+                   "expires": "2027-03-01T23:59:59Z", "groups": ["a", "b"]},
         "007": {"password_hash": HASH, "keys": [KEY], "quota_bytes": 2 << 20, "enabled": False}}
 
 
@@ -38,6 +38,9 @@ def test_a_table_means_the_same_however_it_was_saved(tmp_path: Path, encoding: s
     ("max_files", "12 000", {"max_files": 12_000}), ("quota_bytes", "50", {"quota_bytes": 50}),
     ("expires", "1-Mar-2027", {"expires": "2027-03-01T23:59:59Z"}), ("quota", "1,5E+11", {"quota_bytes": 15 * 10**10}),
     ("sessions", "2\n```", {"max_sessions": 2}), ("upload rate", "2 MB/s", {"upload_rate": 2_000_000}),
+    ("E-Mail;Email 2", "Ann <ann@Example.org>;b@example.org", {"email": "ann@example.org", "note": "b@example.org"}),
+    ("mail", "ask Ann", {"note": "ask Ann"}), ("Name;Vorname", "Lee;Ann", {"display_name": "Ann Lee"}),
+    ("first name;full name", 'Ann;"Dr\nLee\u202e"', {"display_name": "Dr Lee", "note": "Ann"}),
     ("allowed IPs", '"10.0.0.0/8\n192.0.2.0/24"', {"networks": "10.0.0.0/8,192.0.2.0/24"})])
 def test_cells(tmp_path: Path, titles: str, cells: str, wanted: dict[str, Any]) -> None:
     assert found_in(write(tmp_path / "t", f"user;{titles}\nacme;{cells}\n")).users["acme"].fields == wanted

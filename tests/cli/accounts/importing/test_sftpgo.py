@@ -22,6 +22,7 @@ def grants(found: Findings, name: str = "acme") -> dict[str, Any]:
 def test_limits_come_in_our_units(tmp_path: Path) -> None:
     fields = found_in(dump(tmp_path, user(
         password=HASH, public_keys=[KEY + "\n"], quota_size=5, quota_files=6, max_sessions=7, upload_bandwidth=2,
+        email="a@example.org", description="pays late",
         download_bandwidth=3, expiration_date=1_767_225_600_000, permissions={"/": ["list", "download"]}, filters={
             "denied_ip": ["10.1.2.3/8"], "max_upload_file_size": 8, "require_password_change": True,
             "file_patterns": [{"path": "/", "allowed_patterns": ["*.csv"], "denied_patterns": ["x*"]}],
@@ -31,7 +32,8 @@ def test_limits_come_in_our_units(tmp_path: Path) -> None:
     assert fields == {
         "password_hash": HASH, "keys": [KEY], "quota_bytes": 5, "max_files": 6, "max_sessions": 7, "upload_rate": 2048,
         "download_rate": 3072, "expires": "2026-01-01T00:00:00Z", "read_only": True, "networks": "*,!10.0.0.0/8",
-        "max_upload_bytes": 8, "must_change_password": True, "names": "*.csv"}
+        "max_upload_bytes": 8, "must_change_password": True, "names": "*.csv", "email": "a@example.org",
+        "note": "pays late"}
 
 
 def test_permissions_reach_into_folders_and_half_a_right_is_none(tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ def test_people_come_with_hash_keys_and_groups_and_the_system_stays(tmp_path: Pa
     write(tmp_path / "etc/group", "sudo:x:27:acme\nacme:x:1001:\npartners:x:2000:root,acme\nfirst:x:1001:\n")
     found = found_in(server(tmp_path, keys=f"# {OTHER_KEY}\n{KEY}\n{KEY}\n"))
     assert found.document() == {"folders": {}, "groups": {"first": {}, "partners": {}}, "users": {"acme": {
-        "note": "Acme Ltd", "groups": ["first", "partners"], "password_hash": HASH, "keys": [KEY]}}}
+        "display_name": "Acme Ltd", "groups": ["first", "partners"], "password_hash": HASH, "keys": [KEY]}}}
     assert "root, nobody" in said(found)
 
 
@@ -43,7 +43,7 @@ def test_people_come_with_hash_keys_and_groups_and_the_system_stays(tmp_path: Pa
     (f"*:{TODAY - 99}::90::5::", {"enabled": False})])
 def test_locked_and_expired_accounts_stay_so(tmp_path: Path, shadow: str, wanted: dict[str, Any]) -> None:
     fields = found_in(server(tmp_path, shadow), "password-ageing").users["acme"].fields
-    assert fields == {"note": "Acme Ltd", "keys": [KEY], **wanted}
+    assert fields == {"display_name": "Acme Ltd", "keys": [KEY], **wanted}
 
 
 def test_a_password_that_ages_disables(tmp_path: Path) -> None:
