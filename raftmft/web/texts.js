@@ -170,9 +170,10 @@ const COMMON = {
   attempts: "Failed logins", banned: "(banned)",
   mostAttempts: (rows) => "Recent failures that count toward brute-force protection, highest count first "
     + `(at most ${rows} rows).`,
-  tested: ({ servers, problems }) => [...servers.flatMap(({ url, problem, took_ms, dn, groups, keys, bad_keys }) => [
+  tested: ({ servers, problems }) => [...servers.flatMap(({ url, problem, took_ms, dn, groups, keys, bad_keys, ...it }) => [
     `${url}: ${problem || "ok"} (${number(took_ms)} ms)`,
     ...(dn ? [`  entry: ${dn}`, `  groups: ${groups.join(", ") || "none"}`] : []),
+    ...(it.display_name ? [`  name: ${it.display_name}`] : []), ...(it.email ? [`  email: ${it.email}`] : []),
     ...keys.map((key) => `  key: ${key}`), ...bad_keys.map((why) => `  key ignored: ${why}`)]), ...problems],
 
   // --- files and storage

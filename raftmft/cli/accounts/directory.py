@@ -36,6 +36,11 @@ _with_fields = combined(
                  help="The attribute that contains the user name.  [default: uid, or sAMAccountName for ad]"),
     click.option("--key-attribute", metavar="NAME",
                  help="The attribute that contains the user's public keys.  [default: sshPublicKey]"),
+    click.option("--display-name-attribute", metavar="NAMES",
+                 help="The attributes that contain the display name; the first with a value is used.  "
+                      "[default: displayName,cn]"),
+    click.option("--email-attribute", metavar="NAMES",
+                 help="The attributes that contain the email address.  [default: mail]"),
     click.option("--group-base", metavar="DN", help="Search for groups under this DN instead of reading memberOf."),
     click.option("--group-filter", metavar="FILTER",
                  help="The filter that finds a user's groups, such as (member={dn})."),
@@ -51,6 +56,7 @@ _with_fields = combined(
                  help="How long to wait for each server.  [default: 5s]"),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
+_OF_PERSON = {"display_name": "name", "email": "email"}
 _EXAMPLE = "Example: raftmft directory add corp --server ldaps://ldap.example.com --base dc=example,dc=com"
 
 
@@ -139,6 +145,7 @@ def try_directory(client: Client, output: str, name: str, user: str | None, pass
         lines.append(f"{server['url']}: {server['problem'] or 'ok'} ({server['took_ms']} ms)")
         if server["dn"]:
             lines += [f"  entry  {server['dn']}", f"  groups {', '.join(server['groups']) or 'none'}",
+                      *(f"  {title:<6} {server[field]}" for field, title in _OF_PERSON.items() if server.get(field)),
                       *(f"  key    {key}" for key in server["keys"]),
                       *(f"  key left out: {why}" for why in server["bad_keys"])]
     say(output, value, "\n".join([*lines, *value["problems"]]))

@@ -8,7 +8,17 @@ from functools import partial
 
 from raftmft.core.commands import UserTotp
 from raftmft.core.fs.resumable_store import unfinished_sql
-from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
+from raftmft.core.identity.access.fields import (
+    DIRECTORY,
+    DISPLAY_NAME,
+    EMAIL,
+    FOLDER,
+    GROUP,
+    SECTIONS,
+    USER,
+    Change,
+    Fields,
+)
 from raftmft.core.identity.config_changes import not_empty
 from raftmft.core.levels import AUTOMATION
 from raftmft.features.accounts import removals
@@ -97,6 +107,8 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
     before = present or DEFAULTS[USER]
     if present and wanted["directory"] and wanted["directory"] == present["directory"]:
         del wanted["groups"], wanted["keys"]
+        for field in {DISPLAY_NAME, EMAIL} - given.keys():  # the directory may have set it since the file was written
+            del wanted[field]
     if isinstance(wanted.get("password_hash"), Reference):
         wanted["password_hash"] = _password_hash(plan, name, wanted["password_hash"], before["password_hash"])
 

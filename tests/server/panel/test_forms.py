@@ -13,7 +13,7 @@ from pydantic import Field, create_model
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.host_keys import HostKey
-from raftmft.core.levels import FULL_BACKUPS
+from raftmft.core.levels import FULL_BACKUPS, PULL_JOBS
 from raftmft.features.accounts.api.sheet import SheetApi, sheet_of
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.common.values import Flag, Size
@@ -240,6 +240,29 @@ async def test_a_spreadsheet_is_previewed_and_imported(world: Panel, encoding: s
     assert "sésame" not in str(await world.panel.do("POST", "/panel/import", upload(content)))
     assert password_matches(world.machine.users.get("müller").password_hash, "sésame")
     assert not world.machine.users.get("acme").password_hash
+
+
+async def test_names_and_addresses_are_imported_found_and_exported(world: Panel) -> None:
+    content = "user,full name,email\nu1,Ann Özil,ann@example.org\nu2,,at home\n".encode()
+    assert "u2: the email address is not" in str(await world.panel.do("POST", "/panel/import", upload(content)))
+    for text in ("özil", "ANN@"):
+        assert [one["name"] for one in (await world.api.get(f"{V1}/users", contains=text))["users"]] == ["u1"]
+    exported = await world.export()
+    await world.do("PATCH", "/users/u1", display_name="", email="none")
+    await world.apply_file(exported)
+    assert world.machine.catalog.terms("user", "u1") == {"display_name": "Ann Özil", "email": "ann@example.org"}
+
+
+async def test_below_level_13_names_and_addresses_are_refused_but_imports_and_directories_work(tmp_path: Path) -> None:
+    world = Panel(tmp_path, level=PULL_JOBS)
+    await world.panel.do("POST", "/panel/import", upload(b"user,full name,email\nu1,Ann,ann@example.org\n"))
+    assert world.machine.catalog.terms("user", "u1") == {"note": "Ann, ann@example.org"}
+    await world.do("POST", "/directories", name="corp", servers=["ldaps://ldap.example"], base="dc=example")
+    assert "email_attribute" not in world.machine.catalog.terms("directory", "corp")
+    for path, body in (("users/u1", {"email": "ann@example.org"}), ("directories/corp", {"email_attribute": "upn"})):
+        assert "level 13" in (await world.api.refused("PATCH", f"{V1}/{path}", body))[1]
+    assert "level 13" in await world.unchanged_by("/panel/onboard", {"person": True})
+    assert not (await world.apply_file(await world.export()))["changes"]
 
 
 async def test_a_dump_is_imported_and_other_files_get_their_reasons(world: Panel) -> None:

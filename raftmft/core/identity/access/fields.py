@@ -22,6 +22,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import level_of_protocols, parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.text.display import clipped, one_line
+from raftmft.text.display_names import MAX_DISPLAY_NAME_CHARS
 from raftmft.text.mail_addresses import is_address
 
 USER, GROUP, FOLDER, DIRECTORY, OPTION = "user", "group", "folder", "directory", "option"
@@ -38,7 +39,8 @@ CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_requir
 UNCLEAN_CLOSE, RAW_NAMES = "ftp_allow_unclean_close", "ftp_raw_names"
 DISPLAY_NAME, EMAIL, TOTP_REQUIRED, LINK_PROTECTION = "display_name", "email", "totp_required", "link_protection"
 PASSWORD, CODE, PASSWORD_OR_CODE = LINK_PROTECTIONS = ("password", "code", "password-or-code")
-MAX_DISPLAY_NAME_CHARS = 100
+DIRECTORY_ATTRIBUTES = {"display_name_attribute": "displayName,cn", "email_attribute": "mail"}
+"""The fields that LDAP directories have from feature level 13 on, with their defaults."""
 Fields = dict[str, Any]
 
 

@@ -33,7 +33,8 @@ FIELDS = (*fields_of(DirectoryModel, without=("template",)),
 SHOWN = {"name": str, "has_bind_password": bool,
          **{name: [str] if isinstance(value, (list, dict)) else type(value) for name, value in DEFAULTS.items()}}
 TESTED = {"ok": bool, "problems": [str], "servers": [
-    {"url": str, "problem": str, "took_ms": int, "dn": str, "groups": [str], "keys": [str], "bad_keys": [str]}]}
+    {"url": str, "problem": str, "took_ms": int, "dn": str, "groups": [str], "keys": [str], "bad_keys": [str],
+     "display_name": str, "email": str}]}
 
 
 class DirectoriesApi:
@@ -148,4 +149,5 @@ async def _fill(row: Fields, servers: Servers, user: str, password: bytes | None
     if entry == NOBODY:
         problem = user and (problem if servers.directory.can_look_up else "unknown user, or wrong password")
     row.update(problem=problem, took_ms=round((trio.current_time() - began_s) * 1000), dn=clipped(entry.dn),
-               groups=entry.groups, keys=[parse_key_line(line)[1] for line in entry.keys], bad_keys=entry.bad_keys)
+               groups=entry.groups, keys=[parse_key_line(line)[1] for line in entry.keys], bad_keys=entry.bad_keys,
+               display_name=entry.display_name, email=entry.email)

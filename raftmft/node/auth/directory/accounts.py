@@ -20,13 +20,14 @@ from typing import Any
 import trio
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER, Change, Fields
+from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.identity.access.fields import DIRECTORY, DISPLAY_NAME, EMAIL, GROUP, USER, Change, Fields
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_key_line
 from raftmft.core.identity.credentials.public_keys import fingerprint_of
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.errors import NotApplied
+from raftmft.errors import NotApplied, RaftmftError
 from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
 from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, sealed_as
 from raftmft.node.auth.directory.servers import Health, Servers
@@ -112,7 +113,7 @@ class Directories:
         return False
 
     async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
-        """Creates the account or updates its groups and keys, and returns its credential number.
+        """Creates the account or updates it from the entry, and returns its credential number.
 
         Returns 0 if there is no account or the directory refuses the user. Raises Rejected if the name now belongs to a
         different directory or a local user, and RaftmftError. If this is cancelled, each change is applied completely
@@ -125,7 +126,11 @@ class Directories:
             await self._change("add", user, vouched, {
                 **vouched.template, **self._changed_fields(user, vouched), "directory": vouched.directory})
         if self.owner(user) == vouched.directory and (changes := self._changed_fields(user, vouched)):
-            await self._change("set", user, vouched, changes)
+            try:
+                await self._change("set", user, vouched, changes)
+            except RaftmftError:
+                if changes.keys() - {DISPLAY_NAME, EMAIL}:  # these two can wait for the next login
+                    raise
         row = self._state.machine.users.get(user)
         if row is None or self.owner(user) != vouched.directory:
             raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
@@ -188,7 +193,10 @@ class Directories:
         return Vouched(entry, name, template)
 
     def _changed_fields(self, user: str, vouched: Vouched) -> Fields:
-        """Returns the groups and keys that differ from the account's; all of them if there is no account."""
+        """Returns the fields that differ from the account's; all of them if there is no account.
+
+        An entry without a display name or an address leaves the one that an administrator has set.
+        """
         catalog, entry = self._state.machine.catalog, vouched.entry
         account = catalog.show(USER, user)
         groups = {group for group in (*vouched.template.get("groups", ()), *entry.groups) if catalog.has(GROUP, group)}
@@ -197,6 +205,9 @@ class Directories:
             changes["groups"] = sorted(groups)
         if account is None or set(map(parse_key_line, account["keys"])) != set(map(parse_key_line, entry.keys)):
             changes["keys"] = list(entry.keys)
+        for term, value in ((DISPLAY_NAME, entry.display_name), (EMAIL, entry.email)):
+            if value and catalog.level >= CONFINED_LINKS and (account is None or account[term] != value):
+                changes[term] = value
         return changes
 
     async def _change(self, verb: str, user: str, vouched: Vouched, fields: Fields) -> None:

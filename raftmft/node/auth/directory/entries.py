@@ -1,9 +1,9 @@
-"""Translates a user's LDAP entry into the cluster's account status, groups and keys. No I/O."""
+"""Translates a user's LDAP entry into the cluster's account status, groups, keys, display name and address. No I/O."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -13,7 +13,9 @@ from raftmft.core.identity.users import MAX_KEYS
 from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied
 from raftmft.node.auth.directory.lockouts import COMPUTED, LOCKED, Attributes, first, parse_time
-from raftmft.node.auth.directory.model import Directory, parts_of
+from raftmft.node.auth.directory.model import MAX_TEXT_CHARS, Directory, parts_of
+from raftmft.text.display_names import display_name_of
+from raftmft.text.mail_addresses import address_of
 
 CONTROL = "useraccountcontrol"
 STATUS_ATTRIBUTES = (CONTROL, COMPUTED, "accountexpires", "shadowexpire", "nsaccountlock", "pwdstarttime", "pwdendtime")
@@ -45,6 +47,9 @@ class Entry:
     """The problem is an administrator's decision, and also ends the user's sessions."""
     expires_s: float = math.inf
     """The Unix time at which the account expires."""
+    display_name: str = ""
+    email: str = ""
+    """Like the display name, it is empty if the entry has no usable one."""
 
 
 NOBODY = Entry(problem="unknown user")
@@ -79,7 +84,17 @@ def entry_of(directory: Directory, name: str, dn: str, attributes: Attributes, g
         problem = "in no group that is mapped"
     keys, bad_keys = _keys(attributes.get(directory.key_attribute.lower(), []), now_s)
     return Entry(dn, problem, groups, keys, bad_keys, is_revoked=problem in (DISABLED, EXPIRED, NOT_YET_VALID),
-                 expires_s=expires_s)
+                 expires_s=expires_s, email=_first_usable(attributes, directory.email_attribute, address_of),
+                 display_name=_first_usable(attributes, directory.display_name_attribute, display_name_of))
+
+
+def _first_usable(attributes: Attributes, names: str, read: Callable[[str], str]) -> str:
+    for name in names.lower().split(","):
+        for value in attributes.get(name, ()):
+            with suppress(ValueError):
+                if usable := read(value[:MAX_TEXT_CHARS]):
+                    return usable
+    return ""
 
 
 def _status(directory: Directory, attributes: Attributes, expires_s: float, now_s: float) -> str:

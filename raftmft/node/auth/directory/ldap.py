@@ -129,7 +129,8 @@ class _Query:
 
     def _entry(self, name: str, own_dn: str) -> tuple[Entry, Attributes]:
         it = self._directory
-        wanted = list(filter(None, (it.named_by, it.key_attribute, "memberOf", *STATUS_ATTRIBUTES,
+        about_person = f"{it.display_name_attribute},{it.email_attribute}".split(",")
+        wanted = list(filter(None, (it.named_by, it.key_attribute, *about_person, "memberOf", *STATUS_ATTRIBUTES,
                                     *lockouts.ATTRIBUTES)))
         which = _filled(f"(&({it.named_by}={{user}}){it.filter or USERS[it.kind]})", name)
         found = self._search(own_dn or it.base, which, wanted, ldap3.BASE if own_dn else ldap3.SUBTREE, most=2,

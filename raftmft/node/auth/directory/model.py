@@ -13,6 +13,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from pydantic import AfterValidator, Field, create_model
 
+from raftmft.core.identity.access.fields import DIRECTORY_ATTRIBUTES, DISPLAY_NAME, EMAIL
 from raftmft.node.config.common import values
 from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form
 from raftmft.node.config.common.model import Fields, Resource, model_of
@@ -27,7 +28,7 @@ PORTS = {"ldap": 389, "ldaps": 636}
 MAX_SERVERS = 8
 MAX_TEXTS = 256
 MAX_TEXT_CHARS, MAX_PEM_CHARS = 1024, 32 << 10
-NOT_IN_TEMPLATE = ("password", "password_hash", "must_change_password", "keys", "directory")
+NOT_IN_TEMPLATE = ("password", "password_hash", "must_change_password", "keys", "directory", DISPLAY_NAME, EMAIL)
 _ATTRIBUTE = r"[A-Za-z][A-Za-z0-9-]*"
 _PART = re.compile(rf"\s*({_ATTRIBUTE})\s*=((?:[^\\,]|\\.)+)(?:,(?=.)|$)")
 _ESCAPE = re.compile(rb"\\(?:([0-9a-fA-F]{2})|(.))")
@@ -129,6 +130,13 @@ def _attribute(text: str) -> str:
     return text
 
 
+def _attributes(text: str) -> str:
+    names = text.replace(",", " ").split()
+    if not all(re.fullmatch(_ATTRIBUTE, name) for name in names):
+        raise ValueError("give the names of attributes, like displayName,cn")
+    return ",".join(names)
+
+
 def _bind_pattern(text: str) -> str:
     if text.count("{user}") != 1:
         raise ValueError("it must contain {user} exactly once, like uid={user},ou=people,dc=example,dc=com or "
@@ -169,6 +177,7 @@ def _field(default: Any, description: str) -> Any:
 _Line = Annotated[Text, Read(_line)]
 _DnText = Annotated[_Line, _unless_empty(_dn)]
 _Attribute = Annotated[_Line, _unless_empty(_attribute), ADVANCED]
+_Attributes = Annotated[_Line, _unless_empty(_attributes), ADVANCED]
 _Certificates = Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_empty(_certificates),
                           Form("file", option="--ca-file FILE", otherwise="--ca-file ''")]
 _GroupMap = Annotated[list[Text], values.from_texts(lambda texts: sorted(set(map(_pair, _lines(texts))))),
@@ -196,6 +205,11 @@ class Directory:
         "", "an additional LDAP filter that a user's entry must match")
     name_attribute: _Attribute = _field("", "the attribute with the user name; default: uid, or sAMAccountName for ad")
     key_attribute: _Attribute = _field("sshPublicKey", "the attribute with the public keys; default: sshPublicKey")
+    display_name_attribute: _Attributes = _field(
+        DIRECTORY_ATTRIBUTES["display_name_attribute"],
+        "the attributes with the display name, of which the first with a value is used; default: displayName,cn")
+    email_attribute: _Attributes = _field(
+        DIRECTORY_ATTRIBUTES["email_attribute"], "the attributes with the email address; default: mail")
     group_base: Annotated[_DnText, ADVANCED] = _field(
         "", "the base DN of group searches; if it is empty, the user's memberOf is read")
     group_filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}", "{dn}"))), ADVANCED] = _field(
