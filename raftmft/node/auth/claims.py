@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
+from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import user_name_problem
@@ -12,8 +14,11 @@ from raftmft.core.outcome import Code
 from raftmft.node.api.operations import ROLES
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped
+from raftmft.text.display_names import display_name_of
+from raftmft.text.mail_addresses import address_of
 
 NAME_CLAIMS = ("preferred_username", "email", "name", "sub")
+MAX_CLAIM_CHARS = 1024
 GROUP_OVERAGE = "group_overage"
 """The code of the refusal, by which the sign-in page selects its text."""
 
@@ -33,6 +38,22 @@ def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
     if provider.claim == "email" and claims.get("email_verified") is not True:
         raise Rejected(Code.PERMISSION, f"single sign-on: the email address of {who} is not verified")
     return values[0]
+
+
+def person_in(claims: Mapping[str, Any]) -> dict[str, str]:
+    """Returns the user's display name and email address, as far as the claims have usable ones."""
+    person, name, email = {}, claims.get("name"), claims.get("email")
+    if isinstance(name, str):
+        person[DISPLAY_NAME] = display_name_of(name[:MAX_CLAIM_CHARS])
+    if isinstance(email, str) and len(email) <= MAX_CLAIM_CHARS and not is_unverified(claims):
+        with suppress(ValueError):
+            person[EMAIL] = address_of(email)
+    return {field: value for field, value in person.items() if value}
+
+
+def is_unverified(claims: Mapping[str, Any]) -> bool:
+    """Returns whether the provider says that it has not verified the address. Some say nothing, and some use text."""
+    return claims.get("email_verified") not in (None, True, "true")
 
 
 def values_in(claims: Mapping[str, Any], provider: Provider) -> list[Any] | None:

@@ -14,7 +14,7 @@ from joserfc.errors import JoseError
 
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.outcome import Code
-from raftmft.node.auth.claims import NAME_CLAIMS, is_overage, values_in
+from raftmft.node.auth.claims import NAME_CLAIMS, is_overage, is_unverified, values_in
 from raftmft.node.runtime.errors import Rejected
 from raftmft.outbound import https
 from raftmft.text.addresses import is_private_way
@@ -62,6 +62,8 @@ def finish(provider: Provider, secret: str, begun: dict[str, Any], code: str) ->
         except _FAILURES as error:
             raise Rejected(Code.INVALID, f"the ID token has no claim {provider.claim}, and the userinfo request failed "
                            f"({clipped(str(error), 110)}); check the provider, or add the claim to the token") from None
+        if is_unverified(claims):
+            userinfo["email_verified"] = False
         return userinfo | {name: claims[name] for name in NAME_CLAIMS if claims.get(name)}
 
 

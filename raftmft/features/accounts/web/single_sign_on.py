@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 
 from raftmft.cluster.limited_log import LimitedLog
+from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.identity.access.fields import EMAIL, USER, Change, Fields
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.options import PUBLIC_URL_KEY
@@ -20,15 +22,17 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
 from raftmft.core.web_accounts.sign_ins import OIDC
+from raftmft.errors import RaftmftError
 from raftmft.features.accounts.model import USER_CLIENT_SECRET
 from raftmft.features.accounts.web import seeds
 from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.node.api.operations import TOO_OFTEN
-from raftmft.node.auth.claims import user_in
+from raftmft.node.auth.claims import person_in, user_in
 from raftmft.node.auth.failed_logins import BY_DIRECTORY
 from raftmft.node.auth.logins import Logins
 from raftmft.node.auth.oidc_flow import Flow
 from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.config.proposing import arrange
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -53,6 +57,7 @@ from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
+ACTOR = "cluster:oidc"
 _CONFIRMED = "identity confirmed"
 _REFUSED = "your identity may not sign in here; ask an administrator"
 _FAILED = "single sign-on failed; try again, or ask an administrator"
@@ -94,16 +99,19 @@ class SingleSignOn:
                 raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
         user = await self._sign_ins.account(name, address)
         credential = await self._admitted(user, address, provider.since, subject)
-        confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since}
+        confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since,
+                     "person": person_in(claims)}
         if self._logins.codes.is_needed(user):
             return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED))
         try:
-            return OidcStep(cookie=await self._sign_ins.begin(
-                user, address, OIDC, credential, None, provider=provider.since, subject=subject))
+            cookie = await self._sign_ins.begin(
+                user, address, OIDC, credential, None, provider=provider.since, subject=subject)
         except Rejected as refusal:
             if refusal.code == MUST_ENROLL:
                 return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED), must_enroll=True)
             raise Rejected(Code.PERMISSION, _REFUSED) from None
+        await self._fill_in(confirmed)
+        return OidcStep(cookie=cookie)
 
     @handles
     async def _enter_code(self, _: Worker, request: EnterOidcCode) -> OidcStep:
@@ -127,11 +135,31 @@ class SingleSignOn:
         credential = await self._admitted(user, address, since, subject)
         try:
             if seed is not None and self._state.machine.totp.is_outstanding(user):
-                return await self._sign_ins.enroll(user, address, OIDC, credential, seed, since, subject)
-            return Enrolled(await self._sign_ins.begin(
-                user, address, OIDC, credential, request.code, provider=since, subject=subject), [])
+                signed_in = await self._sign_ins.enroll(user, address, OIDC, credential, seed, since, subject)
+            else:
+                signed_in = Enrolled(await self._sign_ins.begin(
+                    user, address, OIDC, credential, request.code, provider=since, subject=subject), [])
         except Rejected:
             raise Rejected(UNAUTHENTICATED, _CODE_REFUSED) from None
+        await self._fill_in(confirmed)
+        return signed_in
+
+    async def _fill_in(self, confirmed: Fields) -> None:
+        """Stores the display name and the address of a user who has signed in, where the account has none.
+
+        The provider never replaces an address, because that receives password resets and people can often edit theirs.
+        Nor does it give a user the address with which another one signs in.
+        """
+        catalog, user = self._state.machine.catalog, confirmed["user"]
+        if self._epoch.level < CONFINED_LINKS or self._uid(user) != confirmed["uid"]:
+            return
+        terms = catalog.terms(USER, user)
+        fields = {field: value for field, value in confirmed.get("person", {}).items() if not terms.get(field)}
+        if EMAIL in fields and catalog.user_for_sign_in(fields[EMAIL]) not in (None, user):
+            del fields[EMAIL]
+        if fields:
+            with suppress(RaftmftError):  # the next sign-in tries again
+                await arrange(self._epoch, [Change("set", USER, user, fields)], ACTOR)
 
     async def _provider(self) -> Provider:
         await self._epoch.barrier()

@@ -64,6 +64,10 @@ class Node(World):
     def set(self, user: str, **fields: Any) -> None:
         self.ok(c.Arrange(encode([Change("set", "user", user, fields)])))
 
+    def person(self, user: str) -> tuple[str, str]:
+        fields = self.machine.catalog.show("user", user)
+        return fields["display_name"], fields["email"]
+
     async def ask(self, message: Any) -> Any:
         """The reply, or the code and text of the refusal."""
         try:
@@ -215,6 +219,17 @@ async def test_a_directory_user_signs_in_and_loses_the_sign_in_when_disabled_the
         slapd.set(dn, nsAccountLock="FALSE")
         assert await node.user_of(cookie) is None and await node.user_of(await node.sign_in("eve")) == "eve"
 
+        slapd.set(dn, cn="Eve\n\u202eExample" + "!" * 200, mail=["not one", "Eve@x.example"])
+        await node.sign_in("eve")
+        assert node.person("eve") == ("Eve Example" + "!" * 88 + "\u2026", "Eve@x.example")
+        slapd.set(dn, cn="Eve", mail="none")
+        assert await node.user_of(await node.sign_in("eve@x.example")) == "eve"
+        assert node.person("eve") == ("Eve", "Eve@x.example")
+
+        node.set("ann", email="new@x.example")
+        slapd.person("new@x.example")  # a name in the directory wins over an address, even before it has an account
+        assert await node.user_of(await node.sign_in("New@x.example")) == "new@x.example"
+
         node.ok(c.Arrange(encode([Change("set", "directory", "corp", {"template": {"groups": ["staff"]}})])))
         assert (await node.sign_in("Eve"))[0] == m.MUST_ENROLL
         assert await node.user_of((await enroll(node, "A" * 32, user="Eve")).cookie) == "eve"
@@ -319,3 +334,29 @@ async def test_a_recovery_code_signs_in_once_in_any_spelling_and_uses_up_attempt
         node.ok(c.TotpTry("id-n1", node.number, "ann", ADDRESS, credential))
     assert await node.sign_in(code=codes[3]) == refused
     assert node.machine.totp.recovery.count(node.machine.users.get("ann").uid) == 7
+
+
+async def test_the_provider_fills_in_a_name_and_a_verified_free_address_after_the_second_factor(tmp_path: Path) -> None:
+    node = Node(tmp_path, CONFINED_LINKS)
+    node.ok(c.UserAdd("Bob@x.example"))
+
+    async def returns(**claims: Any) -> Any:
+        provider.claims = {"sub": "1", "login": "ann", **claims}
+        begun = await node.ask(m.BeginOidc(ADDRESS, "https://files.example"))
+        query = dict(parse_qsl(urlsplit(provider.authorize(begun.url)).query))
+        return await node.ask(m.FinishOidc(ADDRESS, begun.sealed, query))
+
+    with Provider("127.0.0.2") as provider:
+        secret = await node.vault.seal(USER_CLIENT_SECRET, SECRET.encode())
+        node.ok(c.UserProviderSet(provider.url, CLIENT, secret, "openid email", "login"))
+        for claims in ({"email": "ann@x.example", "email_verified": "false"}, {"email": "bob@x.example", "name": 7}):
+            assert (await returns(**claims)).cookie and node.person("ann") == ("", "")
+        await returns(name="Ann", email="ann@x.example")
+        assert await node.user_of((await returns(login="ANN@x.example", name="A", email="a@x.example")).cookie) == "ann"
+        assert node.person("ann") == ("Ann", "ann@x.example")
+
+        seed = (await node.logins.codes.enable("Bob@x.example", None, ""))["secret"]
+        step = await returns(sub="2", login="bob@x.example", email="bob@x.example")
+    assert node.person("Bob@x.example") == ("", "")
+    await node.ask(m.EnterOidcCode(ADDRESS, step.sealed, code(seed)))
+    assert node.person("Bob@x.example") == ("", "bob@x.example")
