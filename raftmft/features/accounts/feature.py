@@ -76,7 +76,7 @@ class AccountsFeature(Feature):
         node = self._node
         state, epoch, kinds = node.state, node.epoch, node.features.kinds
         sheet = SheetApi(self._machine, epoch, node.host_keys.list, node.ports.urls, node.ports.ftp_members.collect)
-        return [*UsersApi(state, epoch, kinds).operations(), *sheet.operations(),
+        return [*UsersApi(state, epoch, kinds, lambda: bool(node.ports.urls())).operations(), *sheet.operations(),
                 *TotpApi(self._machine, node.logins.codes).operations(), *ApiKeysApi(state, epoch).operations(),
                 *SessionsApi(state, epoch).operations(), *SharingApi(state, epoch, kinds).operations(),
                 *InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls).operations(),

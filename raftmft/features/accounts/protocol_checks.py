@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.identity.access.fields import EMAIL, GROUP, Fields
+from raftmft.core.identity.access.fields import EMAIL, GROUP, USER, Fields
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import PROTOCOLS_KEY
 from raftmft.core.protocols import FTPS, HTTPS, is_allowed, parse_protocols
@@ -27,8 +27,9 @@ def closed_port(protocol: str) -> str:
     return f"no member has the setting {PORT_SETTINGS[protocol]}"
 
 
-def new_user_warnings(machine: Machine, name: str, user: Fields, *, has_https_port: bool) -> list[str]:
+def new_user_warnings(machine: Machine, name: str, *, has_https_port: bool) -> list[str]:
     """Warns if a new user has an address, as a person does, but cannot use the web client."""
+    user = machine.catalog.show(USER, name) or {}
     if not user.get(EMAIL):
         return []
     if reason := restriction(machine, user, HTTPS):

@@ -10,7 +10,7 @@ from typing import Any
 
 import trio
 
-from raftmft.core.identity.access.fields import EMAIL, FOLDER, USER, Change, Fields, moment_ms
+from raftmft.core.identity.access.fields import EMAIL, FOLDER, GROUP, TOTP_REQUIRED, USER, Change, Fields, moment_ms
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.levels import CONFINED_LINKS, not_yet
 from raftmft.core.mail.server import stored_server
@@ -111,11 +111,18 @@ class Onboarding:
         if all(obstacles.values()):
             reasons = "; ".join(f"{protocol}: {reason}" for protocol, reason in obstacles.items())
             raise BadRequest(f"this user would be unable to log in ({reasons}); change the login, protocols or groups")
+        warnings = []
+        for group in () if is_person else user.get("groups", ()):
+            if machine.catalog.terms(GROUP, group).get(TOTP_REQUIRED):
+                requirement = f"the group {group} requires a second factor, which is set up in the web client"
+                if obstacles[HTTPS]:
+                    raise BadRequest(f"this user would be unable to log in, because {requirement}; choose other groups")
+                warnings = [f"{requirement} before the first login"]
         is_expected = {protocol: protocol in user.get("protocols", "") for protocol in PROTOCOLS}
         is_expected[HTTPS] |= bool(call.body.get("password") or user.get(EMAIL))
-        return {"protocols": [protocol for protocol, reason in obstacles.items() if not reason],
-                "warnings": [f"this user cannot use {_NAMES[protocol]}, because {reason}"
-                             for protocol, reason in obstacles.items() if reason and is_expected[protocol]]}
+        warnings += [f"this user cannot use {_NAMES[protocol]}, because {reason}"
+                     for protocol, reason in obstacles.items() if reason and is_expected[protocol]]
+        return {"protocols": [protocol for protocol, reason in obstacles.items() if not reason], "warnings": warnings}
 
     def _changes(self, call: Call) -> tuple[list[Change], Change]:
         """Raises ValueError or Rejected. The state machine checks again that nothing exists yet."""

@@ -157,14 +157,21 @@ async def test_a_person_gets_https_and_the_address_as_name_unless_they_could_not
 
 
 async def test_a_program_that_could_not_log_in_is_refused_and_a_missing_protocol_is_reported(world: Panel) -> None:
-    await world.apply_file("groups: {web: {protocols: https}}")
+    await world.apply_file("groups: {web: {protocols: https}, staff: {totp_required: true}}")
     for fields, says in (({"groups": ["web"], "keys": [key_line(5)]}, "https: it needs a password"),
                          ({"groups": ["web"], "protocols": "sftp"}, "sftp: the group web allows only https"),
+                         ({"groups": ["staff"]}, "the group staff requires a second factor"),
                          ({"protocols": "ftps"}, "ftps: no member has the setting ftp_port")):
         assert says in await world.unchanged_by("/panel/onboard", {"name": "new", "user": fields})
     checked = await world.panel.do("POST", "/panel/onboard", {"name": "new", "password": "sesame", "check": "all"})
     assert checked["protocols"] == ["sftp"] and checked["warnings"] == [
         "this user cannot use the web client or HTTPS, because the option login.protocols allows only sftp"]
+
+
+async def test_a_new_user_with_an_address_but_without_https_causes_a_warning(world: Panel) -> None:
+    assert "warnings" not in await world.do("POST", "/users", name="a", email="a@example.org", protocols="all")
+    (warning,) = (await world.do("POST", "/users", name="b", email="b@example.org"))["warnings"]
+    assert "b cannot use the web client, because the option login.protocols allows only sftp" in warning
 
 
 async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -25,6 +25,7 @@ from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.impact import dependents_of
+from raftmft.features.accounts.protocol_checks import new_user_warnings
 from raftmft.features.accounts.remaining_access import REMAINING, after_reset, after_revocation
 from raftmft.features.audit.access import account_state
 from raftmft.features.base import FeatureKinds
@@ -67,9 +68,10 @@ _LIMITS = (
 class UsersApi:
     """The operations behind `raftmft user`. A manager can use them for the users in its groups."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds = ()) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds = (),
+                 has_https_port: Callable[[], bool] = lambda: True) -> None:
         """A removal warns about the items of `features` that need what it removes."""
-        self._features = features
+        self._features, self._has_https_port = features, has_https_port
         self._state, self._epoch = state, epoch
         self._hashing = trio.CapacityLimiter(HASHING)
 
@@ -149,7 +151,9 @@ class UsersApi:
             body["groups"] = list(part) if len(part) == 1 else []
         if await self._arranged("add", name, call):
             uid = getattr(machine.users.get(name), "uid", 0)
-            return {"uid": uid, **await group_policies.warnings_for(machine, users=[name])}
+            warnings = new_user_warnings(machine, name, has_https_port=self._has_https_port())
+            warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
+            return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
         return await self._epoch.value(c.UserAdd(
             name, await self._hash(name, body), _key_lines(body.get("keys", ())),
             body.get("quota_bytes", 0), body.get("max_sessions", 0), body.get("read_only", False), call.actor))
