@@ -11,8 +11,8 @@ from raftmft.core import commands as c
 from raftmft.core.options import LINK_MAIL_KEY, PUBLIC_URL_KEY
 from raftmft.features.mail import mailer
 from raftmft.features.rules.scheduler import RuleScheduler
-from tests.features.mail.conftest import MAIL, TOKEN
 from tests.support.mailbox import Mailbox
+from tests.support.node.mail_world import MAIL, TOKEN
 
 EVENTS = "/api/v1/events"
 

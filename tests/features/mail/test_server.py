@@ -13,8 +13,8 @@ from raftmft.features.mail import attention, mailer, oauth
 from raftmft.features.mail.letter import Letter
 from raftmft.node.egress import http
 from raftmft.node.egress.errors import Failed
-from tests.features.mail.conftest import MAIL
 from tests.support.mailbox import PASSWORD, SENDER, Mailbox
+from tests.support.node.mail_world import MAIL
 from tests.support.rules.action_world import CA_PEM, server_tls
 from tests.support.rules.webhook_receiver import receiver
 
