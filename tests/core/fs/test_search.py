@@ -40,7 +40,10 @@ def listed(w, directory):
 
 
 def arrange_randomly(w, rng):
-    """Fills ann's home and two folders, and then gives her mounts and nested grants. Refusals do not matter."""
+    """Fills ann's home and two folders, and then gives her mounts and nested grants. Refusals do not matter.
+
+    Returns the paths that she could reach before those grants.
+    """
     def some(most, least=0):
         return "/" + "/".join(rng.choices("abf", k=rng.randint(least, most)))
 
@@ -54,21 +57,23 @@ def arrange_randomly(w, rng):
         elif upload := w.apply(c.BeginUpload(session, place)).value.get("upload"):
             finish = c.Publish if draw < 0.95 else c.Checkpoint
             w.apply(finish(session, upload, content(5), w.placement))
-    for _ in range(rng.randint(1, 4)):
-        mount = {"folder": rng.choice("fg"), "at": rng.choice(("/f", "/g", some(3))),
+    before = listed(w, ())
+    for folder, *inside in rng.choices([one for one in before if one[0] in (b"f", b"g") and len(one) < 4], k=4):
+        w.grant("user ann", rng.choice(RIGHTS), folder.decode(), path="/" + b"/".join(inside).decode())
+    for _ in range(rng.randint(0, 3)):
+        mount = {"folder": rng.choice("fg"), "at": rng.choice(("/f", "/g", some(3, 1))),
                  "subdirectory": rng.choice(("", "", "/a", "/b/{user}"))}
         holder = rng.choice(("user ann", "group all"))
         for inside in ("/", some(2, 1), some(3, 1)):
             w.apply(change(f"grant {holder}", path=inside, rights=rng.choice(RIGHTS), **mount))
+    return before
 
 
 @pytest.mark.parametrize("seed", range(tiers.scaled(20, 500)))
 def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
     monkeypatch.setattr(search, "NAMES_PER_QUERY", 2)
     w, rng = ruled_template.copied(":memory:"), random.Random(seed)
-    arrange_randomly(w, rng)
-    if not w.machine.descriptions.describe(w.ann, ()).rights & LIST:
-        return
+    before = arrange_randomly(w, rng)
     expected = listed(w, ())
     assert paths(step(w)) == expected
 
@@ -79,8 +84,7 @@ def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
         found, after = found + paths(matches), matches.next
     assert found == expected
 
-    for _ in range(30):
-        made_up = path("/".join(rng.choices("abfg", k=rng.randint(1, 4))))
+    for made_up in before:
         following = [one for one in expected if one > made_up]
         assert paths(step(w, after=made_up)) == following
         assert step(w, after=made_up, has_time=lambda: False).next == next(iter(following), None)
