@@ -10,6 +10,7 @@ BENCHMARKS = {
         "https": "Speed, CPU time and memory of transfers by HTTPS, compared with SFTP and nginx",
         "ftps": "Speed and CPU time of transfers by FTPS, compared with SFTP and vsftpd",
         "web-listing": "Time until the web client shows, sorts and filters a folder of 10,000 files",
+        "file-search": "Time to find a name among 100,000, compared with find, and the delay of other requests",
         "small-files": "Rate, latency, CPU time, commits and syncs for 4 KiB files, compared with sshd",
         "file-cost": "Python calls, Raft entries, messages, thread sleeps and CPU time per small file, by process",
         "encryption": "Throughput with and without encryption at rest",

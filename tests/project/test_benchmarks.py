@@ -115,6 +115,12 @@ def test_web_listing(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_file_search(tmp_path: Path) -> None:
+    (line,) = run("file-search", "--files", "20", "--rounds", "1", "--seconds", "0.2", "--dir", str(tmp_path))
+    assert json.loads(line)["spread, last name, page, ms"] > 0
+
+
+@pytest.mark.soak
 def test_catch_up(tmp_path: Path) -> None:
     (line,) = run("catch-up", "--stop", "1", "--proposers", "4", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]

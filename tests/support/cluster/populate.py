@@ -1,5 +1,7 @@
 """Adds files to a stopped dev cluster, hundreds of times faster than a client: populate.py FILES SIZE DATA_DIR...
 
+If FILES is "-", standard input has their paths.
+
 The home of `demo` must already contain a file. Each new file has its own chunk, which every member stores. The files
 have no audit records. This runs as a script and imports only raftmft, so it also works with the package of 0.3.0.
 """
@@ -9,6 +11,7 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import ExitStack, closing
+from functools import cache
 
 from blake3 import blake3
 
@@ -28,6 +31,13 @@ def populate(cluster, files, size):
     """Runs this script with the raftmft of the current PYTHONPATH."""
     data_dirs = [cluster.folder / name for name in cluster.names]
     subprocess.run([sys.executable, "-P", __file__, str(files), str(size), *data_dirs], check=True)
+
+
+def populate_paths(cluster, paths, size):
+    """Like `populate`, with these paths in the home. They share one chunk, and their directories must be new."""
+    data_dirs = [cluster.folder / name for name in cluster.names]
+    subprocess.run([sys.executable, "-P", __file__, "-", str(size), *data_dirs], input="\n".join(paths).encode(),
+                   check=True)
 
 
 def path_of(number):
@@ -55,7 +65,7 @@ def stored_chunks(members, files, size):
             yield chunk_id
 
 
-def insert_files(db, chunk_ids, size):
+def insert_files(db, chunk_ids, size, path_of=path_of):
     """Inserts the rows as if one entry had created each file and directory."""
     (index,) = db.execute("SELECT applied FROM clock").fetchone()
     home, uid = db.execute("SELECT home, uid FROM users WHERE name = 'demo'").fetchone()
@@ -71,12 +81,15 @@ def insert_files(db, chunk_ids, size):
         db.execute("INSERT INTO dentries VALUES (?,?,?,?)", (parent, name.encode(), index, is_file))
         return index
 
-    directories, files = {}, 0
+    @cache
+    def directory_at(path):
+        above, _, name = path.rpartition("/")
+        return add(directory_at(above), name, home) if path else home
+
+    files = 0
     for chunk_id in chunk_ids:
-        directory, name = path_of(files).split("/")
-        if directory not in directories:
-            directories[directory] = add(home, directory, home)
-        add(directories[directory], name, sample, chunk_id)
+        directory, _, name = path_of(files).rpartition("/")
+        add(directory_at(directory), name, sample, chunk_id)
         files += 1
     db.execute("UPDATE users SET files = files + ?1, file_bytes = file_bytes + ?1 * ?2 WHERE uid = ?3",
                (files, size, uid))
@@ -114,12 +127,16 @@ def adopt_state(source, members):
 
 
 def main():
-    files, size = map(int, sys.argv[1:3])
+    files, size = sys.argv[1], int(sys.argv[2])
     members = [DataDir(path) for path in sys.argv[3:]]
     source = max(members, key=applied_by)
     with closing(sqlite3.connect(source.state, isolation_level=None)) as db:
         db.executescript("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; PRAGMA cache_size=-1000000; BEGIN")
-        insert_files(db, stored_chunks(members, files, size), size)
+        if files == "-":
+            paths = sys.stdin.read().splitlines()
+            insert_files(db, list(stored_chunks(members, 1, size)) * len(paths), size, paths.__getitem__)
+        else:
+            insert_files(db, stored_chunks(members, int(files), size), size)
         db.executescript("PRAGMA journal_mode=WAL")  # commits first
     adopt_state(source, members)
 
