@@ -32,6 +32,7 @@ def new_user_warnings(machine: Machine, name: str, *, has_https_port: bool) -> l
     user = machine.catalog.show(USER, name) or {}
     if not user.get(EMAIL):
         return []
+    problem = f"the user {name} cannot use the web client"
     if reason := restriction(machine, user, HTTPS):
-        return [f"{name} cannot use the web client, because {reason}; if this is a person, add https to the protocols"]
-    return [] if has_https_port else [f"{name} cannot use the web client, because {closed_port(HTTPS)}"]
+        return [f"{problem}, because {reason}; if this is a person, add https to the protocols"]
+    return [] if has_https_port else [f"{problem}, because {closed_port(HTTPS)}"]
