@@ -19,40 +19,20 @@ from functools import partial
 from typing import Any
 
 from raftmft.core import levels
-from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.commands import AuditPack
-from raftmft.core.audit.log import AuditLog, AuditWriter
-from raftmft.core.backup.registry import Backups
-from raftmft.core.branding.logo import Logo
-from raftmft.core.command import Command, Envelope, Handlers
-from raftmft.core.connections.registry import Connections
-from raftmft.core.expectations.registry import Expectations
-from raftmft.core.fs.archives import Archives
-from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
-from raftmft.core.fs.commands import OpenRead, Publish, PutFile, RegisterUpload
-from raftmft.core.fs.descriptions import Descriptions
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.command import Command, Envelope
+from raftmft.core.fs.bulk_apply import Series
 from raftmft.core.fs.home_content import HomeContent
-from raftmft.core.fs.inline_uploads import InlineUploads
-from raftmft.core.fs.preconditions import Preconditions
-from raftmft.core.fs.resumable import ResumableUploads
-from raftmft.core.fs.search import FileSearch
-from raftmft.core.fs.unfinished import Discards, UnfinishedLists
-from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.rehearsal import copy_configuration
-from raftmft.core.identity.wiring import IdentityDomain
-from raftmft.core.inspection.commands import ScreenedPublish
-from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.levels import Features
-from raftmft.core.links.wiring import ShareLinksDomain
 from raftmft.core.machine import database
 from raftmft.core.machine.commands import NoOp
 from raftmft.core.machine.database import discard, open_reader
 from raftmft.core.machine.divergence import POINT_EVERY
+from raftmft.core.machine.domains import Domains
 from raftmft.core.machine.outcome_cache import OutcomeCache
 from raftmft.core.machine.row_slices import advance_slices
-from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.members.commands import (
     Bootstrap,
     ExpireMember,
@@ -62,28 +42,10 @@ from raftmft.core.members.commands import (
     MemberReturn,
     Refound,
 )
-from raftmft.core.members.wiring import MembersDomain
-from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.core.pause import RestorePause
-from raftmft.core.pulls.wiring import PullsDomain
-from raftmft.core.restore.source import RestoreSource
-from raftmft.core.retention.audit_expiry import AuditExpiry
 from raftmft.core.retention.enforcement.gate import Protected
-from raftmft.core.retention.management import Retention
-from raftmft.core.retention.restore.handlers import RestoreHandlers
-from raftmft.core.retention.user_trash import UserTrash
-from raftmft.core.revocation.handler import Revocation
-from raftmft.core.revocation.inventory import AccessInventory
-from raftmft.core.rules.actions.wiring import ActionsDomain
-from raftmft.core.rules.wiring import RulesDomain
-from raftmft.core.settings import Settings
 from raftmft.core.sqlite_errors import describe, is_same_on_all_members, log_sql_error
 from raftmft.core.state import Mark, Refuse, State
-from raftmft.core.web_accounts.commands import UserSignIn
-from raftmft.core.web_accounts.password_tokens import PasswordTokens
-from raftmft.core.web_accounts.wiring import WebAccountsDomain
-from raftmft.core.wiring import Context, combine
 from raftmft.errors import ProgramTooOld, RaftmftError
 
 log = logging.getLogger(__name__)
@@ -105,7 +67,7 @@ class Entry:
     envelope: Envelope
 
 
-class Machine:
+class Machine(Domains):
     """One member's copy of the replicated state. A single thread uses it, so reads happen between batches."""
 
     def __init__(self, path: str, *, encode_outcome: Callable[[Outcome], bytes],
@@ -125,132 +87,7 @@ class Machine:
         self._outcomes = OutcomeCache(self._db)
         self.audit = AuditLog(self._db)
         self.references = HomeContent(self._db)
-        self._handlers: Handlers = {NoOp: _nothing}
-        self._assemble()
-
-    def _assemble(self) -> None:
-        """Constructs the domains, collects their handlers, and exposes the components that the node reads."""
-        state, handlers = self._state, self._handlers
-        audit = AuditWriter(state)
-        self.settings = Settings(state)
-        self.options = Options(state, self.settings, audit)
-        self.catalog = Catalog(state, self.settings)
-        self.profiles = Profiles(state, self.catalog, self.options)
-        context = Context(state, self.settings, self.options, audit)
-
-        fs = FsDomain(context, self.profiles)
-        self.blocked_symlinks = fs.blocked_symlinks
-        self.retention = Retention(state, fs.namespace, fs.browser, fs.partials, fs.uploads, audit)
-        self.audit_archive = AuditArchive(state, self.settings, fs.uploads.check_content, audit)
-        self.audit_expiry = AuditExpiry(context, self.retention)
-        identity = IdentityDomain(context, fs, handlers)
-        members = MembersDomain(context, self._known, fs, identity)
-        rules = RulesDomain(context, fs, members)
-        handlers |= combine(fs, self.retention, self.audit_archive, self.audit_expiry, identity, members, rules)
-        self.mail = MailDomain(context, rules)
-        handlers |= self.mail.handlers
-
-        web_accounts = WebAccountsDomain(context, self.catalog, identity)
-        handlers |= web_accounts.handlers
-        self.password_tokens = PasswordTokens(context, self.profiles, identity, self.mail, handlers[UserSignIn])
-        handlers |= self.password_tokens.handlers
-        handlers[Refound] = self.password_tokens.with_end_of_all(handlers[Refound])
-        self.backups = Backups(context, members.registry)
-        self.pause = RestorePause(context, rules, self.retention, self._abandon_jobs)
-        self.restore = RestoreSource(context)
-        self.logo = Logo(context)
-        handlers |= combine(self.backups, self.pause, self.restore, self.logo)
-        self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
-        self.expectations = Expectations(context, fs.namespace, rules)
-        self.resumable = ResumableUploads(context, fs)
-        handlers |= combine(self.file_restore, self.expectations, self.resumable)
-        self.connections = Connections(context)
-        handlers |= self.connections.handlers
-
-        # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
-        # which refusal a command gets, and must therefore be the same in all versions.
-        handlers |= rules.with_triggers(handlers)
-        handlers |= self.connections.wrap(handlers, rules)
-        inspection = InspectionDomain(context, fs, identity, rules, handlers)
-        handlers |= inspection.handlers
-        actions = ActionsDomain(context, fs, rules, inspection, handlers)
-        handlers |= actions.handlers
-        handlers |= rules.with_move_budget(handlers)
-        handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
-        self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: rules.registry.exist,
-                                            inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
-        handlers |= self.inline_uploads.handlers
-        handlers[RegisterUpload] = rules.block_events.registering(handlers[RegisterUpload])
-        self.share_links = ShareLinksDomain(context, fs, identity, self.mail, handlers)
-        handlers |= self.share_links.handlers
-        handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
-        self._pulls = PullsDomain(context, fs, self.resumable, inspection.verdicts, members.registry, identity.sessions,
-                                  self.connections, handlers)
-        self.pulls = self._pulls.store
-        handlers |= self._pulls.handlers
-        handlers |= Discards(context, fs, self.resumable, inspection.verdicts.withdraw).handlers
-        self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
-        handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
-                            Archives(state, fs.namespace, fs.opens.downloads, audit))
-        self.access = AccessInventory(context, self.profiles, identity, web_accounts.sign_ins, self.password_tokens,
-                                      self.share_links.records)
-        handlers |= Revocation(context, identity, web_accounts, self.share_links.registry).handlers
-
-        # A series bypasses the layers, so it must not admit a command on which one of them would act.
-        self._series: dict[type[Command], Series] = {
-            PutFile: NewFiles(context, fs, lambda: state.cache.may_have_rows["rules"] or bool(rules.triggers.observer)),
-            OpenRead: NewOpens(state, fs.opens)}
-        self._open_series: Series | None = None
-
-        members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,
-                                   self.pulls.lookup, identity.managers.lookup]
-        self.descriptions = Descriptions(state, fs.namespace, fs.partials, fs.reservations)
-        self.search = FileSearch(state, fs.namespace, self.descriptions)
-        self.reservations = fs.reservations
-        self.unfinished = UnfinishedLists(context, fs)
-        self.namespace = fs.namespace
-        self.browser = fs.browser
-        self._block_rollback = fs.block_rollback
-        self.partials = fs.partials
-        self.uploads = fs.uploads
-        self.opens = fs.opens
-        self.admin_tokens = identity.admin_tokens
-        self.admins = identity.admins
-        self.sign_ins = identity.sign_ins
-        self.user_sign_ins = web_accounts.sign_ins
-        self.self_service = web_accounts.self_service
-        self.managers = identity.managers
-        self.host_keys = identity.host_keys
-        self.user_cas = identity.user_cas
-        self.totp = identity.totp
-        self.api_keys = identity.api_keys
-        self.bans = identity.bans
-        self.brute_force = identity.brute_force
-        self.sessions = identity.sessions
-        self.users = identity.users
-        self._staging = identity.staging
-        self.config_changes = identity.config_changes
-        self.plans = identity.plans
-        self.members = members.registry
-        self.certificates = members.certificates
-        self.authorities = members.authorities
-        self.writers = members.writers
-        self.admission = members.admission
-        self.rules = rules.registry
-        self.events = rules.events
-        self.block_events = rules.block_events
-        self.backlog = rules.backlog
-        self.triggers = rules.triggers
-        self.inspection = inspection.verdicts
-        self.guards = inspection.guards
-        self.tombstones = actions.tombstones
-        self.senders = actions.senders
-        self.file_actions = actions.file_actions
-
-    def _abandon_jobs(self) -> None:
-        """Ends the work in progress that a restored state contains."""
-        self.backups.abandon_jobs()
-        self._pulls.jobs.restored()
+        super().__init__(self._state, self._known)
 
     # --- read side -----------------------------------------------------------------------------------------------
     @property
@@ -512,33 +349,7 @@ class Machine:
 
     def _sweep(self) -> None:
         """Removes a bounded number of expired rows. If more remain, it runs again with the next entry."""
-        def sweep() -> bool:
-            more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
-            if self.settings.level >= levels.SHARING:
-                more += [self.brute_force.sweep(), self._staging.sweep(), self.events.sweep()]
-            if self.settings.level >= levels.EVENT_ORDER:
-                more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
-            if self.settings.level >= levels.SAFE_TRASH:
-                more += [self.plans.sweep(), self.namespace.directories.scan()]
-            if self.settings.level >= levels.FULL_BACKUPS:
-                more.append(self.namespace.gate.history.sweep())
-            if self.settings.level >= levels.WEB_ACCESS:
-                more.append(self.resumable.expire())
-            if self.settings.level >= levels.WEB_ACCESS:
-                more.append(self.share_links.registry.sweep())
-            if self.settings.level >= levels.PULL_JOBS:
-                more.append(self._pulls.records.sweep())
-            if self.settings.level >= levels.CONFINED_LINKS:
-                more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep()]
-            more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
-            more.append(self.namespace.sent_names.sweep())
-            if self.settings.level >= levels.CONFINED_LINKS:
-                more.append(self.sessions.end_revoked())
-            if self.triggers.observer:
-                more.append(self.expectations.sweep())
-            return any(more)
-
-        if not self._contain("the sweep", sweep):
+        if not self._contain("the sweep", self._sweep_domains):
             self._state.next_sweep_ms = self._state.now_ms + SWEEP_EVERY_MS
 
     def _contain(self, what: str, work: Callable[[], bool | None]) -> bool | None:
@@ -584,10 +395,6 @@ class Machine:
         except sqlite3.Error:
             # The caller reports the original error. The file is discarded at the next start in any case.
             log.exception("could not roll back the failed transaction in the state database %s", self.path)
-
-
-def _nothing(_: NoOp) -> dict[str, Any]:
-    return {}
 
 
 def _is_local_failure(error: Exception) -> bool:
