@@ -14,12 +14,11 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import CONFINED_LINKS
-from raftmft.core.identity.access.catalog import missing
-from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.credentials.commands import RecoveryCodesDelete
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
 
 CODES_PER_USER = 10
 
@@ -52,7 +51,7 @@ class RecoveryCodes:
         """Deletes the codes of a user after a restore, which brings back those that were used since the backup."""
         row = self._state.db.execute("SELECT uid FROM users WHERE name = ?", (command.name,)).fetchone()
         if row is None:
-            raise Refuse(Code.NO_USER, missing(USER, command.name))
+            raise Refuse(Code.NO_USER, f"there is no user {clipped(command.name, 64)}")
         self.delete(row[0])
         self._audit.admin(f"user totp recovery codes deleted {command.name}", actor=command.actor)
         return {}

@@ -28,7 +28,6 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import CONFINED_LINKS, Handlers
-from raftmft.core.identity.access.fields import GROUP, TOTP_REQUIRED
 from raftmft.core.identity.credentials.commands import RecoveryCodesDelete, UserTotp, VaultMake
 from raftmft.core.identity.credentials.recovery_codes import RecoveryCodes
 from raftmft.core.outcome import Code
@@ -79,8 +78,8 @@ class Totp:
     def is_required_by_group(self, user: str) -> bool:
         """Returns whether one of the user's groups requires a second factor."""
         return self._settings.level >= CONFINED_LINKS and self._state.db.execute(
-            f"SELECT 1 FROM memberships CROSS JOIN terms ON kind = '{GROUP}' AND name = of_group WHERE user = ? AND "
-            f"json_extract(fields, '$.{TOTP_REQUIRED}')", (user,)).fetchone() is not None
+            "SELECT 1 FROM memberships CROSS JOIN terms ON kind = 'group' AND name = of_group WHERE user = ? AND "
+            "json_extract(fields, '$.totp_required')", (user,)).fetchone() is not None
 
     def is_outstanding(self, user: str) -> bool:
         """Returns whether a group requires a second factor that the user does not have yet."""
