@@ -90,11 +90,11 @@ class Catalog:
             "SELECT name FROM terms INDEXED BY terms_by_email WHERE lower(json_extract(fields, '$.email')) = ? AND "
             "+kind = ? ORDER BY name LIMIT ?", address.lower(), USER, limit)]
 
-    def user_for_sign_in(self, text: str) -> str | None:
+    def user_for_sign_in(self, text: str, *, by_email: bool = True) -> str | None:
         """Returns the user whom a name or address means on the web, or None if there is none or it is ambiguous.
 
-        An exact name wins. Then come names that are this address in any letter case, and then the users' `email`. Do
-        not call this in `apply`, because the ASCII form of a domain may depend on the version of Python.
+        An exact name wins. Then come names that are this address in any letter case, and then, with `by_email`, the
+        users' `email`. Do not call this in `apply`, because the ASCII form of a domain may depend on Python's version.
         """
         if self.has(USER, text):
             return text
@@ -102,7 +102,9 @@ class Catalog:
             return None
         names = [name for name, in self.rows(
             "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) IN (?, ?) LIMIT 2",
-            address, text.lower())] or self.users_with_email(address, 2)
+            address, text.lower())]
+        if by_email and not names:
+            names = self.users_with_email(address, 2)
         return names[0] if len(names) == 1 else None
 
     def grants(self, kind: str, name: str) -> list[Fields]:

@@ -75,14 +75,14 @@ class SignIns:
             self._logins.record_refusal(user, address, "address banned", HTTPS)
             raise Rejected(Code.PERMISSION, "this address is banned")
 
-    async def account(self, typed: str, address: str) -> str:
+    async def account(self, typed: str, address: str, *, by_email: bool = True) -> str:
         """Returns the name under which to check and count a sign-in with this name or email address.
 
         The user need not exist. Call it after a barrier.
         """
         catalog, directories = self._state.machine.catalog, self._logins.directories
         name = self._logins.known_as(typed)
-        if (user := catalog.user_for_sign_in(name)) is None:
+        if (user := catalog.user_for_sign_in(name, by_email=by_email)) is None:
             # The spellings of an unknown address count together too, or the delays would reveal which are known.
             folded = folded_address(name)
             is_ldap_name = directories.is_responsible_for(directories.account(name))

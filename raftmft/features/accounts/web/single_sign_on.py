@@ -97,7 +97,8 @@ class SingleSignOn:
             name, subject = composed(clipped(user_in(claims, provider))), str(claims["sub"])
             if not subject.isprintable():  # a lone surrogate could be neither looked up nor stored
                 raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
-        user = await self._sign_ins.account(name, address)
+        # An account's `email` may be only its contact person, and no password would keep that person out.
+        user = await self._sign_ins.account(name, address, by_email=False)
         credential = await self._admitted(user, address, provider.since, subject)
         confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since,
                      "person": person_in(claims)}

@@ -352,7 +352,8 @@ async def test_the_provider_fills_in_a_name_and_a_verified_free_address_after_th
         for claims in ({"email": "ann@x.example", "email_verified": "false"}, {"email": "bob@x.example", "name": 7}):
             assert (await returns(**claims)).cookie and node.person("ann") == ("", "")
         await returns(name="Ann", email="ann@x.example")
-        assert await node.user_of((await returns(login="ANN@x.example", name="A", email="a@x.example")).cookie) == "ann"
+        assert await node.user_of((await returns(name="A", email="a@x.example")).cookie) == "ann"
+        assert (await returns(login="ann@x.example"))[0] == "permission"  # the field `email` selects no account
         assert node.person("ann") == ("Ann", "ann@x.example")
 
         seed = (await node.logins.codes.enable("Bob@x.example", None, ""))["secret"]
