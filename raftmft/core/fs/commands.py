@@ -127,7 +127,7 @@ class BeginUpload(Command):
     - "placement" and "mode": the placement epoch and the file's mode.
     - "mtime", only for an existing file: its modification time, or None after truncation.
     - "revoked", only if a partial upload was taken over from a live upload: the ID of that upload.
-    - "most", only if the user has a file size limit: that limit in bytes.
+    - "most", only if the user or the link has a size limit: the smaller one in bytes.
     """
 
     session: int

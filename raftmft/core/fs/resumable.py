@@ -315,10 +315,11 @@ class ResumableUploads:
         self._uploads.add(upload)
         row = self._store.touch(row, length=row.length, upload=upload.id, session=principal.session,
                                 address=principal.address)
+        limits = [self._namespace.profiles.of(principal.user).max_upload_bytes,
+                  self._namespace.visitors.check_size(principal, 0) if principal.is_visitor else 0]
         return self._value(row) | {
             "upload": upload.id, "size": row.size, "depth": row.depth, "ids": row.ids, "version": row.version,
-            "placement": self._settings.placement,
-            "most": self._namespace.profiles.of(principal.user).max_upload_bytes}
+            "placement": self._settings.placement, "most": min(filter(None, limits), default=0)}
 
     def _end_writers(self, row: Resumable, keep: int = 0) -> Value:
         """Revokes all but the `keep` oldest writers. Only the latest is notified; the others are about to publish."""
