@@ -55,8 +55,8 @@ _ENTRY = "i.id, i.kind, i.mode, i.uid, i.gid, i.atime, i.mtime, i.size, i.nlink,
 _KINDS = {DIRECTORY: ("dir", S_IFDIR), FILE: ("file", S_IFREG), LINK: ("link", S_IFLNK)}
 ROW = ("name", "size", "uid", "gid", "mode", "atime", "mtime", "nlink")
 """The fields that a client receives for each entry of a directory listing."""
-_ROW = (f"d.name, i.size, :uid, :uid, i.mode | CASE i.kind WHEN {FILE} THEN {S_IFREG} WHEN {LINK} THEN {S_IFLNK} "
-        f"ELSE {S_IFDIR} END, i.atime, i.mtime, i.nlink")
+ROW_COLUMNS = (f"d.name, i.size, :uid, :uid, i.mode | CASE i.kind WHEN {FILE} THEN {S_IFREG} WHEN {LINK} THEN "
+               f"{S_IFLNK} ELSE {S_IFDIR} END, i.atime, i.mtime, i.nlink")
 
 Rows = list[tuple[Any, ...]]
 Entry = dict[str, Any]
@@ -167,7 +167,7 @@ class Namespace:
     def rows(self, user: str, path: Path, after: bytes | None, limit: int) -> Rows | Rejection:
         """Like `list`, but returns tuples of the fields in ROW. This is faster, because no Python runs per entry."""
         def ask() -> Rows:
-            rows, ruled = self._page(_ROW, self.view(user), path, after, limit)
+            rows, ruled = self._page(ROW_COLUMNS, self.view(user), path, after, limit)
             return sorted(rows + [tuple(map(entry.get, ROW)) for entry in ruled])[:limit] if ruled else rows[:limit]
         return self._answer(ask)
 

@@ -245,7 +245,7 @@ class ShareLinkRecords:
             return "the file or folder was moved or deleted, or the owner has lost access to it"
         if link.version and not self._namespace.is_current(link.inode, link.version):
             return "the file was overwritten"
-        if link.details.selected and not self.selections.current(link.id, link.inode, limit=1):
+        if link.details.selected and not self.selections.rows(link.id, link.inode, link.uid, limit=1):
             return "the files were moved, deleted or overwritten"
         if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and read_only):
             return "the owner has lost the rights that the link needs"

@@ -6,10 +6,11 @@ owner can see who has used the link, and can lock one of them out.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core.command import Handlers
-from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Resolved
 from raftmft.core.identity.access.fields import REQUEST, SHARE
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.rights import need
@@ -58,7 +59,7 @@ class Sending:
             command.names and f"{counted(len(command.names), 'entry', 'entries')} selected",
             command.max_bytes and f"at most {counted(command.max_bytes, 'byte')}",
             recipients and f"sent to {recipients}"])
-        selected = [self._selected(link, name) for name in sorted(set(command.names))]
+        selected = [self._selected(link, found) for found in self._resolved(link, sorted(set(command.names)))]
         self._records.selections.add(link.id, selected)
         self._state.db.execute("INSERT INTO link_details VALUES (?,?,?,?,?,?,0,?,0,0)", (
             link.id, command.message, bool(command.shows_sender or command.recipients or command.message),
@@ -88,12 +89,24 @@ class Sending:
         if not 0 <= command.max_bytes <= MAX_FILE_SIZE:
             raise Refuse(Code.INVALID, f"max_bytes must be 1 to {MAX_FILE_SIZE}; omit it for no limit")
 
-    def _selected(self, link: ShareLink, name: bytes) -> Selected:
-        path, namespace = (*link.path, name), self._namespace
-        check_path(path)
+    def _resolved(self, link: ShareLink, names: list[bytes]) -> Iterator[Resolved]:
+        """Resolves the folder only once, because its path may have 2,000 names."""
+        if not names:
+            return
         if link.version:
             raise Refuse(Code.INVALID, "names select the entries of a folder, but the path is that of a file")
-        found = namespace.find(link.user, path, follow=False)
+        namespace = self._namespace
+        check_path((*link.path, max(names, key=len)))
+        folder, ruled = namespace.find(link.user, link.path), namespace.view(link.user).ways.get(link.path, ())
+        for name in names:
+            check_path((name,))
+            path = (*link.path, name)
+            inode, kind = namespace.lookup(link.inode, name) or (0, None)
+            yield (namespace.find(link.user, path, follow=False) if name in ruled else
+                   folder._replace(path=path, parent=link.inode, name=name, inode=inode, kind=kind))
+
+    def _selected(self, link: ShareLink, found: Resolved) -> Selected:
+        name, namespace = found.name, self._namespace
         if found.kind is None and self._state.db.execute(
                 "SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)).fetchone():
             raise Refuse(Code.BUSY, f"{text_of(name)} is still being inspected; try again in a moment")

@@ -13,14 +13,13 @@ handler passes it on to this module. A new command is therefore closed to visito
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.commands import BeginUpload, Publish
-from raftmft.core.fs.namespace import ROW, Look, Resolved, Rows, not_found
+from raftmft.core.fs.namespace import Look, Resolved, Rows, not_found
 from raftmft.core.fs.uploads import NOT_BY_VISITOR
 from raftmft.core.fs.visitor_policy import VisitorPolicy
 from raftmft.core.fs.wiring import FsDomain
@@ -173,32 +172,21 @@ class Visitors(VisitorPolicy):
         """See VisitorPolicy."""
         visit = self.visit(who, SHARE)
         directory = self.find(visit, path)
-        if visit.link.details.selected and directory.path == visit.link.path:
-            return self._selected_rows(visit, after or b"", limit)
-        hidden, step = self._unreachable_in(visit, directory.path), max(limit, LEAST_ROWS_A_QUERY)
+        link, hidden = visit.link, self._unreachable_in(visit, directory.path)
+        is_selection = link.details.selected and directory.path == link.path
+        step = max(limit, LEAST_ROWS_A_QUERY)
         shown: Rows = []
         for _ in range(0, limit + MAX_HIDDEN, step):
-            rows = self._namespace.rows(who.user, path, after, step)
+            rows = (self._records.selections.rows(link.id, link.inode, link.uid, after or b"", step) if is_selection
+                    else self._namespace.rows(who.user, path, after, step))
             if isinstance(rows, Rejection):
                 raise Refuse(rows.code, rows.text)
             shown += [row for row in rows
-                      if row[0] not in hidden and not self._is_unfinished(visit.link, directory.inode, row[0])]
+                      if row[0] not in hidden and not self._is_unfinished(link, directory.inode, row[0])]
             if len(shown) >= limit or len(rows) < step:
                 return shown[:limit]
             after = rows[-1][0]
         raise Refuse(Code.LIMIT, "this folder has too many unfinished files to be listed; tell the sender of the link")
-
-    def _selected_rows(self, visit: Visit, after: bytes, limit: int) -> Rows:
-        """The folder may have any number of other entries, so it is not read."""
-        link, rows = visit.link, []
-        for name in self._records.selections.current(link.id, link.inode, after):
-            with suppress(Refuse):
-                looked = self._namespace.look(link.user, self.find(visit, (*link.path, name), follow=False).path)
-                assert isinstance(looked, dict), "the path was just resolved, with rights"
-                rows.append(tuple(map({**looked["entry"], "name": name}.get, ROW)))
-            if len(rows) >= limit:
-                break
-        return rows
 
     def _unreachable_in(self, visit: Visit, directory: Path) -> set[bytes]:
         hidden = set()
