@@ -339,7 +339,8 @@ class Opens:
         if is_complete:
             self._record_end(row, sent if ending == downloads.CLOSED else None, "ok",
                              Subject(inode if is_unchanged or self._namespace.is_current(inode, version) else 0))
-            self.downloads.on_complete(session, member, path, size)
+            content = self._namespace.content_of_version(version) if ending == downloads.UNKNOWN else None
+            self.downloads.on_complete(session, member, path, content.size if content else size)
 
     def _record_end(self, row: _Row, size: int | None, outcome: str, subject: Subject | None = None) -> None:
         _, session, member, user, address, _, path, digest, _, _ = row
