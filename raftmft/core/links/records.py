@@ -223,18 +223,13 @@ class ShareLinkRecords:
 
     def problem(self, link: ShareLink, now_ms: int = 0) -> str:
         """Returns why a link cannot be used, or "". The time is `now_ms` or the state's time, whichever is later."""
-        profiles, now_ms = self._namespace.profiles, max(now_ms, self._state.now_ms)
+        now_ms = max(now_ms, self._state.now_ms)
         if now_ms >= link.expires_ms:
             return "the link has expired"
         if self._settings.is_paused:  # the backup may have links that were revoked or used up since
             return "the cluster is paused after a restore"
-        enabled, read_only = self._state.db.execute(
-            "SELECT enabled, read_only FROM users WHERE uid = ?", (link.uid,)).fetchone()
-        expires = profiles.of(link.user).own.get("expires")
-        if not enabled or (expires and now_ms >= moment_ms(expires)):
-            return "the owner's account is disabled or has expired"
-        if link.kind not in self.kinds_of(link.user) or not profiles.allows_protocol(link.user, HTTPS):
-            return f"the owner is no longer allowed {link.kind} links"
+        if problem := self.owner_problem(link, now_ms):
+            return problem
         if lacking := lacking_protection(self.protections_of(link.user), bool(link.password_hash), bool(link.emails)):
             return f"the owner's links now need {lacking}"
         try:
@@ -247,9 +242,21 @@ class ShareLinkRecords:
             return "the file was overwritten"
         if link.details.selected and not self.selections.rows(link.id, link.inode, link.uid, limit=1):
             return "the files were moved, deleted or overwritten"
-        if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and read_only):
+        if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and self._state.db.execute(
+                "SELECT read_only FROM users WHERE uid = ?", (link.uid,)).fetchone()[0]):
             return "the owner has lost the rights that the link needs"
         return TEMPORARY if self.is_temporary(found) else ""
+
+    def owner_problem(self, link: ShareLink, now_ms: int) -> str:
+        """Returns why the owner may not have a link of this kind, or ""."""
+        profiles = self._namespace.profiles
+        (enabled,) = self._state.db.execute("SELECT enabled FROM users WHERE uid = ?", (link.uid,)).fetchone()
+        expires = profiles.of(link.user).own.get("expires")
+        if not enabled or (expires and now_ms >= moment_ms(expires)):
+            return "the owner's account is disabled or has expired"
+        if link.kind not in self.kinds_of(link.user) or not profiles.allows_protocol(link.user, HTTPS):
+            return f"the owner is no longer allowed {link.kind} links"
+        return ""
 
     def is_temporary(self, found: Resolved) -> bool:
         """Returns whether something is a file that no link shares, because its name is temporary."""

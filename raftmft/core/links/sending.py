@@ -50,6 +50,7 @@ class Sending:
         self._sessions, self._identities, self._notices = sessions, identities, notices
         self._outbox, self._limits = mail.outbox, mail.limits
         self._outbox.observers[_ABOUT] = self._mail_changed
+        self._outbox.obstacles[_ABOUT] = self._obstacle
         self.handlers: Handlers = {ShareLinkSend: self._send, ShareLinkWithdraw: self._withdraw}
 
     def _send(self, command: ShareLinkSend) -> dict[str, Any]:
@@ -144,6 +145,12 @@ class Sending:
                                           link.expires_ms, f"{_ABOUT}:{link.id}"), member)
         self._state.db.execute("INSERT INTO link_recipients VALUES (?,?,?,?,?,0,0,0)",
                                (link.id, recipient.email, recipient.token_hash, number, WAITING))
+
+    def _obstacle(self, message: Message) -> str:
+        """Disabling an account that sends spam must also stop what it has queued."""
+        link = self._records.get(int(message.about.partition(":")[2]))
+        problem = link and self._records.owner_problem(link, self._state.now_ms)
+        return f"the link is not sent while {problem}" if problem else ""
 
     def _mail_changed(self, message: Message, state: str, _error: str) -> None:
         link = self._records.get(int(message.about.partition(":")[2]))

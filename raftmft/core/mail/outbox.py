@@ -55,6 +55,8 @@ class Outbox:
         self._state, self._registry, self._events = context.state, rules.registry, rules.events
         self.observers: dict[str, Callable[[Message, str, str], None]] = {}
         """For each kind of `about`: gets the message, its new state (or events.DROPPED), and the last error."""
+        self.obstacles: dict[str, Callable[[Message], str]] = {}
+        """For each kind of `about`: see `obstacle`."""
         self._events.on_mail = self._changed
 
     @property
@@ -74,6 +76,11 @@ class Outbox:
         """Returns a message that is still going to be sent, or None."""
         event = self._event(number)
         return message_of(event) if event is not None and event.state == WAITING else None
+
+    def obstacle(self, message: Message) -> str:
+        """Returns why a waiting message must not be sent at the moment, or ""."""
+        check = self.obstacles.get(message.about.partition(":")[0])
+        return check(message) if check else ""
 
     def replace(self, number: int, message: Message) -> None:
         """Changes a waiting message. If it is being sent at this moment, the new one is sent as well."""

@@ -33,6 +33,8 @@ class MessageAttempt:
         message, error = self._message, self._event.error
         if 0 < message.expires_ms <= now_ms():
             raise Failed(error if error.startswith(EXPIRED) else f"{EXPIRED}{error and ': '}{error}", final=True)
+        if obstacle := self._machine.mail.outbox.obstacle(message):
+            raise Failed(obstacle)
         if (template := TEMPLATES.get(message.template)) is None:
             raise Failed(f"this member's version cannot compose the message {message.template}; upgrade it")
         secret = self._vault.open(SEALED_AS, message.sealed).decode() if message.sealed else ""
