@@ -14,7 +14,7 @@ from __future__ import annotations
 import hmac
 from typing import Any
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import CONFINED_LINKS, Handlers
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import Guessed
 from raftmft.core.links.commands import (
@@ -29,7 +29,8 @@ from raftmft.core.mail.outbox import Message
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.outcome import Code
 from raftmft.core.rules.events import FAILED
-from raftmft.core.state import Refuse, State
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
 
 MAX_GUESSES, GUESS_EVERY_MS = 10, 60_000
 CODE_LIFETIME_MS, CODE_EVERY_MS = 600_000, 60_000
@@ -46,9 +47,10 @@ def has_attempt(link: ShareLink, now_ms: int) -> bool:
 class Unlocking:
     """Applies the commands about passwords and codes."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, brute_force: BruteForceProtection,
+    def __init__(self, context: Context, records: ShareLinkRecords, brute_force: BruteForceProtection,
                  mail: MailDomain) -> None:
-        self._state, self._records, self._brute_force, self._mail = state, records, brute_force, mail
+        self._state, self._settings = context.state, context.settings
+        self._records, self._brute_force, self._mail = records, brute_force, mail
         mail.outbox.observers[TEMPLATE] = self._mail_changed
         self.handlers: Handlers = {ShareLinkTry: self._try, ShareLinkTried: self._tried,
                                    ShareLinkCodeIssue: self._issue, ShareLinkCodeSend: self._send,
@@ -61,6 +63,12 @@ class Unlocking:
             (link.id, email, now_ms - CODE_EVERY_MS)).fetchone()
         return (email in link.emails and not is_recent and not self._records.is_withdrawn(link.id, email)
                 and self._mail_busy_ms(link.uid) - now_ms <= (MAX_MAILS - 1) * MAIL_EVERY_MS)
+
+    def may_send(self, link: ShareLink, email: str, now_ms: int) -> bool:
+        """Like `may_mail`, with the limits that ShareLinkCodeSend adds, so that a refused request needs no commit."""
+        outbox, limits = self._mail.outbox, self._mail.limits
+        return self.may_mail(link, email, now_ms) and (self._settings.level < CONFINED_LINKS or not (
+            outbox.is_full or limits.wait_ms(limits.of_address(TEMPLATE, email), now_ms)))
 
     def _try(self, command: ShareLinkTry) -> dict[str, Any]:
         self._spend(self._with_attempt(command.link))

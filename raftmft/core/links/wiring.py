@@ -33,7 +33,7 @@ class ShareLinksDomain:
         sending = Sending(context, self.records, self.registry, namespace, identity.sessions, self.identities, mail,
                           notices)
         self.visitors = Visitors(state, self.records, fs, self.identities, self.uses, inner)
-        self.unlocking = Unlocking(state, self.records, identity.brute_force, mail)
+        self.unlocking = Unlocking(context, self.records, identity.brute_force, mail)
         self.downloads = DownloadCounter(context, self.records, namespace, self.visitors)
         self.handlers = combine(self.registry, sending, self.identities, self.visitors, self.unlocking, self.downloads)
         fs.opens.downloads.visitor_of = self.identities.of_session

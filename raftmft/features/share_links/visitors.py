@@ -137,11 +137,13 @@ class LinkVisitors:
         email = link.recipient or email_of(request.email)
         if not link.emails:
             raise Rejected(Code.INVALID, "this link does not use one-time codes")
+        if not email:
+            raise Rejected(Code.INVALID, "the field email is required")
         await self._check_password(link, request.password, request.address)
         self._codes.check_ready()
         if email not in link.emails:
             self._refused(link.id, request.address, "a code was requested for an address that is not listed")
-        elif not (self._links.unlocking.may_mail(link, email, now_ms())
+        elif not (self._links.unlocking.may_send(link, email, now_ms())
                   and self._codes.add(CodeRequest(link.id, request.token, request.address, email))):
             self._refused(link.id, request.address, f"no code was sent to {email}: too many were requested")
 
