@@ -50,6 +50,8 @@ NO_DOWNLOADS_LEFT = "the maximum number of downloads is reached"
 UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender for a new one"
 """The only reason that a visitor gets."""
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
+SENT, FAILED = "sent", "failed"
+"""The states of a recipient's message, besides WAITING."""
 _SELECT = ("SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
            "emails, max_downloads, downloads, uploads, used_ms, guesses_ms {} "
            "FROM share_links l JOIN users USING (uid)")

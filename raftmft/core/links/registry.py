@@ -17,7 +17,7 @@ from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.links.commands import ShareLinkCreate, ShareLinkRefused, ShareLinkRevoke
 from raftmft.core.links.finished import TEMPORARY
-from raftmft.core.links.records import DAY_MS, ShareLink, ShareLinkRecords, lacking_protection, rights_needed
+from raftmft.core.links.records import DAY_MS, SENT, ShareLink, ShareLinkRecords, lacking_protection, rights_needed
 from raftmft.core.mail.outbox import Outbox
 from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
@@ -29,6 +29,9 @@ MAX_EMAILS = 20
 MAX_DOWNLOADS = 1_000_000
 MAX_HASH_CHARS = 512
 EXPIRE_AT_ONCE = 20
+PURGE_AT_ONCE = 2000
+"""A link has up to 1,500 selected entries and uses, and one entry can delete 500 links, so the sweep deletes the rest.
+"""
 _EMAIL = re.compile(r"[a-z0-9_.!#$%&'*+/=?^`|~-]{1,64}@[a-z0-9_.-]{1,189}")
 
 
@@ -52,13 +55,14 @@ class ShareLinkRegistry:
                 self._delete(link)
             more = more or len(due) == EXPIRE_AT_ONCE
         self._state.db.execute("DELETE FROM share_link_mail WHERE busy_ms <= ?", (now_ms,))
-        return more
+        return self._purge() or more
 
     def removing_user(self, uid: int) -> None:
         """Deletes the links of a user who is about to be removed, and whose sessions have ended."""
         for link in list(self._records.select("uid = ? ORDER BY id", uid)):
             self._records.record(link, f"link {link.id} deleted with its owner")
             self._delete(link)
+        self._begin_purge()
 
     def revoke_all_of(self, uid: int, actor: str) -> list[int]:
         """Deletes a user's links, and returns their IDs. The caller revokes the user's sessions, and so the visitors'.
@@ -67,6 +71,7 @@ class ShareLinkRegistry:
         for link in links:
             self._records.record(link, f"link {link.id} revoked by {clipped(actor) or 'an administrator'}")
             self._delete(link)
+        self._begin_purge()
         return [link.id for link in links]
 
     def _create(self, command: ShareLinkCreate) -> dict[str, Any]:
@@ -155,6 +160,7 @@ class ShareLinkRegistry:
         self.record_change(link, "revoked", owner, command.actor)
         sessions = self._sessions.end_by_source(link.source, "link revoked")
         self._delete(link)
+        self._begin_purge()
         return {"id": link.id, "sessions": sessions}
 
     def _refused(self, command: ShareLinkRefused) -> dict[str, Any]:
@@ -164,14 +170,33 @@ class ShareLinkRegistry:
                                  address=command.address)
         return {}
 
+    def _begin_purge(self) -> None:
+        if self._purge():
+            self._state.next_sweep_ms = self._state.now_ms
+
+    def _purge(self) -> bool:
+        """Deletes about PURGE_AT_ONCE selected entries and uses of deleted links. Returns True if there may be more."""
+        if self._namespace.profiles.catalog.level < CONFINED_LINKS:
+            return False
+        db, deleted = self._state.db, 0
+        links = db.execute("SELECT link FROM deleted_links ORDER BY link LIMIT ?", (EXPIRE_AT_ONCE,)).fetchall()
+        for link in links:
+            deleted += sum(db.execute(f"DELETE FROM {table} WHERE link = ?", link).rowcount
+                           for table in ("link_files", "link_uses", "deleted_links"))
+            if deleted >= PURGE_AT_ONCE:
+                return True
+        return len(links) == EXPIRE_AT_ONCE
+
     def _delete(self, link: ShareLink) -> None:
         db = self._state.db
         for table, column in (("share_links", "id"), ("share_link_downloads", "link"), ("share_link_codes", "link")):
             db.execute(f"DELETE FROM {table} WHERE {column} = ?", (link.id,))
         if self._namespace.profiles.catalog.level >= CONFINED_LINKS:
-            for message, in db.execute("SELECT message FROM link_recipients WHERE link = ?", (link.id,)).fetchall():
+            for message, in db.execute("SELECT message FROM link_recipients WHERE link = ? AND state != ?",
+                                       (link.id, SENT)).fetchall():
                 self._outbox.withdraw(message)
-            for table in ("link_details", "link_recipients", "link_files", "link_uses"):
+            for table in ("link_details", "link_recipients"):
                 db.execute(f"DELETE FROM {table} WHERE link = ?", (link.id,))
+            db.execute("INSERT INTO deleted_links VALUES (?)", (link.id,))
         self._namespace.releases += db.execute(
             "DELETE FROM resumable WHERE uid = ? AND link = ?", (link.uid, link.source)).rowcount

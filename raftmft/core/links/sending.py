@@ -19,7 +19,7 @@ from raftmft.core.links.commands import Addressee, ShareLinkSend, ShareLinkWithd
 from raftmft.core.links.finished import TEMPORARY
 from raftmft.core.links.identities import Identities
 from raftmft.core.links.notices import UNDELIVERED, Notices
-from raftmft.core.links.records import ShareLink, ShareLinkRecords, rights_needed
+from raftmft.core.links.records import FAILED, SENT, ShareLink, ShareLinkRecords, rights_needed
 from raftmft.core.links.registry import MAX_EMAILS, MAX_HASH_CHARS, ShareLinkRegistry
 from raftmft.core.links.selection import MAX_SELECTED, Selected
 from raftmft.core.mail.outbox import Message
@@ -35,8 +35,6 @@ from raftmft.text.mail_addresses import is_address
 
 MAX_MESSAGE_CHARS = 2000
 MAX_NAMED_IN_MAIL = 10
-SENT, FAILED = "sent", "failed"
-"""The states of a recipient's message, besides WAITING."""
 _ABOUT = "recipient"
 
 

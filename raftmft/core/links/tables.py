@@ -66,6 +66,8 @@ _LEVEL_13 = (
     """CREATE TABLE link_uses (
         link INTEGER NOT NULL, number INTEGER NOT NULL, time_ms INTEGER NOT NULL, email TEXT NOT NULL,
         name TEXT NOT NULL, path TEXT NOT NULL, size INTEGER NOT NULL, PRIMARY KEY (link, number)) WITHOUT ROWID""",
+    # The links that may still have rows in the two tables above; see registry.py.
+    "CREATE TABLE deleted_links (link INTEGER PRIMARY KEY)",
 )
 
 LAYOUTS = {
@@ -75,5 +77,5 @@ LAYOUTS = {
     CONFINED_LINKS: Layout(_LEVEL_13, [
         Table("visitor_sessions", "session"), Table("visitor_uploads", "id"), Table("link_details", "link"),
         Table("link_recipients", "link, email"), Table("link_files", "link, name"),
-        Table("link_uses", "link, number")]),
+        Table("link_uses", "link, number"), Table("deleted_links", "link")]),
 }
