@@ -54,6 +54,8 @@ _LEVEL_13 = (
         link INTEGER PRIMARY KEY, message TEXT NOT NULL, shows_sender INTEGER NOT NULL, notifies INTEGER NOT NULL,
         asks_name INTEGER NOT NULL, max_bytes INTEGER NOT NULL, used_bytes INTEGER NOT NULL, selected INTEGER NOT NULL,
         notice INTEGER NOT NULL, notice_ms INTEGER NOT NULL)""",
+    # The latest notice of any link of a user.
+    "CREATE TABLE link_notices (uid INTEGER PRIMARY KEY, notice INTEGER NOT NULL, notice_ms INTEGER NOT NULL)",
     # `message` is the event that mails the link to the recipient.
     """CREATE TABLE link_recipients (
         link INTEGER NOT NULL, email TEXT NOT NULL, token_hash TEXT NOT NULL UNIQUE, message INTEGER NOT NULL,
@@ -77,5 +79,5 @@ LAYOUTS = {
     CONFINED_LINKS: Layout(_LEVEL_13, [
         Table("visitor_sessions", "session"), Table("visitor_uploads", "id"), Table("link_details", "link"),
         Table("link_recipients", "link, email"), Table("link_files", "link, name"),
-        Table("link_uses", "link, number"), Table("deleted_links", "link")]),
+        Table("link_uses", "link, number"), Table("deleted_links", "link"), Table("link_notices", "uid")]),
 }

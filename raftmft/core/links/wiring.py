@@ -28,7 +28,7 @@ class ShareLinksDomain:
         self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers,
                                           mail.outbox, context.audit)
         self.identities = Identities(context, inner)
-        notices = Notices(state, namespace.profiles, mail)
+        self._notices = notices = Notices(state, namespace.profiles, mail)
         self.uses = Uses(state, self.records, self.identities, notices)
         sending = Sending(context, self.records, self.registry, namespace, identity.sessions, self.identities, mail,
                           notices)
@@ -45,4 +45,5 @@ class ShareLinksDomain:
 
     def _removing_user(self, user: str, uid: int) -> None:
         self._on_remove(user, uid)
+        self._notices.removing_user(uid)
         self.registry.removing_user(uid)

@@ -57,14 +57,16 @@ def _fact(what: str, who: str, name: str) -> str:
 
 
 def _notice(draft: Draft) -> Letter:
-    facts, more = draft.values["facts"], draft.values["more"]
-    button = Button("See the details", f"/#/links/{draft.values['link']}")
+    facts, more, link = draft.values["facts"], draft.values["more"], draft.values["link"]
+    button = Button("See the details", f"/#/links/{link}" if link else "/#/links")
     if len(facts) == 1:
         return Letter(_fact(*facts[0]), [f"{_fact(*facts[0])}."], button=button)
     kinds, visitors = {what for what, _, _ in facts}, {who for _, who, _ in facts}
     files = counted(len(facts) + more, "file")
     if notices.UNDELIVERED in kinds:
         subject = "Your link did not reach every recipient"
+    elif len(kinds) > 1:
+        subject = f"{files} were transferred"
     elif len(visitors) == 1 and not more:
         subject = _fact(facts[0][0], facts[0][1], files)
     else:
