@@ -68,6 +68,7 @@ _LEVEL_13 = (
     """CREATE TABLE link_uses (
         link INTEGER NOT NULL, number INTEGER NOT NULL, time_ms INTEGER NOT NULL, email TEXT NOT NULL,
         name TEXT NOT NULL, path TEXT NOT NULL, size INTEGER NOT NULL, PRIMARY KEY (link, number)) WITHOUT ROWID""",
+    "CREATE INDEX link_uses_by_file ON link_uses (link, email, path)",
     # The links that may still have rows in the two tables above; see registry.py.
     "CREATE TABLE deleted_links (link INTEGER PRIMARY KEY)",
 )

@@ -14,8 +14,10 @@ from raftmft.core.links.notices import DOWNLOADED, UPLOADED, Notices
 from raftmft.core.links.records import ShareLink, ShareLinkRecords
 from raftmft.core.names import path_text
 from raftmft.core.state import State
+from raftmft.text.display import clipped
 
-MAX_USES = 1000
+MAX_USES, MAX_PATH_CHARS = 1000, 1000
+"""A link's uses must fit into one reply to a worker."""
 
 
 class Use(NamedTuple):
@@ -49,12 +51,14 @@ class Uses:
 
     def add(self, link: ShareLink, visitor: Visitor, member: str, path: str, size: int) -> None:
         """Notes that a visitor has transferred a file."""
-        db = self._state.db
+        db, path = self._state.db, clipped(path, MAX_PATH_CHARS)
+        is_repeated = link.kind == SHARE and db.execute("SELECT 1 FROM link_uses WHERE link = ? AND email = ? AND "
+                                                        "path = ?", (link.id, visitor.email, path)).fetchone()
         (last,) = db.execute("SELECT coalesce(max(number), 0) FROM link_uses WHERE link = ?", (link.id,)).fetchone()
         db.execute("INSERT INTO link_uses VALUES (?,?,?,?,?,?,?)",
                    (link.id, last + 1, self._state.now_ms, visitor.email, visitor.name, path, size))
         db.execute("DELETE FROM link_uses WHERE link = ? AND number = ?", (link.id, last + 1 - MAX_USES))
-        db.execute("UPDATE link_recipients SET files = files + 1, used_ms = ? WHERE link = ? AND email = ?",
-                   (self._state.now_ms, link.id, visitor.email))
+        db.execute("UPDATE link_recipients SET files = files + ?, used_ms = ? WHERE link = ? AND email = ?",
+                   (not is_repeated, self._state.now_ms, link.id, visitor.email))
         if link.details.notifies:
             self._notices.add(link, DOWNLOADED if link.kind == SHARE else UPLOADED, visitor.label, path, member=member)
