@@ -55,9 +55,9 @@ class Inspection:
         self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
         self._settings = settings
         self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
-        self.on_release: Callable[[int], None] = lambda pending: None
+        self.on_release: list[Callable[[int], None]] = []
         """Called with the ID of a pending file before it is published."""
-        self.on_refusal: Callable[[int, str], None] = lambda pending, reason: None
+        self.on_refusal: list[Callable[[int, str], None]] = []
         """Called with the ID of a pending file and the reason before it is refused or dropped."""
         self.may_be_only_copy: Callable[[int], bool] = lambda session: False
         """Says that a session cannot send a file again. Its file stays pending if the inspection is inconclusive."""
@@ -160,8 +160,7 @@ class Inspection:
             try:
                 with self._attempt(keep=True):
                     if verdict.rule:
-                        self.on_refusal(row.id, _refusal_text(verdict))
-                        self.pending.drop(row)
+                        self._reject(row, _refusal_text(verdict))
                         self._quarantine(row.principal, case, verdict)
                         self._record_failure(row.principal, case, verdict)
                     else:
@@ -195,15 +194,20 @@ class Inspection:
     def drop(self, row: PendingFile, why: str) -> None:
         """Deletes a pending file, and records the reason in the audit log."""
         self.record(row.principal, self.case_of_pending(row), why)
-        self.on_refusal(row.id, f"the file was {why}")
-        self.pending.drop(row)
+        self._reject(row, f"the file was {why}")
 
     def withdraw(self, number: int) -> None:
         """Deletes a pending file at its uploader's request. The caller has checked the rights."""
         self.drop(self._known(number), "removed while held")
 
+    def _reject(self, row: PendingFile, reason: str) -> None:
+        for listener in self.on_refusal:
+            listener(row.id, reason)
+        self.pending.drop(row)
+
     def _release(self, row: PendingFile) -> None:
-        self.on_release(row.id)
+        for listener in self.on_release:
+            listener(row.id)
         with self.pending.as_uploader(row):
             self.pending.drop(row)
             self._publisher.finish(row.publish, row.principal, row.upload, row.id)

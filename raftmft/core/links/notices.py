@@ -16,7 +16,7 @@ from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.state import State
 
 TEMPLATE = "link-notice"
-DOWNLOADED, UPLOADED, UNDELIVERED = "downloaded", "uploaded", "undelivered"
+DOWNLOADED, UPLOADED, REFUSED, UNDELIVERED = "downloaded", "uploaded", "refused", "undelivered"
 FIRST_AFTER_MS, NEXT_AFTER_MS = 5000, 300_000
 MAX_LISTED = 20
 

@@ -69,8 +69,12 @@ _LEVEL_13 = (
         link INTEGER NOT NULL, number INTEGER NOT NULL, time_ms INTEGER NOT NULL, email TEXT NOT NULL,
         name TEXT NOT NULL, path TEXT NOT NULL, size INTEGER NOT NULL, PRIMARY KEY (link, number)) WITHOUT ROWID""",
     "CREATE INDEX link_uses_by_file ON link_uses (link, email, path)",
-    # The links that may still have rows in the two tables above; see registry.py.
+    # The links that may still have rows in link_files or link_uses; see registry.py.
     "CREATE TABLE deleted_links (link INTEGER PRIMARY KEY)",
+    # The visitor who has sent a file that awaits inspection; see uses.py.
+    """CREATE TABLE link_pending (
+        id INTEGER PRIMARY KEY, link INTEGER NOT NULL, email TEXT NOT NULL, name TEXT NOT NULL)""",
+    "CREATE TRIGGER link_pending_left AFTER DELETE ON held BEGIN DELETE FROM link_pending WHERE id = old.id; END",
 )
 
 LAYOUTS = {
@@ -80,5 +84,6 @@ LAYOUTS = {
     CONFINED_LINKS: Layout(_LEVEL_13, [
         Table("visitor_sessions", "session"), Table("visitor_uploads", "id"), Table("link_details", "link"),
         Table("link_recipients", "link, email"), Table("link_files", "link, name"),
-        Table("link_uses", "link, number"), Table("deleted_links", "link"), Table("link_notices", "uid")]),
+        Table("link_uses", "link, number"), Table("deleted_links", "link"), Table("link_notices", "uid"),
+        Table("link_pending", "id")]),
 }

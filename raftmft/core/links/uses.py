@@ -1,6 +1,7 @@
 """Remembers who has received or sent which file through a link, for its owner. Requires feature level 13.
 
-A download is listed once it is complete (fs/downloads.py), and each file of a zip archive is listed by itself. Only a
+A download is listed once it is complete (fs/downloads.py), and each file of a zip archive is listed by itself. An
+upload is listed once it is published. While it awaits inspection, it only counts toward the link's size limit. Only a
 link's latest MAX_USES are kept. The audit log has all of them.
 """
 
@@ -10,9 +11,9 @@ from typing import NamedTuple
 
 from raftmft.core.identity.access.fields import SHARE
 from raftmft.core.links.identities import Identities, Visitor
-from raftmft.core.links.notices import DOWNLOADED, UPLOADED, Notices
+from raftmft.core.links.notices import DOWNLOADED, REFUSED, UPLOADED, Notices
 from raftmft.core.links.records import ShareLink, ShareLinkRecords
-from raftmft.core.names import path_text
+from raftmft.core.names import path_text, text_of
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
@@ -27,6 +28,14 @@ class Use(NamedTuple):
     email: str
     name: str
     path: str
+    size: int
+
+
+class _Pending(NamedTuple):
+    link: ShareLink
+    visitor: Visitor
+    member: str
+    name: str
     size: int
 
 
@@ -47,10 +56,44 @@ class Uses:
         visitor = self._identities.visitor_of(session)
         if visitor is not None and (link := self._records.get(visitor.link)) is not None:
             folder = path_text(link.path[:-1] if link.version else link.path)
-            self.add(link, visitor, member, path.removeprefix(folder).removeprefix("/"), size)
+            self._add(link, visitor, member, path.removeprefix(folder).removeprefix("/"), size)
 
-    def add(self, link: ShareLink, visitor: Visitor, member: str, path: str, size: int) -> None:
-        """Notes that a visitor has transferred a file."""
+    def uploaded(self, link: ShareLink, visitor: Visitor, member: str, name: bytes, size: int, *,
+                 is_pending: bool) -> None:
+        """Notes the file that this entry has published, or has left pending."""
+        self._charge(link, size)
+        if is_pending:
+            self._state.db.execute("INSERT INTO link_pending VALUES (?,?,?,?)",
+                                   (self._state.index, link.id, visitor.email, visitor.name))
+        else:
+            self._add(link, visitor, member, text_of(name), size)
+
+    def released(self, number: int) -> None:
+        """Notes that a pending file of any session is being published."""
+        if (file := self._pending(number)) is not None:
+            self._add(*file)
+
+    def refused(self, number: int, _reason: str) -> None:
+        """Notes that a pending file of any session is being deleted. Its visitor has left, so only the owner learns it.
+        """
+        if (file := self._pending(number)) is not None:
+            self._charge(file.link, -file.size)
+            if file.link.details.notifies:
+                self._notices.add(file.link, REFUSED, file.visitor.label, file.name, member=file.member)
+
+    def _pending(self, number: int) -> _Pending | None:
+        row = self._identities.is_on and self._state.db.execute(
+            "SELECT link, email, p.name, member, held.name, size FROM link_pending p CROSS JOIN held USING (id) "
+            "CROSS JOIN inodes USING (id) WHERE p.id = ?", (number,)).fetchone()
+        if not row or (link := self._records.get(row[0])) is None:
+            return None
+        _, email, visitor_name, member, name, size = row
+        return _Pending(link, Visitor("", link.id, email, visitor_name), member, text_of(name), size)
+
+    def _charge(self, link: ShareLink, size: int) -> None:
+        self._state.db.execute("UPDATE link_details SET used_bytes = used_bytes + ? WHERE link = ?", (size, link.id))
+
+    def _add(self, link: ShareLink, visitor: Visitor, member: str, path: str, size: int) -> None:
         db, path = self._state.db, clipped(path, MAX_PATH_CHARS)
         is_repeated = link.kind == SHARE and db.execute("SELECT 1 FROM link_uses WHERE link = ? AND email = ? AND "
                                                         "path = ?", (link.id, visitor.email, path)).fetchone()

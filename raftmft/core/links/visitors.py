@@ -242,7 +242,7 @@ class Visitors(VisitorPolicy):
         """See VisitorPolicy."""
         return self._identities.add_upload(who, self.visit(who, REQUEST).link.source, idle_since_ms)
 
-    def _uploaded(self, visit: Visit, name: bytes, size: int) -> None:
+    def _uploaded(self, visit: Visit, name: bytes, size: int, *, is_pending: bool) -> None:
         """Counts and audits a finished upload."""
         who, link = visit.who, visit.link
         self._state.db.execute("UPDATE share_links SET uploads = uploads + 1, used_ms = ? WHERE id = ?",
@@ -250,10 +250,8 @@ class Visitors(VisitorPolicy):
         self._records.record(link, f"ok: link {link.id} upload{visit.by}", path=(*link.path, name), size=size,
                              member=who.member, address=who.address, session=who.session)
         if self._identities.is_on:
-            self._state.db.execute("UPDATE link_details SET used_bytes = used_bytes + ? WHERE link = ?",
-                                   (size, link.id))
-            self._uses.add(link, Visitor(visit.identity, link.id, visit.email, visit.name), who.member, text_of(name),
-                           size)
+            self._uses.uploaded(link, Visitor(visit.identity, link.id, visit.email, visit.name), who.member, name, size,
+                                is_pending=is_pending)
 
     def _begin(self, command: BeginUpload) -> dict[str, Any]:
         who = session_of(self._state, command.session)
@@ -281,7 +279,7 @@ class Visitors(VisitorPolicy):
         else:
             value = publish()
         if "refused" not in value:
-            self._uploaded(visit, name, command.manifest.size)
+            self._uploaded(visit, name, command.manifest.size, is_pending="file" not in value)
         return value
 
     def _check_in_directory(self, link: ShareLink, path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from raftmft.core.command import Handlers
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.links.downloads import DownloadCounter
 from raftmft.core.links.identities import Identities
 from raftmft.core.links.notices import Notices
@@ -22,7 +23,7 @@ class ShareLinksDomain:
     """The components for share links. `handlers` has their own handlers, and wrappers for some of `inner`."""
 
     def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, mail: MailDomain,
-                 inner: Handlers) -> None:
+                 inspection: Inspection, inner: Handlers) -> None:
         state, namespace = context.state, fs.namespace
         self.records = ShareLinkRecords(context, namespace)
         self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers,
@@ -38,6 +39,8 @@ class ShareLinksDomain:
         self.handlers = combine(self.registry, sending, self.identities, self.visitors, self.unlocking, self.downloads)
         fs.opens.downloads.visitor_of = self.identities.of_session
         fs.opens.downloads.on_complete = self.uses.downloaded
+        inspection.on_release.append(self.uses.released)
+        inspection.on_refusal.append(self.uses.refused)
         namespace.fresh.blocks.is_shared = self.records.shares
         namespace.visitors = self.visitors
         identity.sessions.source_checks[SOURCE] = self.visitors.check_login

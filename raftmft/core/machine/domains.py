@@ -109,7 +109,7 @@ class Domains:
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
         handlers[RegisterUpload] = rules.block_events.registering(handlers[RegisterUpload])
-        self.share_links = ShareLinksDomain(context, fs, identity, self.mail, handlers)
+        self.share_links = ShareLinksDomain(context, fs, identity, self.mail, inspection.verdicts, handlers)
         handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
         self._pulls = PullsDomain(context, fs, self.resumable, inspection.verdicts, members.registry, identity.sessions,

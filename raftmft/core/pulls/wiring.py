@@ -25,8 +25,8 @@ class PullsDomain:
         self.store = store = PullStore(context.state, context.settings)
         self.records = records = FileRecords(context.state, context.settings, store, resumable)
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
-        inspection.on_release = records.released
-        inspection.on_refusal = records.refused
+        inspection.on_release.append(records.released)
+        inspection.on_refusal.append(records.refused)
         uploads = PullUploads(context, fs, inspection.pending, store, records, inner)
         inspection.may_be_only_copy = uploads.may_be_only_copy
         self.handlers = combine(self.jobs, records, FileAccounting(context, store, records), uploads)

@@ -47,7 +47,7 @@ NOT_CONFIGURATION = {
     "symlinks", "symlink_scan", "digest_cursors", "reference_log", "open_journals",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
-    "link_details", "link_recipients", "link_files", "link_uses", "link_notices", "deleted_links",
+    "link_details", "link_recipients", "link_files", "link_uses", "link_pending", "link_notices", "deleted_links",
     "lookups", "rule_totals", "mail_limits",
     "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }

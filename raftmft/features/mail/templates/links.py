@@ -53,6 +53,8 @@ def code_letter(code: str) -> Letter:
 def _fact(what: str, who: str, name: str) -> str:
     if what == notices.UNDELIVERED:
         return f"The message to {who} could not be delivered"
+    if what == notices.REFUSED:
+        return f"{name} from {who or 'a visitor'} was not accepted after its inspection"
     return f"{who or 'A visitor'} {'downloaded' if what == notices.DOWNLOADED else 'sent you'} {name}"
 
 
@@ -65,6 +67,8 @@ def _notice(draft: Draft) -> Letter:
     files = counted(len(facts) + more, "file")
     if notices.UNDELIVERED in kinds:
         subject = "Your link did not reach every recipient"
+    elif notices.REFUSED in kinds:
+        subject = "Not every file was accepted"
     elif len(kinds) > 1:
         subject = f"{files} were transferred"
     elif len(visitors) == 1 and not more:
