@@ -65,6 +65,13 @@ async def test_an_expired_message_fails_with_its_last_error(w, monkeypatch):
     assert not w.mailbox.asked
 
 
+async def test_a_message_waits_while_it_has_an_obstacle(w):
+    await w.set_server()
+    w.machine.mail.outbox.obstacles["test"] = lambda message: "not now"
+    event = await w.attempted(await w.queue(about="test:1"))
+    assert (event.state, event.error) == ("waiting", "not now") and not w.mailbox.asked
+
+
 @pytest.mark.parametrize("reply", [f"554 blocked: https://x/open#{TOKEN}", f"451 {'x' * 100} {TOKEN}",
                                    f"554 open#{TOKEN[:20]}= {TOKEN[20:]}", f"250 queued {TOKEN}"])
 async def test_no_part_of_a_token_is_kept_if_the_server_quotes_it(w, caplog, reply):
