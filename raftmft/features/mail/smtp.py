@@ -20,7 +20,8 @@ from raftmft.node.host.settings import Settings
 PORTS = {"starttls": 587, "implicit": 465, "no": 25}
 MAX_QUIT_S = 1.0
 _LOGIN_CODES = (530, 534, 535, 538)
-_ABOUT_SENDER = re.compile(r"(?i)relay|sender|authenticat|send ?as|not verified|sending (quota|limit)")
+_ABOUT_SENDER = re.compile(
+    r"(?i)relay|sender|authenticat|send ?as|not verified|sending (quota|limit)|client host|\b(helo|ehlo)\b")
 _UNKNOWN_MAILBOX = "5.1.1 "
 
 
@@ -122,7 +123,7 @@ async def _session(server: Server, message: bytes, recipients: Recipients, hide:
 
 
 def _is_about_sender(code: int, text: str) -> bool:
-    """Postfix refuses a sender only at RCPT, and Exchange only after DATA. No code identifies these replies."""
+    """Postfix refuses a sender or its host only at RCPT, and Exchange after DATA. No code identifies these replies."""
     words = " ".join(word for word in text.split() if "@" not in word)
     return code in _LOGIN_CODES or (
         is_permanent(code) and not text.startswith(_UNKNOWN_MAILBOX) and bool(_ABOUT_SENDER.search(words)))

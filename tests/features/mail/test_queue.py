@@ -30,6 +30,8 @@ async def test_a_message_is_sent_and_its_secret_is_erased(w):
     ("RCPT", "550 5.1.1 User unknown in relay recipient table", "failed"),
     ("RCPT", "550 <sender@example.org> has no mailbox", "failed"),
     ("RCPT", "554 5.7.1 Relay access denied", "waiting"),
+    ("RCPT", "554 5.7.1 <unknown[10.0.0.3]>: Client host rejected: Access denied", "waiting"),
+    ("RCPT", "504 5.5.2 <files>: Helo command rejected: need fully-qualified hostname", "waiting"),
     ("RCPT", "530 5.7.0 log in first", "waiting"),
     ("MAIL", "553 not yours", "waiting"),
     ("DATA", "554 5.2.252 SendAsDenied", "waiting"),
