@@ -91,13 +91,14 @@ def changed(before: Fields, fields: Fields, secrets: Mapping[str, str | None]) -
         kept |= {"tenant": "", "token_url": ""}
     spec = kept | fields
     _check(spec)
-    allowed = ("client_secret", "refresh_token") if token_url_of(spec) else ("password",) if spec["user"] else ()
+    allowed = _possible_secrets(spec)
+    if spec["tenant"] and "refresh_token" in given:
+        raise ValueError("a refresh token of Microsoft 365 would expire after 90 days; omit it, and give the "
+                         "application the permission SMTP.SendAsApp")
     if surplus := sorted(given - set(allowed)):
         raise ValueError("a password needs a user, and cannot be combined with OAuth" if "password" in surplus
                          else f"{_words(surplus[0])} is only for OAuth; also give a tenant or a token URL")
     reused = [name for name in allowed if name in before.get("secrets", ()) and name not in secrets]
-    if token_url_of(before) != token_url_of(spec) and "refresh_token" in reused and spec["tenant"]:
-        reused.remove("refresh_token")  # It is from another provider, and Microsoft 365 needs none.
     if reused and not has_same_receiver(before, spec):
         raise ValueError(f"give {' and '.join(map(_words, reused))} again when you change the server, its encryption "
                          "or the login")
@@ -127,6 +128,15 @@ def secrets_of(stored: StoredServer, vault: Sealer) -> dict[str, str]:
         return dict(json.loads(vault.open(SEALED_AS, stored.sealed)))
     except SealBroken:
         raise SealBroken(NO_SECRETS) from None
+
+
+def _possible_secrets(spec: Fields) -> tuple[str, ...]:
+    """Returns the names of the secrets that this kind of login can have. The first is required."""
+    if spec["tenant"]:
+        return ("client_secret",)
+    if spec["token_url"]:
+        return ("client_secret", "refresh_token")
+    return ("password",) if spec["user"] else ()
 
 
 def _check(spec: Fields) -> None:

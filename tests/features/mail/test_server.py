@@ -41,6 +41,7 @@ async def provider(nursery, status, **answer):
     ({**LOGIN, "password": ""}, "needs the password"), ({**LOGIN, "user": ""}, "needs a user"),
     ({**LOGIN, "password": "two\nlines"}, "line break"), ({**LOGIN, "ca": "text"}, "ca: "),
     (CLIENT, "either a tenant or a token URL"), ({**CLIENT, "tenant": "a/../b"}, "tenant must be"),
+    ({**CLIENT, "tenant": "example.org", "refresh_token": "r"}, "expire after 90 days"),
     ({**CLIENT, "token_url": "http://127.0.0.1/token"}, "https://"), ({"refresh_token": "r"}, "only for OAuth")])
 async def test_settings_that_cannot_work_get_one_line(w, fields, says):
     status, line = await w.api.refused("PATCH", MAIL, {"server": "h", "from": SENDER, "tls": "no", **fields})
