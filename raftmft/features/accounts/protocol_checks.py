@@ -1,4 +1,4 @@
-"""Explains why a user, who need not exist yet, cannot use a protocol."""
+"""Explains why a user, who need not exist yet, cannot use a protocol, or cannot sign in with an address."""
 
 from __future__ import annotations
 
@@ -36,3 +36,13 @@ def new_user_warnings(machine: Machine, name: str, *, has_https_port: bool) -> l
     if reason := restriction(machine, user, HTTPS):
         return [f"{problem}, because {reason}; if this is a person, add https to the protocols"]
     return [] if has_https_port else [f"{problem}, because {closed_port(HTTPS)}"]
+
+
+def shared_address_warnings(machine: Machine, name: str) -> list[str]:
+    """Warns if another user has this user's address. That user is not named, because a manager may not see it."""
+    address = machine.catalog.terms(USER, name).get(EMAIL)
+    if not address:
+        return []
+    users = {machine.catalog.user_for_sign_in(address), *machine.catalog.users_with_email(address, 2)}
+    return [] if users == {name} else [
+        f"another user also has the address {address}; users who share one must sign in with their user names"]

@@ -174,6 +174,14 @@ async def test_a_new_user_with_an_address_but_without_https_causes_a_warning(wor
     assert "b cannot use the web client, because the option login.protocols allows only sftp" in warning
 
 
+async def test_sharing_an_address_causes_a_warning_because_it_stops_a_sign_in(world: Panel) -> None:
+    for name, email in (("a", "a@example.org"), ("b@example.org", "b@example.org"), ("c", "")):
+        assert "warnings" not in await world.do("POST", "/users", name=name, email=email, protocols="all")
+    for answer in (await world.do("POST", "/users", name="d", email="A@example.org", protocols="all"),
+                   await world.do("PATCH", "/users/c", email="b@example.org")):
+        assert "must sign in with their user names" in answer["warnings"][0]
+
+
 async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:
     world.caller = MANAGER
     assert "needs the role operator" in await world.unchanged_by("/panel/onboard", PARTNER)

@@ -25,7 +25,7 @@ from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.impact import dependents_of
-from raftmft.features.accounts.protocol_checks import new_user_warnings
+from raftmft.features.accounts.protocol_checks import new_user_warnings, shared_address_warnings
 from raftmft.features.accounts.remaining_access import REMAINING, after_reset, after_revocation
 from raftmft.features.audit.access import account_state
 from raftmft.features.base import FeatureKinds
@@ -152,6 +152,7 @@ class UsersApi:
         if await self._arranged("add", name, call):
             uid = getattr(machine.users.get(name), "uid", 0)
             warnings = new_user_warnings(machine, name, has_https_port=self._has_https_port())
+            warnings += shared_address_warnings(machine, name)
             warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
             return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
         return await self._epoch.value(c.UserAdd(
@@ -170,9 +171,10 @@ class UsersApi:
         machine = self._state.machine
         if "password" in body:
             value = value | after_reset(machine, name)
-        if "groups" in body and (more := await group_policies.warnings_for(machine, users=[name])):
-            value = value | {"warnings": [*value.get("warnings", ()), *more["warnings"]]}
-        return value
+        warnings = shared_address_warnings(machine, name) if terms.EMAIL in body else []
+        if "groups" in body:
+            warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
+        return value | {"warnings": [*value.get("warnings", ()), *warnings]} if warnings else value
 
     async def _revoke(self, call: Call) -> Any:
         body, name = call.body, await self._known_as(call)
