@@ -17,6 +17,7 @@ from raftmft.features.mail import model, render, smtp
 from raftmft.features.mail.letter import Letter
 from raftmft.features.mail.oauth import AccessTokens, token_url_of
 from raftmft.features.mail.recipients import Recipients
+from raftmft.node.egress.allowed_addresses import GIVE_CA
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Sealer
@@ -101,6 +102,14 @@ class Mailer:
         """Like smtp.send, but its errors are never final, because an administrator can correct the settings."""
         if self._machine.settings.is_paused:
             raise Failed(PAUSED)
+        try:
+            await self._transmit(options, message, recipients, tokens)
+        except Failed as failure:
+            if GIVE_CA in str(failure) and "secrets" in options:  # only the cluster's server has that key
+                raise Failed(str(failure).replace(GIVE_CA, "give its CA with raftmft mail set --ca-file")) from None
+            raise
+
+    async def _transmit(self, options: Options, message: bytes, recipients: Recipients, tokens: Sequence[str]) -> None:
         uses_oauth = bool(token_url_of(options))
         may_be_revoked = uses_oauth and bool(self._tokens.cached(options))
         while True:

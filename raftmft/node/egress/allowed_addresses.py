@@ -28,6 +28,7 @@ from raftmft.text.display import clipped
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 MAX_CONTEXTS = 32
 MAX_LOOKUPS = 16
+GIVE_CA = "give ca=@FILE"
 _LOOKUPS = trio.CapacityLimiter(MAX_LOOKUPS)
 """Lookups have their own threads, so that an unresponsive DNS server cannot use up those that uploads need."""
 _CARRY_IPV4 = tuple(map(ipaddress.ip_network, ("::ffff:0:0/96", "64:ff9b::/96")))
@@ -136,7 +137,9 @@ def reason(error: BaseException) -> str:
     while cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__:
         error = cause
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not trusted ({error.verify_message}); check the name, or give ca=@FILE"
+        return f"its certificate is not trusted ({error.verify_message}); check the name, or {GIVE_CA}"
+    if isinstance(error, ssl.SSLError) and getattr(error, "reason", "") in tls.NOT_TLS_REASONS:
+        return "it did not answer with TLS; check the port and the encryption setting"
     return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
 
 

@@ -61,6 +61,14 @@ async def test_a_stored_secret_is_never_shown_or_sent_elsewhere(w):
 
 
 @WITH_TLS
+async def test_a_tls_error_names_the_setting_to_correct(w):
+    await w.set_server(tls="implicit")
+    assert "check the port and the encryption setting" in (await try_server(w))["answer"]
+    await w.set_server(tls="starttls")
+    assert "raftmft mail set --ca-file" in (await try_server(w))["answer"]
+
+
+@WITH_TLS
 async def test_a_refused_login_is_retried_until_it_is_corrected(w):
     await w.set_server(**LOGIN | {"password": "wrong"})
     assert "answered 535" in (await try_server(w))["answer"]
