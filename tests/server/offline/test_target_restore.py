@@ -166,11 +166,13 @@ def test_a_backup_file_gets_the_warnings_in_general_words(target: Target) -> Non
     target.world.rise()
     target.world.ok(c.ConfigSet("login.protocols", "sftp,https"))
     target.world.user("eve")
+    target.world.ok(c.UserInvite("eve", "0" * 64, b"", HOUR_MS, "id-n1", "test"))
     target.back_up()
     differences = report.of_file(target.folder / "state", Settings("new", "127.0.0.1"), has_new_host_key=True)
     text = "\n".join(differences.remembered(apply=False))
     assert [words for words in ("HTTPS is off, although 1 user may", "passive ports", "host key is new", "revoked keys")
             if words not in text] == [] and "FTPS is off" not in text
+    assert "The invitations of these users no longer work: eve." in text
 
 
 @pytest.mark.parametrize(("output", "is_terminal", "given", "answer", "applied"), [

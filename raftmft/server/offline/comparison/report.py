@@ -14,6 +14,7 @@ from raftmft.core import levels
 from raftmft.core.commands import AdminDid, Command
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.state import Refuse
+from raftmft.core.web_accounts.password_tokens import INVITATION
 from raftmft.errors import ConfigError, ProgramTooOld, RaftmftError
 from raftmft.node.config.impact import some_of
 from raftmft.node.host.settings import Settings
@@ -79,7 +80,7 @@ def of_file(state: Path, settings: Settings, *, has_new_host_key: bool) -> Diffe
     """Describes the restore of a backup file whose state is unpacked at `state`."""
     with _opened(state) as restored:
         clients = reach.differences(restored, restored, {}, settings, has_new_host_key=has_new_host_key)
-        return Differences(list(clients), [_unknown_changes("this backup")])
+        return Differences(list(clients), [*_ended_invitations(restored), _unknown_changes("this backup")])
 
 
 def of_snapshot(repository: Repository, snapshot: Snapshot, state: Path, settings: Settings,
@@ -114,6 +115,7 @@ def of_snapshot(repository: Repository, snapshot: Snapshot, state: Path, setting
             raise ConfigError(f"snapshot {unreadable[0]} cannot be read; give --revocations-from another one")
         if result is None:
             result = Differences(list(reach.differences(restored, restored, snapshot.host, settings)))
+        result.logins += _ended_invitations(restored)
     result.newer = len(found)
     if unreadable:
         others = f" and {counted(len(unreadable) - 1, 'other')}" * (len(unreadable) > 1)
@@ -159,6 +161,14 @@ def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountCompari
         yield f"Administrators and tokens that were added after this snapshot do not exist: {some_of(names)}."
     if names := set(accounts.newer_credentials()):
         yield f"The newer passwords, keys or second factors of these users do not work: {some_of(names)}."
+
+
+def _ended_invitations(restored: SavedState) -> Iterator[str]:
+    rows = restored.rows("SELECT name FROM password_tokens CROSS JOIN users USING (uid) WHERE kind = ? AND "
+                         "expires_ms > ?", INVITATION, restored.state.now_ms, level=levels.CONFINED_LINKS)
+    if rows:
+        yield (f"The invitations of these users no longer work: {some_of({name for name, in rows})}. Repeat them with "
+               "raftmft user invite once the cluster is resumed.")
 
 
 def _unknown_changes(what: str) -> str:
