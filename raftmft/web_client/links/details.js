@@ -16,7 +16,8 @@ const MAIL = { waiting: "Sending…", sent: "Sent", failed: "Not delivered. Chec
 
 export function useOf({ kind, uploads, downloads, max_downloads }) {
   if (kind === "request") return counted(uploads, "upload");
-  return max_downloads ? `${number(downloads)} of ${counted(max_downloads, "download")}` : counted(downloads, "download");
+  return max_downloads ? `${number(downloads)} of ${counted(max_downloads, "download")}`
+                       : counted(downloads, "download");
 }
 
 export const protectionOf = ({ has_password, emails, recipients }) =>
@@ -50,9 +51,13 @@ const Recipients = ({ link, verb, onWithdraw }) => html`
         <td data-label="Email" class=${one.mail === "failed" && !one.withdrawn ? "link-problem" : ""}>
           ${one.withdrawn ? "Withdrawn" : MAIL[one.mail]}
         </td>
-        <td data-label=${verb}>${one.files ? html`${counted(one.files, "file")}, ${when(one.last_used)}` : "Nothing"}</td>
+        <td data-label=${verb}>
+          ${one.files ? html`${counted(one.files, "file")}, ${when(one.last_used)}` : "Nothing"}
+        </td>
         <td>${!one.withdrawn && html`
-          <button aria-label=${plain(`Withdraw from ${one.email}`)} onClick=${() => onWithdraw(one.email)}>Withdraw</button>`}
+          <button aria-label=${plain(`Withdraw from ${one.email}`)} onClick=${() => onWithdraw(one.email)}>
+            Withdraw
+          </button>`}
         </td>
       </tr>`)}
     </tbody>
@@ -72,7 +77,8 @@ const Uses = ({ link: { kind, uses } }) => html`
           <td data-label="Time">${when(use.time)}</td>
         </tr>`)}
       </tbody>
-    </table></div>` : html`<p class="intro">${kind === "share" ? "Nothing was downloaded yet." : "No file has arrived yet."}</p>`}`;
+    </table></div>`
+    : html`<p class="intro">${kind === "share" ? "Nothing was downloaded yet." : "No file has arrived yet."}</p>`}`;
 
 function Facts({ link }) {
   const path = normalized(link.href.slice("/files".length));
@@ -114,7 +120,9 @@ export function LinkDetails({ id }) {
     <div class="page-head">
       <div class="place">
         <nav aria-label="Pages above"><ol class="crumbs"><li><a href="#/links">Links</a></li></ol></nav>
-        <h1 tabindex="-1">${!link || isGone ? "Link" : link.kind === "request" ? "Request for files" : text(titleOf(link))}</h1>
+        <h1 tabindex="-1">
+          ${!link || isGone ? "Link" : link.kind === "request" ? "Request for files" : text(titleOf(link))}
+        </h1>
       </div>
       ${link && !isGone && html`
         <div class="buttons">
@@ -130,12 +138,15 @@ export function LinkDetails({ id }) {
       <${Facts} link=${link} />
       ${quote(link.message)}
       ${link.recipients.length > 0 && html`
-        <${Recipients} link=${link} verb=${link.kind === "share" ? "Downloaded" : "Uploaded"} onWithdraw=${setWithdrawing} />`}
+        <${Recipients} link=${link} verb=${link.kind === "share" ? "Downloaded" : "Uploaded"}
+          onWithdraw=${setWithdrawing} />`}
       <${Uses} link=${link} />`}
     ${isRevoking && html`
-      <${RevokeDialog} link=${link} onRevoked=${() => location.assign("#/links")} onClose=${() => setRevoking(false)} />`}
+      <${RevokeDialog} link=${link} onRevoked=${() => location.assign("#/links")}
+        onClose=${() => setRevoking(false)} />`}
     ${withdrawing && html`
-      <${FormDialog} title="Withdraw the link?" submit="Withdraw" danger onSubmit=${withdraw} onClose=${() => setWithdrawing()}>
+      <${FormDialog} title="Withdraw the link?" submit="Withdraw" danger onSubmit=${withdraw}
+        onClose=${() => setWithdrawing()}>
         <p>The link stops working for ${text(withdrawing)} at once. It keeps working for the other recipients.</p>
       <//>`}`;
 }

@@ -4,6 +4,7 @@ import { api, useAnswer, useEvent } from "../api.js";
 import { Field, useAttempt } from "../fields.js";
 import { download } from "../files/download.js";
 import { FileList } from "../files/list.js";
+import { encoded } from "../paths.js";
 import { size } from "../shared/format.js";
 import { counted } from "../shared/phrases.js";
 import { html, useEffect, useMemo, useRef, useState } from "../shared/preact.js";
@@ -20,7 +21,7 @@ const MAX_NAME_CHARS = 100;
 
 const storedName = () => decodeURIComponent(document.cookie.match(`${NAME_COOKIE}=([^;]*)`)?.[1] ?? "");
 function storeName(base, name) {
-  document.cookie = `${NAME_COOKIE}=${encodeURIComponent(name.toWellFormed?.() ?? name)}; Path=${base}; Secure; SameSite=Lax`;
+  document.cookie = `${NAME_COOKIE}=${encoded(name)}; Path=${base}; Secure; SameSite=Lax`;
 }
 
 /** Names the sender, if the link shows one, and quotes the message. */
@@ -51,6 +52,7 @@ function Unlock({ base, link, onUnlocked }) {
     <p>${!link.needs_code ? "To open this link, enter the password that its sender gave you."
       : link.knows_email ? "To open this link, you need a code. It goes to the address at which you got the link."
       : "To open this link, enter the email address to which it was sent."}</p>
+    ${link.needs_code && link.needs_password && html`<p>You also need the password that its sender gave you.</p>`}
     ${link.needs_code && !link.knows_email && html`
       <${Field} label="Email address" name="email" type="email" autocomplete="email" required />`}
     ${link.needs_password && html`
@@ -91,7 +93,9 @@ function SharedFile({ base, link, reload, recount }) {
   return html`
     <${Card} title="A file was shared with you">
       ${origin(link, "From")}
-      <div class="shared-file">${icon("file")}<p><strong>${text(link.name)}</strong><small>${size(link.size)}</small></p></div>
+      <div class="shared-file">
+        ${icon("file")}<p><strong>${text(link.name)}</strong><small>${size(link.size)}</small></p>
+      </div>
       ${errorNotice(error)}
       <button class="primary" disabled=${link.downloads_left === 0 && !link.may_repeat} onClick=${attempt(save)}>
         ${icon("download")}Download
@@ -167,7 +171,9 @@ export function VisitorPage({ base }) {
   if (error) return html`<${Unavailable} error=${error} hasDownloaded=${downloads > 0} reload=${reload} />`;
   if (!link) return null;
   if (link.locked) return html`<${Unlock} base=${base} link=${link} onUnlocked=${reload} />`;
-  if (link.type === "file") return html`<${SharedFile} base=${base} link=${link} reload=${reload} recount=${recount} />`;
+  if (link.type === "file") {
+    return html`<${SharedFile} base=${base} link=${link} reload=${reload} recount=${recount} />`;
+  }
   if (link.kind === "request") return html`<${Request} base=${base} link=${link} />`;
   const name = link.name || "Shared files";
   return html`
