@@ -7,7 +7,7 @@ import { lastSegment, parentOf } from "../paths.js";
 import { counted } from "../shared/phrases.js";
 import { html, useEffect, useRef, useState } from "../shared/preact.js";
 import { errorNotice, loading, toast, when } from "../widgets.js";
-import { linkBody, LinkFields, useSubmitLabel, warningNotice } from "./form.js";
+import { linkBody, LinkFields, obstacleOf, useSubmitLabel, warningNotice } from "./form.js";
 
 const INTRODUCTIONS = {
   file: "Anyone with the link can download this file. The link stops working if the file is changed or moved.",
@@ -57,7 +57,7 @@ export function Created({ link, onClose }) {
 export function LinkDialog({ entries, kind, onClose }) {
   const { value: terms, error } = useAnswer("/api/links");
   const [created, setCreated] = useState();
-  const [submit, onInput] = useSubmitLabel();
+  const [submit, onInput] = useSubmitLabel(terms);
   const [{ name, path, type }] = entries;
   const isSelection = entries.length > 1;
   const title = kind === "request" ? `Request files into “${name}”`
@@ -74,15 +74,19 @@ export function LinkDialog({ entries, kind, onClose }) {
   }
 
   if (created) return html`<${Created} link=${created} onClose=${onClose} />`;
-  if (!terms) {
-    return error ? html`
+  const problem = terms ? obstacleOf(terms) : error;
+  if (problem) {
+    return html`
       <${Dialog} title=${title} onClose=${onClose}>
-        ${errorNotice(error)}<div class="buttons"><button onClick=${() => onClose()}>Close</button></div>
-      <//>` : loading();
+        ${errorNotice(problem)}<div class="buttons"><button onClick=${() => onClose()}>Close</button></div>
+      <//>`;
   }
+  if (!terms) return loading();
   return html`
     <${FormDialog} title=${title} submit=${submit} onSubmit=${create} onClose=${onClose}>
       <p>${INTRODUCTIONS[kind === "request" ? kind : isSelection ? "selection" : type] ?? INTRODUCTIONS.directory}</p>
-      <div onInput=${onInput}><${LinkFields} kind=${kind} terms=${terms} isSingle=${!isSelection && type === "file"} /></div>
+      <div onInput=${onInput}>
+        <${LinkFields} kind=${kind} terms=${terms} isSingle=${!isSelection && type === "file"} />
+      </div>
     <//>`;
 }

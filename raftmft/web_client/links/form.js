@@ -27,16 +27,43 @@ function needsOf({ required_protection: required, can_mail: canMail }) {
   return { password: required.includes("password") || (either && !canMail), code: required.includes("code"), either };
 }
 
+/** Returns why the user cannot create any link, or null. */
+export const obstacleOf = (terms) => (needsOf(terms).code && !terms.can_mail && !terms.can_send_codes
+  ? "Your links need a code that is sent by email, but this server cannot send email. Ask your administrator." : null);
+
+function insert(input, text, start = input.selectionStart, end = input.selectionEnd) {
+  input.setRangeText(text, start, end, "end");
+  input.dispatchEvent(new Event("input", { bubbles: true }));
+}
+
+/** The attributes of a field for several addresses. Enter and pasted line ends separate them, as in a mail program. */
+const ADDRESS_LIST = {
+  inputmode: "email", autocapitalize: "off", spellcheck: false,
+  onKeyDown(event) {
+    if (event.key !== "Enter" || event.isComposing) return;
+    event.preventDefault();
+    const { value } = event.target;
+    if (/[^\s,;]\s*$/.test(value)) insert(event.target, ", ", value.trimEnd().length, value.length);
+  },
+  onPaste(event) {
+    const lines = event.clipboardData.getData("text").trim().split(/[\r\n]+/);
+    if (lines.length < 2) return;
+    event.preventDefault();
+    insert(event.target, lines.map((line) => line.replace(/[\s,;]+$/, "")).join(", "));
+  },
+};
+
 /** Returns the label of the button that creates a link, and a handler for the form's input that keeps it current. */
-export function useSubmitLabel(recipients = "") {
+export function useSubmitLabel(terms, recipients = "") {
   const [isMailed, setMailed] = useState(Boolean(recipients.trim()));
   const onInput = ({ target }) => target.name === "recipients" && setMailed(Boolean(target.value.trim()));
-  return [isMailed ? "Send" : "Create link", onInput];
+  return [isMailed || (terms?.can_mail && needsOf(terms).code) ? "Send" : "Create link", onInput];
 }
 
 /** `values` are those of an earlier form. `isSingle` says that one file is shared. */
 export function LinkFields({ kind, terms, isSingle, values = {} }) {
   const needs = needsOf(terms);
+  const [isOpen] = useState(Boolean(values.password || values.max_downloads)); // an error may be about one of them
   const options = html`
     <${Field} label="Valid for" name="expires" options=${periods(terms.max_days)}
       value=${values.expires ?? `${Math.min(DEFAULT_DAYS, terms.max_days)}d`} />
@@ -46,21 +73,24 @@ export function LinkFields({ kind, terms, isSingle, values = {} }) {
     ${terms.can_mail && !needs.code && html`
       <${Field} label="Require a code that is sent to each recipient" name="require_code" type="checkbox"
         checked=${values.require_code ?? needs.either}
-        hint=${needs.either ? "Your administrator requires a code or a password." : "A forwarded link is then useless."} />`}
+        hint=${needs.either ? "Your administrator requires a code or a password."
+                            : "A forwarded link is then useless."} />`}
     ${!terms.can_mail && terms.can_send_codes && html`
       <${Field} label=${`Only for these email addresses${needs.code ? "" : " (optional)"}`} name="emails"
-        inputmode="email" autocomplete="off" value=${values.emails} required=${needs.code}
+        ...${ADDRESS_LIST} autocomplete="off" value=${values.emails} required=${needs.code}
         hint="A visitor must enter a code that is sent to one of them. You pass the link on yourself." />`}
     ${kind === "share" && html`
       <${Field} label="Maximum downloads (optional)" name="max_downloads" type="number" min="1" max="1000000"
         value=${values.max_downloads}
-        hint=${`For all recipients together.${isSingle ? "" : " Each file and each zip file counts as one download."}`} />`}`;
+        hint=${`For all recipients together.${
+          isSingle ? "" : " Each file and each zip file counts as one download."}`} />`}`;
   return html`
     ${terms.can_mail && html`
-      <${Field} label="To" name="recipients" inputmode="email" autocomplete="email" autocapitalize="off"
-        spellcheck=${false} value=${values.recipients} required=${needs.code}
+      <${Field} label="To" name="recipients" ...${ADDRESS_LIST} autocomplete="email"
+        value=${values.recipients} required=${needs.code}
         hint=${`Email addresses, separated by commas. ${needs.code
-          ? "Each recipient must confirm theirs with a code." : "Leave this empty to get a link that you can copy."}`} />`}
+          ? "Each recipient must confirm theirs with a code."
+          : "Leave this empty to get a link that you can copy."}`} />`}
     ${terms.can_have_details && html`
       <${Field} label="Message (optional)" name="message" type="textarea" rows="3" maxlength=${MAX_MESSAGE_CHARS}
         value=${values.message} />
@@ -70,8 +100,8 @@ export function LinkFields({ kind, terms, isSingle, values = {} }) {
     ${terms.can_notify && html`
       <${Field} label=${`Email me when files ${kind === "share" ? "are downloaded" : "arrive"}`} name="notify"
         type="checkbox" checked=${values.notify ?? true} />`}
-    ${terms.can_mail && !needs.password ? html`<details><summary>Expiry and protection</summary>${options}</details>`
-                                        : options}`;
+    ${terms.can_mail && !needs.password
+      ? html`<details open=${isOpen}><summary>Expiry and protection</summary>${options}</details>` : options}`;
 }
 
 /** Returns the body of POST /api/links, without the path. Throws an Error if the values contradict each other. */
@@ -79,6 +109,9 @@ export function linkBody(kind, terms, values) {
   const { expires, password, max_downloads, emails = "", recipients = "", message, max_bytes, notify = false } = values;
   const needs = needsOf(terms);
   const isMailed = Boolean(recipients.trim());
+  // The server decides what an address is. This finds the most common mistake before a long upload.
+  const mistyped = !recipients.includes("<") && recipients.split(/[\s,;]+/).find((word) => /^[^@]*\w[^@]*$/.test(word));
+  if (mistyped) throw new Error(`“${mistyped}” is not an email address like name@example.org.`);
   const needsCode = isMailed && (needs.code || values.require_code === true);
   if (!isMailed && values.require_code && !(needs.either && password)) {
     throw new Error(`A code needs a recipient. Enter one, or ${needs.either ? "set a password" : "turn the code off"

@@ -4,19 +4,32 @@ import { useAnswer } from "../api.js";
 import { valuesOf } from "../fields.js";
 import { nameOf } from "../paths.js";
 import { size } from "../shared/format.js";
-import { html, useRef } from "../shared/preact.js";
+import { html, useEffect, useRef } from "../shared/preact.js";
+import { useLoaded } from "../shared/requests.js";
 import { useDrop, useUploadsIn } from "../uploads/area.js";
 import { UploadList } from "../uploads/panel.js";
 import { errorNotice, icon, iconButton, loading, text } from "../widgets.js";
 import { Created } from "./dialog.js";
-import { FOLDERS, useDraft } from "./draft.js";
-import { linkBody, LinkFields, useSubmitLabel } from "./form.js";
+import { FOLDERS, hasFolderFor, useDraft } from "./draft.js";
+import { linkBody, LinkFields, obstacleOf, useSubmitLabel } from "./form.js";
 
 const TABS = { share: ["#/send", "Send files"], request: ["#/send/request", "Request files"] };
 const NOTES = {
   share: `The files are stored in your folder “${FOLDERS.share}”, and stay there until you delete them.`,
   request: `The files arrive in a new folder in your folder “${FOLDERS.request}”.`,
 };
+const STAGES = { preparing: "Sending…", uploading: "Keep this tab open until all files are uploaded.",
+                 scanning: "Waiting for the security scan of your files…" };
+const UPLOAD_FAILED = "Nothing has been sent, because an upload has failed. Retry it, or go back and remove the file.";
+const NO_FOLDER = "You cannot create folders at the top of your files. Use Share or Request files in the menu of a "
+  + "file or folder on the Files page instead.";
+
+/** Returns a ref whose element takes the focus whenever there is a new `reason`, which also scrolls to it. */
+function useFocusFor(reason) {
+  const element = useRef();
+  useEffect(() => void (reason && element.current.focus()), [reason]);
+  return element;
+}
 
 function Chooser({ draft }) {
   const input = useRef();
@@ -36,7 +49,11 @@ function Chooser({ draft }) {
       <ul class="chosen" aria-label="Files to send">
         ${draft.files.map((one) => html`
           <li key=${one.path}>
-            ${icon("file")}<span>${text(nameOf(one.path))}</span><small>${size(one.file.size)}</small>
+            ${icon(one.problem ? "warn" : "file")}
+            <span>
+              ${text(nameOf(one.path))}${one.problem && html`<small class="problem">${text(one.problem)}</small>`}
+            </span>
+            <small>${size(one.file.size)}</small>
             ${iconButton("bad", `Remove ${nameOf(one.path)}`, () => draft.remove(one))}
           </li>`)}
       </ul>`}`;
@@ -44,7 +61,8 @@ function Chooser({ draft }) {
 
 function Form({ draft, terms }) {
   const { kind } = draft;
-  const [submit, onInput] = useSubmitLabel(draft.values.recipients);
+  const [submit, onInput] = useSubmitLabel(terms, draft.values.recipients);
+  const notice = useFocusFor(draft.error);
   function remember(event) {
     onInput(event);
     draft.values = valuesOf(event.currentTarget);
@@ -62,21 +80,41 @@ function Form({ draft, terms }) {
     <form onInput=${remember} onSubmit=${onSubmit}>
       ${kind === "share" && html`<${Chooser} draft=${draft} />`}
       <${LinkFields} kind=${kind} terms=${terms} values=${draft.values} />
-      ${errorNotice(draft.error)}
+      <div ref=${notice} tabindex="-1">${errorNotice(draft.error)}</div>
       <button class="primary">${submit}</button>
-      <p class="note">${NOTES[kind]}</p>
+      <p class="note">
+        ${!terms.can_mail && "This server does not send links by email, so you get one to pass on yourself. "}
+        ${NOTES[kind]}
+      </p>
     </form>`;
 }
 
 function Progress({ draft }) {
   const items = useUploadsIn(draft.directory);
-  return html`<p role="status">${draft.progress}</p><${UploadList} items=${items} />`;
+  const status = useFocusFor(true);
+  const hasFailed = items.some(({ state }) => state === "failed");
+  return html`
+    <p ref=${status} role="status" tabindex="-1" class=${hasFailed ? "notice bad" : ""}>
+      ${hasFailed ? UPLOAD_FAILED : STAGES[draft.stage]}
+    </p>
+    <${UploadList} items=${items} />
+    ${draft.stage !== "preparing" && html`<p><button onClick=${() => draft.cancel()}>Cancel and go back</button></p>`}`;
 }
 
 export function SendPage({ me, rest }) {
-  const kind = me.links.includes("share") && !(rest === "/request" && me.links.includes("request")) ? "share" : "request";
+  const wantsRequest = rest === "/request" && me.links.includes("request");
+  const kind = me.links.includes("share") && !wantsRequest ? "share" : "request";
   const { value: terms, error } = useAnswer("/api/links");
+  const folder = useLoaded(kind, () => hasFolderFor(kind));
   const draft = useDraft(kind);
+  function content() {
+    if (draft.stage) return html`<${Progress} key=${kind} draft=${draft} />`;
+    if (error) return errorNotice(error);
+    if (!terms || !folder.time) return loading();
+    const obstacle = folder.value === false ? NO_FOLDER : obstacleOf(terms);
+    if (obstacle) return html`<p class="notice warn">${obstacle}</p>`;
+    return html`<${Form} key=${kind} draft=${draft} terms=${terms} />`;
+  }
   return html`
     <div class="send">
       <div class="page-head"><h1 tabindex="-1">${TABS[kind][1]}</h1></div>
@@ -85,9 +123,7 @@ export function SendPage({ me, rest }) {
           ${Object.entries(TABS).map(([key, [href, label]]) => html`
             <a href=${href} aria-current=${key === kind ? "page" : null}>${label}</a>`)}
         </nav>`}
-      ${errorNotice(error)}
-      ${draft.progress ? html`<${Progress} draft=${draft} />`
-        : terms ? html`<${Form} key=${kind} draft=${draft} terms=${terms} />` : !error && loading()}
+      ${content()}
     </div>
     ${draft.created && html`<${Created} link=${draft.created} onClose=${() => draft.update({ created: null })} />`}`;
 }

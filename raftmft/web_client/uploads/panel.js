@@ -51,7 +51,7 @@ function statusOf(item) {
     case "failed": return text(item.error);
     default:
       if (item.wasSentEarlier) return "This file was already sent before the page was left.";
-      return html`${item.file ? size(item.size) : "Folder"} · Sent ${when(item.finished)}`;
+      return html`${item.file ? size(item.size) : "Folder"} · Uploaded ${when(item.finished)}`;
   }
 }
 

@@ -274,13 +274,14 @@ export const uploads = {
     startWaiting();
   },
 
-  /** Resolves with the items of a directory, once each of them is done or was removed. */
-  finished: (directory) => new Promise((resolve) => {
+  itemsIn: (directory) => items.filter((item) => item.directory === directory),
+
+  /** Resolves once each of these items is done or was removed. Those that have arrived have a time in `finished`. */
+  settled: (some) => new Promise((resolve) => {
     function check() {
-      const some = items.filter((item) => item.directory === directory);
-      if (some.some((item) => item.state !== "done")) return;
+      if (!some.every(({ state }) => state === "done" || state === "removed")) return;
       listeners.delete(check);
-      resolve(some);
+      resolve();
     }
     listeners.add(check);
     check();
@@ -308,7 +309,7 @@ export const uploads = {
   /** Removes items from the queue, and cancels those that are unfinished. Resolves when the server has been told. */
   remove(some) {
     const told = some.map((item) => {
-      setState(item, "removed");
+      setState(item, "removed", item.state === "failed" ? item.error : null);
       return discard(item);
     });
     items = items.filter((item) => item.state !== "removed");
