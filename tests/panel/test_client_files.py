@@ -387,6 +387,7 @@ def test_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
         check_accessibility(owner, "links")
         owner.locator("tbody tr", has_text="1 upload").get_by_role("link").click()
         expect(owner.get_by_role("table", name="Uploads")).to_contain_text(f"offer (2).txtZoë; {MARKUP}")
+        owner.go_back()
         button(owner, "Revoke the link to /links/inbox").first.click()
         confirm(owner, "Revoke")
         visitor.reload()
@@ -435,6 +436,7 @@ def test_sending_returns_to_the_form_after_each_failure_and_then_succeeds(node, 
         assert mailbox.next_to("second@example.org").subject == "demo has sent you 2 files"
         assert set(zip_content(api.get(f"/zip?dir={folder.removeprefix('/files')}").content)) == {
             "kept.txt", "moved.txt"}
+    node.run("config", "set", "https.public_url", "")  # the other tests expect no field for recipients
 
 
 @pytest.mark.parametrize(("url", "answer", "reason"), [
