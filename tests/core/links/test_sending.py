@@ -1,5 +1,7 @@
 """Links that are mailed to recipients, limited to some files or to a size, and reported to their owner."""
 
+from dataclasses import replace
+
 import pytest
 
 from raftmft.core import commands as c
@@ -12,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.store import MAIL
 from raftmft.features.mail.letter import Draft
 from raftmft.features.mail.templates import TEMPLATES
+from raftmft.features.share_links.proofs import Proofs
 from tests.support.core import inspections
 from tests.support.core.links_world import BIG, HERE, Linking
 from tests.support.core.machine_world import content, path
@@ -106,13 +109,17 @@ def test_a_selection_follows_the_rights_and_names_of_each_entry(w):
     assert w.refused(w.sending("f", names=["own"])) == Code.PERMISSION
 
 
-def test_the_folder_of_a_selection_is_not_resolved_for_each_entry(w, monkeypatch):
+def test_a_large_selection_resolves_its_folder_once_and_is_shown_in_parts(w, monkeypatch):
     names, namespace, found = [str(number) for number in range(20)], w.machine.namespace, []
     for name in names:
         w.put(w.ann, f"out/{name}")
     find = namespace.find
     monkeypatch.setattr(namespace, "find", lambda *given, **more: found.append(given) or find(*given, **more))
-    assert len(w.lists(w.visit(w.send("out", names=names)), "out")) == len(names) > len(found)
+    visitor = w.visit(w.send("out", EVE, names=names))
+    assert len(w.lists(visitor, "out")) == len(names) > len(found)
+    assert [row[0] for row in namespace.visitors.rows(w.machine.share_links.visitors.principal_of(visitor),
+                                                      path("out"), b"7", 100)] == [b"8", b"9"]
+    assert letter(*waiting(w)).items[10:] == ["and 10 more"]
 
 
 def test_an_empty_file_can_be_sent_at_once(w):
@@ -133,11 +140,21 @@ def test_entries_that_cannot_be_shared_are_refused_before_any_mail_is_queued(w):
 
 # --- recipients ----------------------------------------------------------------------------------------------------
 def test_each_recipient_gets_a_message_that_names_the_sender_and_the_files(w):
-    w.send("out", EVE, JOE, names=["a", "c"], message="Hello")
+    link = w.machine.share_links.records.get(w.send("out", EVE, JOE, names=["a", "c"], message="Hello"))
+    assert link.details.shows_sender and message_of(waiting(w)[0]).expires_ms == link.expires_ms
     assert [message_of(event).to for event in waiting(w)] == [EVE, JOE]
     sent = letter(waiting(w)[0])
     assert (sent.subject, sent.reply_to, sent.quote) == ("Ann Lee has sent you 2 files", ANN, "Hello")
     assert (sent.items, sent.button.path) == (["a (1.0 MiB)", "c (7 B)"], "/s/TOKEN")
+
+
+def test_a_token_or_a_proof_belongs_to_one_recipient(w):
+    sending, records = w.sending("out", EVE, JOE, password_hash="$h"), w.machine.share_links.records
+    w.ok(sending)
+    assert w.refused(replace(sending, token_hash="new")) == Code.EXISTS
+    eve, joe, general = (records.by_token_hash(one.token_hash) for one in (*sending.recipients, sending))
+    proofs = Proofs(lambda: bytes(32))
+    assert [proofs.verify(link, proofs.issue(eve, EVE, 2), 1) for link in (eve, joe, general)] == [EVE, None, None]
 
 
 def test_the_owner_sees_who_has_received_which_file_completely(w):
@@ -251,7 +268,8 @@ def test_mail_is_limited_for_each_user_and_each_mailbox(w):
 
 @pytest.mark.parametrize("terms", [
     {"to": ["eve@example.org\r\nBcc: x@example.org"]}, {"to": [f"{number}@example.org" for number in range(21)]},
-    {"to": [EVE], "emails": (JOE,)}, {"message": "x" * 2001}, {"max_bytes": 1}])
+    {"to": [EVE], "emails": (JOE,)}, {"message": "x" * 2001}, {"max_bytes": 1}, {"to": [EVE, EVE]},
+    {"names": ["a"] * 501}, {"names": ["a"], "kind": "request"}])
 def test_invalid_details_are_refused(w, terms):
     terms = dict(terms)
     assert w.refused(w.sending("out", *terms.pop("to", ()), **terms)) == Code.INVALID
@@ -346,6 +364,14 @@ def test_short_lived_links_cannot_fill_the_queue_with_delayed_notices(w):
         w.wait(notices.FIRST_AFTER_MS)
     _, delayed = waiting(w, ANN)
     assert (len(letter(delayed).items), letter(delayed).button.path) == (3, "/#/links")
+
+
+def test_a_notice_to_a_previous_address_gets_no_further_facts(w):
+    visitor = w.visit(w.send("in", kind="request", notifies=True))
+    w.put(visitor, "in/x")
+    w.do("set user ann", email=JOE)
+    w.put(visitor, "in/y")
+    assert [letter(*waiting(w, to)).subject for to in (ANN, JOE)] == ["A visitor sent you x", "A visitor sent you y"]
 
 
 def test_a_removed_user_gets_no_notice(w):
