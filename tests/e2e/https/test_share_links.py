@@ -112,6 +112,7 @@ def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mail
     nodes.run("config", "set", "links.mail_rule", "codes")
     link, number = create(owner, "/in", **terms)
     assert visitor.put(f"{link}/files/x", data=b"x").status_code == 401
+    assert visitor.post(f"{link}/code", json={}).status_code == 400
     for address in ("other@example.org", "eve@example.org", "eve@example.org"):
         assert visitor.post(f"{link}/code", json={"email": address}).status_code == 204
     unlocking = {"email": "eve@example.org", "code": code_in(mailbox.next_to("eve@example.org"))}
@@ -176,3 +177,13 @@ def test_a_request_link_needs_a_name_and_has_a_size_limit(owner, visitor):
     assert [visitor.put(f"{link}/files/x", data=data, headers=name).status_code
             for data in (CONTENT, b"6 byte", iter([b"6 byte"]), b"fits")] == [201, 413, 413, 201]
     assert [use["name"] for use in owner.get(f"/api/links/{number}").json()["uses"]] == ["Zoë"] * 2
+    deferred = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-stream", "upload-defer-length": "1",
+                "upload-metadata": "filename eA==", **name}
+    assert visitor.post(f"{link}/uploads", data=b"12", headers=deferred).status_code == 413
+
+
+def test_the_owner_is_warned_when_a_selection_has_lost_an_entry(owner):
+    assert owner.put("/files/out/gone", data=b"x").status_code == 201
+    _, number = create(owner, "/out", names=["a.bin", "gone"])
+    assert owner.delete("/files/out/gone").status_code == 204
+    assert "has lost 1 of its 2 entries" in owner.get(f"/api/links/{number}").json()["warnings"][0]
