@@ -26,6 +26,7 @@ from raftmft.features.pulls.feature import PullsFeature
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.features.share_links import api as share_links
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links.api import ShareLinksApi
 from raftmft.node.api import checks
 from raftmft.node.api.operations import V1, Caller, build
@@ -136,7 +137,9 @@ async def reads(site, meter):
     for path in paths:
         with meter(path):
             await site.do("GET", path)
-    areas = (ShareLinksApi(site.state, site, Settings("n1", "127.0.0.1")), ApiKeysApi(site.state, site),
+    settings = Settings("n1", "127.0.0.1")
+    areas = (ShareLinksApi(site.state, site, settings, Mailer(site.state.machine, None, settings)),
+             ApiKeysApi(site.state, site),
              Names(site.state, site))
     others = Client([one for area in areas for one in area.operations()])
     for path in (f"{V1}/links", f"{V1}/users/{ONE}/api-keys", *(f"/panel/names?of={kind}" for kind in KINDS)):

@@ -60,9 +60,8 @@ def user(**changes: Any) -> SimpleNamespace:
 def make(users: dict[str, Any]) -> tuple[Logins, FakeEpoch]:
     epoch = FakeEpoch()
     table = SimpleNamespace(get=users.get, keys=lambda name: [SimpleNamespace(line="ssh-ed25519 AAAA")])
-    codes = SimpleNamespace(get=lambda name: None, is_used=False)  # test_one_time_codes.py has those who need codes
     state = SimpleNamespace(machine=Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome))
-    state.machine.users, state.machine.totp = table, codes
+    state.machine.users = table
     return Logins(state, epoch, "m1", lambda: b""), epoch  # type: ignore[arg-type]
 
 
