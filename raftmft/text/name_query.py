@@ -26,10 +26,15 @@ class NameQuery:
         words = set(_folded(typed).split())
         if not words:
             raise ValueError("the search is empty; enter a part of a name")
+        self._literals = {literal for word in words for literal in re.split("[*?]", word)}
         self._parts = [word for word in words if "*" not in word and "?" not in word]
         # fnmatch's expressions do not backtrack over earlier stars, so no pattern takes exponential time.
         self._patterns = [re.compile(fnmatch.translate((word if "*" in word else f"*{word}*").replace("[", "[[]")))
                           for word in words.difference(self._parts)]
+
+    def may_match(self, names: bytes) -> bool:
+        """Returns False only if none of several names matches. They are joined by slashes."""
+        return all(map(_folded(names).__contains__, self._literals))
 
     def matches(self, name: bytes) -> bool:
         """Returns whether a name matches. Bytes that are not UTF-8 count as U+FFFD, as which they are displayed."""

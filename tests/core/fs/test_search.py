@@ -10,6 +10,7 @@ from raftmft.core.fs import search
 from raftmft.core.identity.access.rights import LIST, READ
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.text.name_query import NameQuery
 from tests.support import tiers
 from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import content, path
@@ -18,8 +19,8 @@ from tests.support.core.tenant_world import change
 RIGHTS = ("all", "none", "drop-box", "read-only", "list", "read", "drop-box,read")
 
 
-def step(w, where="", after=(), *, session=None, limit=1000, is_wanted=lambda _: True, has_time=lambda: True):
-    return w.machine.search.step(session or w.ann, path(where), is_wanted, after, limit, has_time)
+def step(w, where="", after=(), *, session=None, limit=1000, query="*", has_time=lambda: True):
+    return w.machine.search.step(session or w.ann, path(where), NameQuery(query.encode()), after, limit, has_time)
 
 
 def paths(matches):
@@ -84,6 +85,15 @@ def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
         found, after = found + paths(matches), matches.next
     assert found == expected
 
+    monkeypatch.setattr(search, "SMALL_NAMES", 3)
+    for query in ("a", "B", "f*"):
+        monkeypatch.setattr(search, "NAMES_PER_QUERY", rng.choice((2, 9)))
+        found, after = [], ()
+        while after is not None:
+            matches = step(w, after=after, query=query, has_time=lambda: rng.random() < 0.5)
+            found, after = found + paths(matches), matches.next
+        assert found == [one for one in expected if one[-1] == query[0].lower().encode()]
+
     for made_up in before:
         following = [one for one in expected if one > made_up]
         assert paths(step(w, after=made_up)) == following
@@ -94,10 +104,22 @@ def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
             assert paths(step(w, b"/".join(top).decode())) == below
 
 
+def test_a_match_is_found_among_many_small_and_large_directories(r, monkeypatch):
+    monkeypatch.setattr(search, "SMALL_NAMES", 3)
+    contents = [[], ["x"], ["x"], ["x", "Ünique"], ["x"], ["a", "b", "c", "ünique"], [], ["x"]]
+    for number, names in enumerate(contents):
+        r.ok(c.Mkdir(r.ann, path(f"f/{number}")))
+        for name in names:
+            r.put(r.ann, f"f/{number}/{name}")
+    r.ok(c.Mkdir(r.ann, path("f/6/deep")))
+    r.put(r.ann, "f/6/deep/ünique")
+    assert paths(step(r, "f", query="ÜNI?UE")) == list(map(path, ("3/Ünique", "5/ünique", "6/deep/ünique")))
+
+
 def test_a_match_has_its_size_and_the_rights_in_effect(r):
     r.put(r.ann, "f/d/report", 33)
     r.do("set user ann", read_only=True)
-    (match,) = step(r, "f", is_wanted=lambda name: name == b"report").found
+    (match,) = step(r, "f", query="report").found
     assert (match.path, match.kind, match.size, match.rights) == (path("d/report"), "file", 33, LIST | READ)
 
 

@@ -85,4 +85,4 @@ class Searches:
             end = end or now + STEP_S  # in a very deep tree, returning to the position could use up a whole step
             return now < end
 
-        return self._search.step(request.session, request.path, query.matches, after, limit, has_time)
+        return self._search.step(request.session, request.path, query, after, limit, has_time)
