@@ -21,12 +21,12 @@ from raftmft.core.rules import registry
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.expectations.scheduler import ExpectationScheduler
+from raftmft.features.mail.mailer import Mailer
 from raftmft.features.pulls import descriptions
 from raftmft.features.pulls.feature import PullsFeature
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.features.share_links import api as share_links
-from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links.api import ShareLinksApi
 from raftmft.node.api import checks
 from raftmft.node.api.operations import V1, Caller, build

@@ -53,7 +53,7 @@ _SPELLINGS = {
     "number": "id, uid, no, nr, number, index",
 }
 NAMING = ("user", "name", "user_id")
-"""The first of these columns that a table has has the login names. Otherwise, "name" is the person's."""
+"""The login names are in the first of these columns that exists. If that is not "name", "name" is the person's."""
 NAME_PARTS = ("display_name", "first_name", "last_name", "name")
 REPEATABLE = ("keys", "groups", "note", "number", "email", "display_name", "first_name", "last_name")
 LEAST_BARE_BYTES = 1 << 20
