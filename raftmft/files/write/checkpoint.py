@@ -207,7 +207,14 @@ class Checkpoints:
     def _start(self, *, with_tail: bool, is_asked: bool = False) -> asyncio.Task[None]:
         self._late_at = self._next_late_at()
         self._running = asyncio.get_running_loop().create_task(self._run(with_tail, is_asked))
+        self._running.add_done_callback(self._ended)
         return self._running
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        # A task that is canceled before its first step never reaches the `finally` of `_run`.
+        if self._running is task:
+            self._running = None
+            self._upload.saves.changed.notify_all()
 
     async def _run(self, with_tail: bool, is_asked: bool) -> None:
         upload = self._upload

@@ -120,6 +120,29 @@ def test_a_checkpoint_while_the_next_chunk_is_begun(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+def test_a_checkpoint_that_is_canceled_before_it_begins_does_not_block_the_next(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with two_nodes(tmp_path) as (_, w, o):
+            handle = await w.open_file("f", PUT)
+            await w.write(handle, 0, b"abc")
+            checkpoints = upload_of(w).checkpoints
+            start = checkpoints._start
+
+            def start_and_cancel_caller(**options: bool) -> asyncio.Task[None]:
+                del checkpoints._start
+                caller.cancel()
+                return start(**options)
+            checkpoints._start = start_and_cancel_caller
+            caller = asyncio.create_task(checkpoints.now())
+            await asyncio.wait([caller])
+            assert caller.cancelled() and checkpoints._running is None
+            await checkpoints.now()
+            assert (await o.stat("f")).size == 3
+            await w.close_handle(handle)
+            assert await o.read_all("f") == b"abc"
+    asyncio.run(main())
+
+
 def test_bytes_that_cannot_be_stored_for_whatever_reason_are_no_hole(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
