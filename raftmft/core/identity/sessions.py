@@ -371,9 +371,7 @@ class Sessions:
             "SELECT id, address FROM sessions WHERE instr(address, ?) OR address GLOB '*:*:*' ORDER BY id",
             (".".join(octets),)).fetchall()
         ended = [session for session, address in rows if covers(network, parse_host(address))]
-        for session in ended:
-            self._leave(session_of(self._state, session), "session_killed", "address banned")
-        return {"network": str(network), "sessions": ended}
+        return {"network": str(network), "sessions": self.end_each(ended, "address banned")}
 
     def kill(self, command: SessionKill) -> dict[str, Any]:
         """Ends a session for an administrator. The serving member disconnects the client when it applies this."""
@@ -424,9 +422,7 @@ class Sessions:
     def end_all_of(self, uid: int, why: str) -> Ids:
         """Ends all sessions of a user, and returns their ids."""
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? ORDER BY id", (uid,)).fetchall()
-        for (session,) in rows:
-            self._leave(session_of(self._state, session), "session_killed", why)
-        return [row[0] for row in rows]
+        return self.end_each([session for session, in rows], why)
 
     def revoke_all_of(self, uid: int) -> Ids:
         """Revokes a user's sessions, except those of pull jobs, and returns their ids. Requires feature level 13.
@@ -445,8 +441,7 @@ class Sessions:
         """Ends some of the revoked sessions. Returns True if there may be more. Requires feature level 13."""
         rows = self._state.db.execute(f"SELECT id FROM sessions INDEXED BY sessions_revoked WHERE {IS_REVOKED} "
                                       "ORDER BY id LIMIT ?", (MAX_EXPIRED_AT_ONCE,)).fetchall()
-        for (session,) in rows:
-            self._leave(session_of(self._state, session), "session_killed", "access revoked")
+        self.end_each([session for session, in rows], "access revoked")
         return len(rows) == MAX_EXPIRED_AT_ONCE
 
     def end_by_source(self, source: str, why: str) -> Ids:
@@ -467,17 +462,13 @@ class Sessions:
             return []
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND protocol = ? AND source = '' "
                                       "ORDER BY id", (uid, HTTPS)).fetchall()
-        for (session,) in rows:
-            self._leave(session_of(self._state, session), "session_killed", why)
-        return [row[0] for row in rows]
+        return self.end_each([session for session, in rows], why)
 
     def end_password_logins(self, uid: int, why: str) -> Ids:
         """Ends a user's sessions of any protocol that began with the password, and returns their ids."""
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND method GLOB 'password*' ORDER BY id",
                                       (uid,)).fetchall()
-        for (session,) in rows:
-            self._leave(session_of(self._state, session), "session_killed", why)
-        return [row[0] for row in rows]
+        return self.end_each([session for session, in rows], why)
 
     def forget_last_login(self, uid: int) -> None:
         """Deletes the last login of a user who is being removed."""
