@@ -192,17 +192,14 @@ class Domains:
         if self.settings.level >= levels.FULL_BACKUPS:
             more.append(self.namespace.gate.history.sweep())
         if self.settings.level >= levels.WEB_ACCESS:
-            more.append(self.resumable.expire())
-        if self.settings.level >= levels.WEB_ACCESS:
-            more.append(self.share_links.registry.sweep())
+            more += [self.resumable.expire(), self.share_links.registry.sweep()]
         if self.settings.level >= levels.PULL_JOBS:
             more.append(self._pulls.records.sweep())
         if self.settings.level >= levels.CONFINED_LINKS:
-            more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep()]
+            more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep(),
+                     self.sessions.end_revoked()]
         more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
         more.append(self.namespace.sent_names.sweep())
-        if self.settings.level >= levels.CONFINED_LINKS:
-            more.append(self.sessions.end_revoked())
         if self.triggers.observer:
             more.append(self.expectations.sweep())
         return any(more)
