@@ -13,9 +13,8 @@ import trio
 from raftmft.core.identity.access.fields import EMAIL, FOLDER, GROUP, TOTP_REQUIRED, USER, Change, Fields, moment_ms
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.levels import CONFINED_LINKS, not_yet
-from raftmft.core.mail.server import stored_server
 from raftmft.core.names import user_name_problem
-from raftmft.core.options import LENGTH_KEY, PUBLIC_URL_KEY
+from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, HTTPS, PROTOCOLS, SFTP
 from raftmft.features.accounts.protocol_checks import closed_port, restriction
@@ -61,7 +60,7 @@ class Onboarding:
     async def _policy(self, _: Call) -> Any:
         machine = self._state.machine
         return {"min_password_length": machine.options.get(LENGTH_KEY), "web_problem": await self._web_problem(),
-                "can_mail": bool(stored_server(machine.settings) and machine.options.get(PUBLIC_URL_KEY))}
+                "can_mail": not machine.password_tokens.mail_problem()}
 
     async def _web_problem(self) -> str:
         """Returns why nobody can be invited, or ""."""
