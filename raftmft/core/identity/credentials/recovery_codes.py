@@ -2,7 +2,7 @@
 
 A code has 120 random bits, so its SHA-256 hash, which is all that is stored, cannot be reversed. The member that
 receives a code spends an attempt on it (totp.py), and looks up its *number*. The login carries that number, negated, in
-place of a time step, and `apply` deletes the row. Of two logins with the same code, the second therefore finds no row.
+place of a time step, and `apply` deletes the row. A second login with the same code therefore finds no row.
 A number is derived from the Raft index, so a code that replaces another never has the same one.
 """
 
