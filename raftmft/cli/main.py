@@ -36,6 +36,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "logo": ("raftmft.cli.cluster.logo", "logo", "Set the logo that the web client shows."),
         "ftp": ("raftmft.cli.cluster.ftp", "ftp", "Show the FTPS ports, and manage the CAs of client certificates."),
         "https": ("raftmft.cli.cluster.https", "https", "Show the HTTPS port and its certificate."),
+        "gateway": ("raftmft.cli.gateways.gateway", "gateway", "Run and manage gateways in a DMZ."),
         "mail": ("raftmft.cli.mail.mail", "mail", "Set and test the cluster's mail server."),
         "pre-stop": ("raftmft.cli.server.pre_stop", "pre_stop", "Prepare a Kubernetes pod to stop (preStop hook)."),
     },

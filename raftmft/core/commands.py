@@ -21,6 +21,7 @@ from raftmft.core.connections.commands import *
 from raftmft.core.expectations.commands import *
 from raftmft.core.fs import commands as _file_commands
 from raftmft.core.fs.commands import *
+from raftmft.core.gateways.commands import *
 from raftmft.core.identity.admins.commands import *
 from raftmft.core.identity.commands import *
 from raftmft.core.identity.credentials.commands import *

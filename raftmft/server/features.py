@@ -8,6 +8,7 @@ from raftmft.features.backup.feature import BackupFeature
 from raftmft.features.base import FeatureKinds
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.expectations.feature import ExpectationsFeature
+from raftmft.features.gateways.feature import GatewaysFeature
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.pulls.feature import PullsFeature
 from raftmft.features.retention.feature import RetentionFeature
@@ -25,6 +26,7 @@ FEATURES: FeatureKinds = (
     RetentionFeature,
     SignInFeature,
     ShareLinksFeature,
+    GatewaysFeature,
     AuditFeature,
     TransfersFeature,
     BackupFeature,

@@ -20,6 +20,7 @@ from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.search import FileSearch
 from raftmft.core.fs.unfinished import Discards, UnfinishedLists
 from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.gateways.registry import Gateways
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.wiring import IdentityDomain
@@ -93,7 +94,8 @@ class Domains:
         self.resumable = ResumableUploads(context, fs)
         handlers |= combine(self.file_restore, self.expectations, self.resumable)
         self.connections = Connections(context)
-        handlers |= self.connections.handlers
+        self.gateways = Gateways(context)
+        handlers |= combine(self.connections, self.gateways)
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.

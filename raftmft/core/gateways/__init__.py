@@ -1,0 +1,1 @@
+"""The gateways in a DMZ that members dial, and their enrollment."""

@@ -1,0 +1,15 @@
+"""The table of gateways. registry.py describes the columns."""
+
+from __future__ import annotations
+
+from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_13 = (
+    """CREATE TABLE gateways (
+        name TEXT PRIMARY KEY, host TEXT NOT NULL, port INTEGER NOT NULL, member_certificate BLOB NOT NULL,
+        sealed_member_key BLOB NOT NULL, certificate BLOB NOT NULL, token_hash BLOB NOT NULL,
+        token_expires_ms INTEGER NOT NULL)""",
+)
+
+LAYOUTS = {CONFINED_LINKS: Layout(_LEVEL_13, [Table("gateways", "name")])}

@@ -1,0 +1,1 @@
+"""Gateways: their administration, and the links that each member keeps to them."""
