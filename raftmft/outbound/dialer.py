@@ -4,7 +4,8 @@ It resolves names, and decides how long each address is tried, which options a s
 `connect` blocks. An event loop does the same with `attempts` and `new_socket` (node/egress/).
 
 The dialer does not decide which addresses are allowed. The node does that (node/egress/allowed_addresses.py), and only
-the addresses that it has checked are dialed, never a name.
+the addresses that it has checked are dialed, never a name. If the node has chosen a proxy (node/egress/proxies.py), the
+addresses are those of the proxy, which is asked for the name.
 """
 
 from __future__ import annotations
@@ -12,21 +13,36 @@ from __future__ import annotations
 import ipaddress
 import os
 import socket
+import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from raftmft.outbound.network import TransientError, reason_of
+from raftmft.outbound.proxy import MAX_HANDSHAKE_S, Proxy, ProxyError, parse
+from raftmft.text.addresses import address_text
 
 S = TypeVar("S", bound=socket.socket)
-Resolve = Callable[[str, int], list[str]]
-"""Returns the IP addresses that may be dialed for a host and port. Raises RaftmftError to refuse the host."""
 
 MAX_ADDRESSES = 8
 LIMITS_S = (3.0, 10.0)
 """The time for an address if the host has another one, and the time for the last address."""
 KEEPALIVE_S = 30
 """Firewalls forget idle connections, such as FTP's control connection during a long transfer."""
+
+
+class Route(NamedTuple):
+    """The IP addresses to dial for a server. They are those of the `proxy`, if there is one (`Proxy.secret_url`)."""
+
+    addresses: list[str]
+    proxy: str = ""
+
+    def __repr__(self) -> str:
+        return ", ".join(self.addresses) + (f" ({parse(self.proxy)})" if self.proxy else "")
+
+
+Resolve = Callable[[str, int], Route]
+"""Returns the route to a host and port. Raises RaftmftError to refuse the host."""
 
 
 def look_up(host: str) -> list[str]:
@@ -40,9 +56,9 @@ def look_up(host: str) -> list[str]:
     return list(dict.fromkeys(str(entry[4][0]) for entry in found))
 
 
-def addresses_of(host: str, port: int, resolve: Resolve | None) -> list[str]:
-    """Returns at least one address. Raises TransientError, and whatever `resolve` raises."""
-    if not (found := resolve(host, port) if resolve else look_up(host)):
+def route_to(host: str, port: int, resolve: Resolve | None) -> Route:
+    """Returns a route with at least one address. Raises TransientError, and whatever `resolve` raises."""
+    if not (found := resolve(host, port) if resolve else Route(look_up(host))).addresses:
         raise TransientError(f"the host name {host} cannot be resolved")
     return found
 
@@ -89,8 +105,52 @@ def connect(addresses: Sequence[str], port: int,
     return attempt(*last)
 
 
+def reach(route: Route, host: str, port: int,
+          finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock) -> socket.socket:
+    """Like `connect`, for a route. With a proxy, `finish` gets `host`, and a failure before that is a ProxyError."""
+    if (proxy := parse(route.proxy)) is None:
+        return connect(route.addresses, port, finish)
+    try:
+        sock = connect(route.addresses, proxy.port)
+    except OSError as error:
+        raise ProxyError(why_unreachable(str(proxy), error)) from None
+    with ExitStack() as on_failure:
+        _open_tunnel(on_failure.enter_context(sock), proxy, host, port)
+        sock.settimeout(LIMITS_S[1])
+        finished = finish(sock, host)
+        on_failure.pop_all()
+    return finished
+
+
+def _open_tunnel(sock: socket.socket, proxy: Proxy, host: str, port: int) -> None:
+    handshake, deadline_s = proxy.handshake(host, port), time.monotonic() + MAX_HANDSHAKE_S
+
+    def exchange(request: bytes, size: int) -> bytes:
+        reply = b""
+        try:
+            if request:
+                sock.sendall(request)
+            while len(reply) < size:
+                if (left_s := deadline_s - time.monotonic()) <= 0:
+                    raise TimeoutError
+                sock.settimeout(left_s)
+                if not (piece := sock.recv(size - len(reply))):
+                    raise ConnectionResetError
+                reply += piece
+        except OSError as error:
+            raise proxy.broken(address_text(host, port), is_silent=isinstance(error, TimeoutError)) from None
+        return reply
+
+    with suppress(StopIteration):
+        step = next(handshake)
+        while True:
+            step = handshake.send(exchange(*step))
+
+
 def why_unreachable(server: str, error: OSError) -> str:
-    """Returns the cause of a failure to connect, and the next step. The text begins with `server`."""
+    """Returns the cause of a failure to connect, and the next step. The text begins with `server`, or the proxy."""
+    if isinstance(error, ProxyError):
+        return str(error)
     if isinstance(error, ConnectionRefusedError):
         return f"{server} refuses the connection; check the port, and that the server is running"
     if isinstance(error, TimeoutError):

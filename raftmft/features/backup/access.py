@@ -21,12 +21,13 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent, Callbacks, started
 from raftmft.features.backup.caches import cache_of, caches_in
 from raftmft.features.backup.tasks.messages import RESOLVE
-from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress import proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.errors import Rejected
+from raftmft.outbound.dialer import Route
 from raftmft.repository.storage import urls
 from raftmft.repository.storage.locations import Location
 
@@ -90,7 +91,7 @@ class TargetAccess:
         self._in_use += (scratch, cache)
         try:
             self._make(scratch, cache)
-            async with started(setup, {RESOLVE: self._resolve, **(callbacks or {})}, variables) as agent:
+            async with started(setup, {RESOLVE: self.route, **(callbacks or {})}, variables) as agent:
                 yield agent
         finally:
             self._in_use.remove(scratch)
@@ -129,10 +130,11 @@ class TargetAccess:
         except OSError as error:
             raise RaftmftError(f"{error.filename} cannot be created: {error.strerror}") from None
 
-    async def _resolve(self, host: str, port: int) -> list[str]:
+    async def route(self, host: str, port: int, *, is_checked: bool = True) -> Route:
+        """Answers the question RESOLVE of a backup process. Raises RaftmftError."""
         with trio.move_on_after(RESOLVE_LIMIT_S):
             try:
-                return await allowed_addresses.resolve(self._machine, self._settings, host, port)
+                return await proxies.route(self._machine if is_checked else None, self._settings, host, port)
             except Failed as failure:
                 raise RaftmftError(str(failure)) from None
         raise RaftmftError(f"{host} cannot be resolved within {RESOLVE_LIMIT_S:.0f} s; check this member's DNS "

@@ -9,7 +9,7 @@ from raftmft.core.connections.store import Connection, missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.connections import specs, urls
 from raftmft.node.config.common.model import Fields
-from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress import proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound.remote.endpoint import S3, Endpoint
@@ -53,7 +53,8 @@ def assembled(spec: Fields, secrets: Mapping[str, str]) -> Endpoint:
 
 async def resolved(endpoint: Endpoint, machine: Machine, settings: Settings) -> Endpoint:
     """Returns the endpoint with the addresses that may be dialed. Raises Failed."""
-    return replace(endpoint, addresses=await allowed_addresses.resolve(machine, settings, endpoint.host, endpoint.port))
+    route = await proxies.route(machine, settings, endpoint.host, endpoint.port)
+    return replace(endpoint, addresses=route.addresses, proxy=route.proxy)
 
 
 def server_text(endpoint: Endpoint) -> str:

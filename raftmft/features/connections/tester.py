@@ -14,6 +14,7 @@ from raftmft.features.connections.probe import Findings, probe
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.outbound.dialer import Route
 from raftmft.outbound.remote.base import Step
 from raftmft.outbound.remote.endpoint import Endpoint
 
@@ -65,7 +66,8 @@ class ConnectionTester:
                                                              "s; check this member's DNS settings")
         with trio.move_on_after(MAX_PROBE_S):
             findings = await probe(endpoint)
-            return replace(findings, passed={Step.RESOLVE.value: ", ".join(endpoint.addresses), **findings.passed})
+            route = Route(endpoint.addresses, endpoint.proxy)
+            return replace(findings, passed={Step.RESOLVE.value: str(route), **findings.passed})
         raise Failed(f"the test process did not finish within {MAX_PROBE_S} s; check the load of {self._settings.name}")
 
     def _report(self, endpoint: Endpoint, findings: Findings) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""One HTTP request to an address that rules may reach, directly or through a given proxy.
+"""One HTTP request to an address that rules may reach, directly or through a proxy.
 
 Redirects are not followed, proxy environment variables are ignored, and nothing is decompressed.
 """
@@ -9,7 +9,7 @@ import re
 import time
 from collections.abc import AsyncIterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from http.client import responses
@@ -23,7 +23,8 @@ from raftmft.errors import ConfigError
 from raftmft.node.egress import allowed_addresses, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
-from raftmft.text.addresses import address_text, host_of
+from raftmft.outbound.proxy import Proxy, ProxyError, parse
+from raftmft.text.addresses import host_of
 
 MAX_BODY_BYTES = 4096
 MAX_RECEIVED_BYTES = 256 << 10
@@ -40,6 +41,8 @@ class Answer:
     headers: Mapping[str, str]
     body: bytes
     reason: str = ""
+    forwarder: str = ""
+    """Names the proxy that has forwarded the request without a tunnel, and may have answered it itself."""
 
     @property
     def status_text(self) -> str:
@@ -84,15 +87,20 @@ def header_text(text: str) -> str:
 
 async def request(machine: Machine, settings: Settings, method: str, url: str, headers: Mapping[str, str],
                   body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES,
-                  proxy: proxies.Proxy | None = None) -> Answer:
+                  proxy: Proxy | None = None) -> Answer:
     """Sends the request and returns the answer, whatever its status, with up to `most_bytes` of its body.
 
     A body in pieces is sent chunked unless `headers` has a Content-Length. Raises Failed, also if the proxy refuses the
     tunnel or the credentials; its message never contains the path or query. The caller limits the time by cancelling.
+    `proxy` replaces the host's proxy and its exceptions.
     """
     parts = check_url(url)
     host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
     has_tls = parts.scheme == "https"
+    route = await (proxies.route_through(proxy, machine, settings, host, port) if proxy else
+                   proxies.route(machine, settings, host, port))
+    proxy = parse(route.proxy)
+    forwarder = proxy if proxy and not proxy.is_socks and not has_tls else None
     peer = f"{parts.netloc} (through {proxy})" if proxy else parts.netloc
     sent = {"host": parts.netloc, "user-agent": "raftmft", "connection": "close"}
     sent |= {name.lower(): value for name, value in headers.items()}
@@ -101,21 +109,21 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     elif "content-length" not in sent:
         sent["transfer-encoding"] = "chunked"
     target = quote((parts.path or "/") + (parts.query and "?" + parts.query), safe="%/:?@!$&'()*+,;=[]")
-    if proxy and not has_tls:
+    if forwarder:
         target = f"http://{parts.netloc}{target}"
-        sent |= proxy.headers
+        sent |= forwarder.headers
     try:
         head = h11.Request(method=method, target=target, headers=list(sent.items()))
     except (h11.LocalProtocolError, UnicodeError):
         raise Failed("a header contains characters that HTTP does not allow; correct it with raftmft rule set",
                      final=True) from None
     context = await trio.to_thread.run_sync(allowed_addresses.tls_context, ca) if has_tls else None
-    plain = await _connect(machine, settings, host, port, proxy)
+    plain = await _connect(route.addresses, host, port, proxy)
     stream: trio.abc.Stream = plain
     connection = h11.Connection(h11.CLIENT)
     try:
-        if proxy and has_tls:
-            await _open_tunnel(plain, proxy, address_text(host, port))
+        if proxy and not forwarder:
+            await proxies.open_tunnel(plain, proxy, host, port)
         if context:
             stream = trio.SSLStream(plain, context, server_hostname=host, https_compatible=True)
         await stream.send_all(connection.send(head))
@@ -128,6 +136,8 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
         if end := connection.send(h11.EndOfMessage()):
             await stream.send_all(end)
         answer = await _answer(stream, connection, most_bytes)
+    except ProxyError as error:
+        raise Failed(str(error), retry_after_s=Answer(0, error.headers, b"").retry_after_s) from None
     except trio.BrokenResourceError as error:
         raise Failed(f"{peer}: {allowed_addresses.reason(error)}") from None
     except h11.RemoteProtocolError:
@@ -135,33 +145,18 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
                          ) from None
     finally:
         plain.socket.close()
-    if proxy and not has_tls and answer.status == 407:
-        raise Failed(proxy.refusal(answer.status, parts.netloc), retry_after_s=answer.retry_after_s)
-    return answer
+    if forwarder and answer.status == 407:
+        raise Failed(str(forwarder.refusal(answer.status, parts.netloc)), retry_after_s=answer.retry_after_s)
+    return replace(answer, forwarder=str(forwarder or ""))
 
 
-async def _connect(machine: Machine, settings: Settings, host: str, port: int,
-                   proxy: proxies.Proxy | None) -> trio.SocketStream:
+async def _connect(addresses: list[str], host: str, port: int, proxy: Proxy | None) -> trio.SocketStream:
     if proxy is None:
-        return await allowed_addresses.connect(machine, settings, host, port)
-    await proxies.check_target(machine, settings, host, port)
+        return await allowed_addresses.dial(host, port, addresses)
     try:
-        return await allowed_addresses.connect(machine, settings, proxy.host, proxy.port)
+        return await allowed_addresses.dial(proxy.host, proxy.port, addresses)
     except Failed as failure:
-        raise type(failure)(f"the proxy {failure}") from None  # These messages begin with the address.
-
-
-async def _open_tunnel(stream: trio.SocketStream, proxy: proxies.Proxy, target: str) -> None:
-    connection = h11.Connection(h11.CLIENT)
-    headers = {"host": target, "user-agent": "raftmft", **proxy.headers}
-    try:
-        await stream.send_all(connection.send(h11.Request(method="CONNECT", target=target, headers=[*headers.items()])))
-        connection.send(h11.EndOfMessage())
-        answer = await _answer(stream, connection, 0)
-    except (trio.BrokenResourceError, h11.RemoteProtocolError):
-        raise Failed(f"{proxy} sent no valid HTTP response to CONNECT {target}; check its port and its log") from None
-    if answer.status // 100 != 2:
-        raise Failed(proxy.refusal(answer.status, target), retry_after_s=answer.retry_after_s)
+        raise Failed(f"the proxy {failure}") from None  # These messages begin with the address.
 
 
 async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_bytes: int) -> Answer:

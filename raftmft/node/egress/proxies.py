@@ -1,96 +1,134 @@
-"""The option `proxy`: its syntax, the targets that may be requested through it, and what its refusals mean.
+"""Decides whether a destination is reached through the host's proxy, and which destinations a proxy may be asked for.
 
-A proxy resolves the target's name itself, so allowed_addresses.py cannot pin the address as it does for a direct
-connection. Its checks are applied to what the name resolves to on this host. A name that does not resolve here is left
-to the proxy, because sites with a proxy often have no outside DNS, unless the name itself denotes a refused address.
+A proxy resolves the target's name itself, because its rules usually refer to names. allowed_addresses.py therefore
+cannot pin the address as it does for a direct connection. Its checks are applied to what the name resolves to on this
+host. A name that does not resolve here is left to the proxy, because sites with a proxy often have no outside DNS,
+unless the name itself denotes a refused address.
+
+A destination is dialed directly only if the settings say so, and never because the proxy has failed.
 """
 
 from __future__ import annotations
 
-import base64
 import ipaddress
 import math
 import re
 from contextlib import suppress
-from dataclasses import dataclass, field
-from urllib.parse import unquote_to_bytes
+from dataclasses import replace
 
 import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
-from raftmft.errors import ConfigError
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
-from raftmft.text.addresses import address_of, address_text
+from raftmft.outbound.dialer import Route
+from raftmft.outbound.proxy import MAX_HANDSHAKE_S, Proxy, parse
+from raftmft.text import bypass
+from raftmft.text.addresses import address_text
+from raftmft.text.encodings import line_of, text_of_bytes
 
 MAX_LOOKUP_S = 5.0
 """A resolver without outside DNS may never answer, which must not use up the action's timeout."""
-_URL = re.compile(r"http://(?:(?P<credentials>.+)@)?(?P<address>[^@/]+)/?", re.IGNORECASE)
+MAX_PASSWORD_FILE_BYTES = 4096
 _LOCAL_NAME = re.compile(
     r"(.+\.)?localhost|localhost\.localdomain|ip6-(localhost|loopback)"
     r"|metadata(\.google\.internal|\.goog)?|instance-data(\.ec2\.internal)?"
     r"|(.+\.)?(0x[0-9a-f]*|[0-9]+)")  # URL parsers read a name that ends in a number as an IPv4 address
 
 
-@dataclass(frozen=True, slots=True)
-class Proxy:
-    """An HTTP proxy. `headers` contains its credentials, if any, and is sent to the proxy only."""
+async def route(machine: Machine | None, settings: Settings, host: str, port: int) -> Route:
+    """Returns how this host reaches a destination. Raises Failed, or allowed_addresses.Refused.
 
-    host: str
-    port: int
-    headers: dict[str, str] = field(default_factory=dict, repr=False)
-
-    def __str__(self) -> str:
-        return f"the proxy {address_text(self.host, self.port)}"
-
-    def refusal(self, status: int, target: str) -> str:
-        """Returns the error message for a status with which the proxy refused a request for `target`."""
-        if status in (401, 407) and self.headers:  # Tinyproxy answers 401
-            cause = "it rejected the user name or password; check them in proxy=, and that it accepts Basic"
-        elif status == 407:
-            cause = "it requires authentication; give proxy=http://USER:PASSWORD@HOST:PORT"
-        elif status == 403:
-            cause = f"it denies access to {target}; allow that host and port in the proxy's configuration"
-        elif status in (500, 502, 503, 504):
-            cause = f"it cannot reach {target}; check the url and the proxy's log"
-        else:
-            cause = f"it did not open a tunnel to {target}; see the proxy's log"
-        return f"{self} answered {status}: {cause}"
-
-
-def parse(text: str) -> Proxy | None:
-    """Parses the option; None if it is empty. Raises ValueError, which never repeats the text."""
-    if not text.strip():
-        return None
-    with suppress(ConfigError, UnicodeError):
-        if match := _URL.fullmatch(text.strip()):
-            host, port = address_of(match["address"])
-            if not match["credentials"]:
-                return Proxy(host, port)
-            user, _, password = match["credentials"].partition(":")
-            token = base64.b64encode(unquote_to_bytes(f"{user}:{password}")).decode()
-            return Proxy(host, port, {"proxy-authorization": f"Basic {token}"})
-    raise ValueError("proxy must be http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, also for an https url")
+    Without a `machine`, any destination is allowed. The host's proxy always is, because no administrator of the cluster
+    can choose it.
+    """
+    if not settings.proxy or bypass.has_name(settings.proxy_bypass, host):
+        return Route(await _resolve(machine, settings, host, port))
+    addresses = await check_target(machine, settings, host, port)
+    if bypass.has_addresses(settings.proxy_bypass, addresses):
+        return Route(addresses)
+    proxy = parse(settings.proxy)
+    assert proxy is not None
+    try:
+        of_proxy = await allowed_addresses.addresses_of(proxy.host)
+    except Failed as failure:
+        raise Failed(f"the proxy {failure}") from None
+    if _are_local(addresses) and not _are_local(of_proxy):  # the proxy would connect to its own host instead
+        return Route(addresses)
+    if settings.proxy_password_file:
+        password = await trio.to_thread.run_sync(_password, settings, abandon_on_cancel=True)
+        proxy = replace(proxy, password=password)
+    return Route(of_proxy, proxy.secret_url)
 
 
-async def check_target(machine: Machine, settings: Settings, host: str, port: int) -> None:
-    """Raises allowed_addresses.Refused if rules must not reach this target, even through a proxy."""
+async def route_through(proxy: Proxy, machine: Machine, settings: Settings, host: str, port: int) -> Route:
+    """Like `route`, for the proxy of a webhook, whose address is checked too."""
+    await check_target(machine, settings, host, port)
+    try:
+        return Route(await allowed_addresses.resolve(machine, settings, proxy.host, proxy.port), proxy.secret_url)
+    except Failed as failure:
+        raise type(failure)(f"the proxy {failure}") from None  # These messages begin with the address.
+
+
+async def check_target(machine: Machine | None, settings: Settings, host: str, port: int) -> list[str]:
+    """Returns the target's addresses, if this host knows any. Raises allowed_addresses.Refused."""
     with trio.move_on_after(math.inf if _is_address(host) else MAX_LOOKUP_S):
         try:
-            await allowed_addresses.resolve(machine, settings, host, port)
-            return
+            return await _resolve(machine, settings, host, port)
         except allowed_addresses.Refused:
             raise
         except Failed:
             pass  # the name has no address on this host
     name = host.lower().rstrip(".")
-    target = address_text(name, port)
-    if _LOCAL_NAME.fullmatch(name) and {name, target}.isdisjoint(machine.options.get(HOSTS_KEY)):
+    if machine is not None and _LOCAL_NAME.fullmatch(name) and not allowed_addresses.is_listed(machine, host, port):
         raise allowed_addresses.Refused(
-            f"the proxy could resolve {target} to a loopback or metadata address; if that is intended, "
-            f"add it to {HOSTS_KEY} with raftmft config set")
+            f"the proxy could resolve {address_text(name, port)} to a loopback or metadata address; if that is "
+            f"intended, add it to {HOSTS_KEY} with raftmft config set")
+    return []
+
+
+async def open_tunnel(stream: trio.SocketStream, proxy: Proxy, host: str, port: int) -> None:
+    """Does in the event loop what `dialer.connect` does after it has reached a proxy. Raises ProxyError."""
+    handshake, target = proxy.handshake(host, port), address_text(host, port)
+    with trio.move_on_after(MAX_HANDSHAKE_S):
+        request, size = next(handshake)
+        while True:
+            reply = b""
+            with suppress(trio.BrokenResourceError):
+                if request:
+                    await stream.send_all(request)
+                while len(reply) < size and (piece := await stream.receive_some(size - len(reply))):
+                    reply += piece
+            if len(reply) < size:
+                raise proxy.broken(target)
+            try:
+                request, size = handshake.send(reply)
+            except StopIteration:
+                return
+    raise proxy.broken(target, is_silent=True)
+
+
+async def _resolve(machine: Machine | None, settings: Settings, host: str, port: int) -> list[str]:
+    if machine is None:
+        return await allowed_addresses.addresses_of(host)
+    return await allowed_addresses.resolve(machine, settings, host, port)
+
+
+def _password(settings: Settings) -> bytes:
+    """The file is read for each use, so that a new password needs no restart."""
+    try:
+        with open(settings.proxy_password_file, "rb") as file:
+            return line_of(text_of_bytes(file.read(MAX_PASSWORD_FILE_BYTES))).encode()
+    except (OSError, ValueError) as error:
+        cause = error.strerror if isinstance(error, OSError) else "it is not one line of text"
+        raise Failed(f"{settings.name} cannot read the proxy's password from {settings.proxy_password_file} ({cause}); "
+                     "check the file and its owner") from None
+
+
+def _are_local(addresses: list[str]) -> bool:
+    return bool(addresses) and all(one.is_loopback or one.is_link_local for one in map(ipaddress.ip_address, addresses))
 
 
 def _is_address(host: str) -> bool:

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, Literal
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.config.common.spelling import flag_of
-from raftmft.text import passive
+from raftmft.outbound import proxy
+from raftmft.text import bypass, passive
 from raftmft.text.addresses import host_of, is_web_address
 from raftmft.text.encodings import text_of_bytes
 
@@ -76,6 +77,18 @@ def _is_host(text: str) -> bool:
         return bool(host_of(text)) and not set(text) & set("[%")
     except ConfigError:
         return False
+
+
+def _proxy(text: str) -> str:
+    if (parsed := proxy.parse(text)) and parsed.password:
+        raise ValueError("it contains a password; omit that, and put it into the file that proxy_password_file names")
+    return text.strip()
+
+
+def _bypass(value: Any) -> tuple[str, ...]:
+    if type(value) is not list or not all(type(entry) is str and bypass.entry_of(entry) for entry in value):
+        raise ValueError('it must be a list of DNS names and networks, like ["corp.example", "10.0.0.0/8"]')
+    return tuple(value)
 
 
 def _advertised(value: Any) -> Any:
@@ -147,8 +160,8 @@ class Settings:
         "How many seconds a stopping node keeps its ports for clients open while `/servingz` already fails, so "
         "that load balancers can notice the stop. `drain_timeout_s` starts afterwards.", 0, 0, 600)
     commands: tuple[str, ...] = _setting(
-        "The absolute paths of the programs that rules may run on this host. A path that ends with `/` allows every "
-        "program directly in that directory.", (), read=_full_paths)
+        "The absolute paths of the programs that rules may run on this host, or that print S3 credentials. A path that "
+        "ends with `/` allows every program directly in that directory.", (), read=_full_paths)
     command_user: str = _text(
         "The name or numeric ID of the system user that runs the programs in `commands`.", COMMAND_USER,
         lambda text: not user_name_problem(text), "the name or number of a system user")
@@ -182,6 +195,15 @@ class Settings:
         "More DNS names and IP addresses for the admin, HTTPS and FTPS certificates that the cluster issues. "
         "`{member}` in a name stands for each member's name. Use the same list on all hosts, because members relay "
         "HTTPS and FTPS only to those with the same names.", (), read=_certificate_names)
+    proxy: str = _parsed(
+        "The proxy for connections, backup targets and HTTP requests, as `http://[USER@]HOST:PORT` or "
+        "`socks5://[USER@]HOST:PORT`. If empty, they are direct.", _proxy, "")
+    proxy_password_file: str = _text(
+        "The absolute path of a file with the password of the proxy's user. It is read for each use.", "",
+        os.path.isabs, "an absolute path")
+    proxy_bypass: tuple[str, ...] = _setting(
+        "The destinations that are reached without the proxy: DNS names with their subdomains, IP addresses and "
+        "networks.", (), read=_bypass)
 
     def certificate_hosts(self, members: Iterable[str] = ()) -> list[str]:
         """Returns `certificate_names` for this member and the given ones, except what their names make invalid."""
@@ -204,6 +226,7 @@ class Settings:
         """The member's name, and the settings that decide how clients and rules can use this host, as text."""
         keys = ["name", "listen", "sftp_port", "https_port", "ftp_port", "ftp_implicit_port", "https_certificate",
                 "https_rsa_certificate", "admin_listen", "admin_port", "admin_url", "admin_certificate"]
+        keys += ["proxy"] if self.proxy else []
         keys += ["ftp_passive_ports", "ftp_advertise"] if self.has_ftp else []
         lists = {"commands": ", ".join(self.commands), "certificate_names": ", ".join(self.certificate_names)}
         return {key: str(getattr(self, key)) for key in keys} | lists
@@ -227,6 +250,7 @@ class Settings:
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
           "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
           "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key", "certificate_names",
+          "proxy", "proxy_password_file", "proxy_bypass",
           "enforce_zone")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
@@ -267,6 +291,9 @@ def _check_together(settings: Settings) -> None:
         raise ValueError("https_rsa_certificate is for a second certificate; set https_certificate for the first one")
     if settings.https_key and not settings.https_certificate:
         raise ValueError('https_key is set without a certificate; add https_certificate = "..."')
+    if bool(settings.proxy_password_file) != ("@" in settings.proxy):
+        raise ValueError("the proxy's user and proxy_password_file belong together; give both, as in "
+                         "http://USER@HOST:PORT, or neither")
     taken: dict[int, str] = {}
     for key, port in settings.tcp_ports.items():  # the gossip port is UDP and may equal another
         if port in taken:

@@ -16,6 +16,7 @@ from raftmft.outbound.timed_socket import TimedSocket
 
 MAX_OVERHEAD_BYTES = 1 << 20
 """The most that the server may send without any content, such as in the handshake."""
+MAX_PROXIED_END_S = 3.0
 _RESET_ON_CLOSE, _CLOSE_NORMALLY = struct.pack("ii", 1, 0), struct.pack("ii", 0, 0)
 
 
@@ -27,7 +28,8 @@ class DataConnection:
     """
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext, host: str, session: ssl.SSLSession | None,
-                 stall_limit_s: float) -> None:
+                 stall_limit_s: float, *, is_proxied: bool = False) -> None:
+        self._is_proxied = is_proxied
         self.has_close_notify = False
         """Whether the server has ended its data with close_notify."""
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
@@ -81,6 +83,8 @@ class DataConnection:
             self._tls.unwrap()
         with suppress(OSError):  # the reply on the control connection decides
             self._flush()
+            if is_upload and self._is_proxied:
+                self._await_end()
             if is_upload:
                 # Closing a socket with unread input, such as a session ticket, would discard what is still unsent.
                 sock.shutdown(socket.SHUT_WR)
@@ -92,6 +96,13 @@ class DataConnection:
     def close(self) -> None:
         """Closes the connection."""
         self._socket.socket.close()
+
+    def _await_end(self) -> None:
+        """Many proxies close both directions at our FIN, and then answer a late session ticket with a reset."""
+        self._socket.begin(MAX_OVERHEAD_BYTES, MAX_PROXIED_END_S)
+        with suppress(OSError):
+            while self.receive():
+                pass
 
     def _flush(self) -> None:
         if self._outgoing.pending:

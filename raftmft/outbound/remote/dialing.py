@@ -42,7 +42,7 @@ def dial(endpoint: Endpoint, on_passed: OnPassed) -> socket.socket:
     if not endpoint.addresses:
         raise RemoteError(Step.RESOLVE, f"{endpoint.host} has no address; check the host name")
     try:
-        return dialer.connect(endpoint.addresses, endpoint.port, report)
+        return dialer.reach(dialer.Route(endpoint.addresses, endpoint.proxy), endpoint.host, endpoint.port, report)
     except OSError as error:
         raise RemoteError(Step.CONNECT, dialer.why_unreachable(server_of(endpoint), error)) from None
 

@@ -22,6 +22,8 @@ class Endpoint:
     host: str
     port: int
     addresses: list[str]
+    proxy: str = field(default="", repr=False)
+    """See `dialer.Route`. If it is set, `addresses` are those of the proxy."""
     directory: str = ""
     """Where relative paths begin. It is a key prefix in S3, and otherwise "" is the directory of the login."""
     user: str = ""

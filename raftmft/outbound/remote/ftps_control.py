@@ -23,6 +23,7 @@ from typing import NamedTuple
 from raftmft.outbound import dialer
 from raftmft.outbound.ftps import parsing
 from raftmft.outbound.ftps.data import DataConnection
+from raftmft.outbound.proxy import ProxyError
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import FileError, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -338,7 +339,9 @@ class Control:
             raise _NoPassivePort(f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow "
                                  "passive mode", was_offered=False)
         try:
-            return dialer.connect([self._address], port)
+            return dialer.reach(dialer.Route([self._address], self._endpoint.proxy), self._endpoint.host, port)
+        except ProxyError as error:
+            raise _NoPassivePort(f"the passive port {port} cannot be reached: {error}", was_offered=True) from None
         except OSError as error:
             raise _NoPassivePort(f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
                                  "server's range of passive ports in the firewalls", was_offered=True) from None
@@ -358,7 +361,7 @@ class Control:
         control = self._framing.timed.socket
         assert isinstance(control, ssl.SSLSocket)
         return DataConnection(sock, self._trust.context, self._endpoint.host, control.session,
-                              self._endpoint.stall_limit_s)
+                              self._endpoint.stall_limit_s, is_proxied=bool(self._endpoint.proxy))
 
     def _secure(self, data: DataConnection) -> bool:
         """Returns False if the server closed the data connection first, as some do if they have nothing to send."""

@@ -272,7 +272,8 @@ def login_of(endpoint: Endpoint) -> Login:
     """Returns the login of a connection."""
     return Login(addresses=endpoint.addresses, port=endpoint.port, pins=endpoint.host_keys, user=endpoint.user,
                  password=endpoint.password, key=endpoint.key, passphrase=endpoint.passphrase,
-                 ssh_rsa=endpoint.allows_ssh_rsa, legacy_algorithms=endpoint.allows_legacy_algorithms)
+                 ssh_rsa=endpoint.allows_ssh_rsa, legacy_algorithms=endpoint.allows_legacy_algorithms,
+                 proxy=endpoint.proxy, host=endpoint.host)
 
 
 @contextmanager

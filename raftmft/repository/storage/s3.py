@@ -11,6 +11,7 @@ from functools import partial
 from raftmft.outbound import dialer, network, tls
 from raftmft.outbound.dialer import Resolve
 from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier, TransientError
+from raftmft.outbound.proxy import ProxyError
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import Bucket
 from raftmft.outbound.s3.http_client import Limits, Response, ResponseTooLarge
@@ -124,7 +125,9 @@ def _dial(bucket: Bucket, context: ssl.SSLContext | None, resolve: Resolve | Non
 
     server = address_text(bucket.host, bucket.port)
     try:
-        return dialer.connect(dialer.addresses_of(bucket.host, bucket.port, resolve), bucket.port, secure)
+        return dialer.reach(dialer.route_to(bucket.host, bucket.port, resolve), bucket.host, bucket.port, secure)
+    except ProxyError as error:
+        raise (PermanentError if error.is_lasting else TransientError)(str(error)) from None
     except ssl.SSLCertVerificationError as error:
         raise PermanentError(f"the certificate of {server} is not trusted ({error.verify_message.rstrip('.')}); check "
                              "the host name, or give --s3-ca-file") from None

@@ -23,7 +23,8 @@ import asyncssh
 
 from raftmft.outbound import dialer, network
 from raftmft.outbound.dialer import Resolve
-from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier
+from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier, TransientError
+from raftmft.outbound.proxy import ProxyError
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
@@ -152,9 +153,10 @@ class SftpStorage:
     def _connected(self) -> Session:
         with self._lock:
             if self._session is None or self._session.is_closed:
-                addresses = dialer.addresses_of(self._server.host, self._server.port, self._resolve)
-                self._session = Session(address_text(self._server.host, self._server.port),
-                                        partial(_log_in, replace(self._login, addresses=addresses)))
+                host, port = self._server.host, self._server.port
+                route = dialer.route_to(host, port, self._resolve)
+                login = replace(self._login, addresses=route.addresses, proxy=route.proxy, host=host)
+                self._session = Session(address_text(host, port), partial(_log_in, login))
                 self._retrier.has_answered = True
             return self._session
 
@@ -258,6 +260,8 @@ async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
         return await log_in(login, _NAMES, is_fast=True)
     except PushError as error:
         raise PermanentError(str(error)) from None
+    except ProxyError as error:
+        raise (PermanentError if error.is_lasting else TransientError)(str(error)) from None
 
 
 async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:

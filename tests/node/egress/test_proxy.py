@@ -1,18 +1,21 @@
-"""Webhooks through an HTTP proxy. The test's proxy connects to nothing but the test's receiver."""
+"""Requests through a proxy, and the choice of a route. The test's proxy connects to nothing but the test's receiver."""
 
 from __future__ import annotations
 
 import base64
 import socket
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
 import trio
 
+from raftmft.errors import ConfigError
 from raftmft.features.rules.actions import webhook
-from raftmft.node.egress import allowed_addresses, proxies
+from raftmft.node.egress import allowed_addresses, http, proxies
 from raftmft.node.egress.errors import Failed
+from raftmft.node.host.settings import Settings, parse
 from tests.support.rules.action_world import CA_PEM, checked, do, job, serve, server_tls
 from tests.support.rules.webhook_receiver import receiver
 
@@ -132,3 +135,51 @@ def test_an_invalid_proxy_is_refused_without_being_repeated(value: str) -> None:
     with pytest.raises(ValueError, match="proxy must be") as error:
         checked("webhook", url="https://h/", proxy=value)
     assert "sesame" not in str(error.value) and "proxy" in webhook.KIND.secrets
+
+
+def host_with(proxy: str = "http://127.0.0.1:3128", **settings: Any) -> Settings:
+    return Settings("a", "a", proxy=proxy, **settings)
+
+
+async def test_requests_use_the_hosts_proxy_unless_a_webhook_has_its_own(nursery: trio.Nursery, tmp_path: Path) -> None:
+    upstream, got = await receiver(nursery, tls=server_tls("hook.test"))
+    (of_host, host_heads), (own, own_heads) = await proxy(nursery, upstream), await proxy(nursery, upstream)
+    (file := tmp_path / "password").write_bytes(b"\xef\xbb\xbfse:sa@me%\r\n")
+    work = job(allowed=own, proxy=f"http://me%40corp@{of_host}", proxy_password_file=str(file))
+    await http.request(work.machine, work.settings, "POST", "https://hook.test/token", {}, b"", ca=CA_PEM)
+    await do("webhook", work, url="https://hook.test/", ca=CA_PEM, proxy=f"http://{own}")
+    assert [AUTHORIZATION in head for head in (*host_heads, *own_heads)] == [True, False] and len(got) == 2
+    file.unlink()
+    with pytest.raises(Failed, match="cannot read the proxy's password .*No such file"):
+        await do("webhook", work, url="https://hook.test/")
+
+
+@pytest.mark.parametrize(("host", "entry", "is_direct"), [
+    ("inside.test", "test", True), ("inside.test", "*.Test.", True), ("inside.test", ".inside.test", True),
+    ("inside.test", "side.test", False), ("inside.test", "127.0.0.0/8", True), ("127.0.0.1", "127.0.0.1", True),
+    ("127.0.0.1", "::/0", False), ("outside.test", "0.0.0.0/0", False)])
+async def test_only_listed_names_and_networks_bypass_the_proxy(host: str, entry: str, is_direct: bool) -> None:
+    route = await proxies.route(None, host_with(proxy_bypass=(entry,)), host, 22)
+    assert (not route.proxy) == is_direct
+
+
+@pytest.mark.parametrize("bypass", [(), ("test",), ("127.0.0.0/8",)])
+async def test_the_hosts_proxy_does_not_widen_the_allowed_addresses(bypass: tuple[str, ...]) -> None:
+    for host in ("inside.test", "app.localhost", "127.0.0.1"):
+        with pytest.raises(allowed_addresses.Refused):
+            await proxies.route(job(allowed="").machine, host_with(proxy_bypass=bypass), host, 22)
+
+
+async def test_an_allowed_loopback_address_never_means_that_of_another_host() -> None:
+    assert await proxies.route(job().machine, host_with("http://192.0.2.7:3128"), "127.0.0.1", 22) == (
+        ["127.0.0.1"], "")
+
+
+@pytest.mark.parametrize(("lines", "message"), [
+    ('proxy = "http://u:sesame@h:1"', "contains a password"), ('proxy = "u:sesame@h:1"', "must be http://HOST:PORT"),
+    ('proxy = "socks5://u@h:1"', "belong together"), ('proxy_bypass = ["h:22"]', "omit any scheme or port"),
+    ('proxy_bypass = "h"', "must be a list"), ('proxy_password_file = "p"', "an absolute path")])
+def test_invalid_settings_are_refused_without_repeating_a_password(lines: str, message: str) -> None:
+    with pytest.raises(ConfigError, match=message) as error:
+        parse(f'name = "a"\nadvertise = "a"\n{lines}', "raftmft.toml")
+    assert "sesame" not in str(error.value)

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.errors import RaftmftError
+from raftmft.outbound.dialer import Route
 from raftmft.outbound.network import PIECE_BYTES
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
@@ -132,11 +133,11 @@ def test_only_resolved_addresses_are_dialed(target: Target) -> None:
     location = replace(target.location, url=target.location.url.replace(HOST, "backup.invalid"))
     asked: list[tuple[str, int]] = []
 
-    def resolve(host: str, port: int) -> list[str]:
+    def resolve(host: str, port: int) -> Route:
         asked.append((host, port))
-        return [HOST]
+        return Route([HOST])
 
-    def refuse(host: str, port: int) -> list[str]:
+    def refuse(host: str, port: int) -> Route:
         raise RaftmftError("refused")
 
     with closing(open_storage(location, resolve=resolve)) as storage:

@@ -18,6 +18,7 @@ import pytest
 import trustme
 
 from raftmft.outbound import network
+from raftmft.outbound.dialer import Route
 from raftmft.outbound.s3.service import Credentials
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import Storage
@@ -45,7 +46,7 @@ def delays(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 @pytest.fixture
 def opened() -> Iterator[Open]:
     with ExitStack() as stack:
-        yield lambda location: stack.enter_context(closing(open_storage(location, resolve=lambda host, port: [HOST])))
+        yield lambda location: stack.enter_context(closing(open_storage(location, resolve=lambda *_: Route([HOST]))))
 
 
 @pytest.fixture

@@ -24,9 +24,9 @@ from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.agent import Agent, Callbacks
 from raftmft.features.backup.restore import sealed_source
 from raftmft.features.backup.tasks.messages import RESOLVE
-from raftmft.node.egress import allowed_addresses
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.outbound.dialer import Route
 from raftmft.store.disk import SegmentStore
 
 log = logging.getLogger(__name__)
@@ -39,7 +39,6 @@ MAX_CALLS = 20
 READ_LIMIT_S = 25.0
 """Below the time that a worker waits for a chunk, so that the cause is logged."""
 LOOK_UP_LIMIT_S = 3.0
-RESOLVE_LIMIT_S = 30.0
 RESTART_S = 2.0
 ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(8 << 20), "MALLOC_TRIM_THRESHOLD_": str(32 << 20)}
 """Makes glibc reuse the buffers of the copy. Otherwise it returns them to the kernel, and page faults slow it down."""
@@ -178,14 +177,11 @@ class BackupSource:
             raise RaftmftError(f"the keys for {restore.location} were lost in a restore without a key export; run "
                                "raftmft backup abandon-restore") from None
 
-        async def resolve(host: str, port: int) -> list[str]:
+        async def resolve(host: str, port: int) -> Route:
             # Whoever ran `restore` on the host chose this address, so the restored options need not allow it.
             if (host, port) != location.endpoint:
                 raise RaftmftError(f"{host} is not the address of {location}")
-            with trio.move_on_after(RESOLVE_LIMIT_S):
-                return await allowed_addresses.addresses_of(host)
-            raise RaftmftError(f"{host} cannot be resolved within {RESOLVE_LIMIT_S:.0f} s; check this member's DNS "
-                               "settings")
+            return await access.route(host, port, is_checked=False)
 
         return access.open_location(location, keys, callbacks={RESOLVE: resolve}, variables=ALLOCATOR)
 

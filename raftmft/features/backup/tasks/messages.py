@@ -11,4 +11,4 @@ other side's:
 
 CALL, ASK, RESULT, ERROR = range(4)
 RESOLVE = "resolve"
-"""The question for the addresses that may be dialed for a host and port."""
+"""The question for the route to a host and port (outbound/dialer.py)."""

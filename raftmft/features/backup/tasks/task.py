@@ -5,11 +5,11 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 from raftmft.features.backup.tasks.messages import RESOLVE
+from raftmft.outbound.dialer import Route
 from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.repository import Repository
 from raftmft.repository.storage.base import Storage
@@ -53,8 +53,8 @@ class Workspace:
         """Returns the backend of the location."""
         with self._lock:
             if self._storage is None:
-                self._storage = open_storage(Location(*self.setup["location"]), resolve=partial(self.ask, 0, RESOLVE),
-                                             pace=self.pacer)
+                self._storage = open_storage(Location(*self.setup["location"]), pace=self.pacer,
+                                             resolve=lambda host, port: Route(*self.ask(0, RESOLVE, host, port)))
             return self._storage
 
     def repository(self) -> Repository:

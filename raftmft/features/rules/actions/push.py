@@ -20,7 +20,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
 from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
-from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress import allowed_addresses, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
 from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
@@ -156,9 +156,10 @@ def _placement(options: Options, job: Job, server: list[object], path: bytes) ->
 async def _order(options: Options, job: Job) -> dict[str, object]:
     """Returns the fields of an Order (outbound/sftp/link.py)."""
     host, port = allowed_addresses.server_of(options["server"], 22)
+    route = await proxies.route(job.machine, job.settings, host, port)
     return {
         **_placement(options, job, [host, port, options["user"]], _target(options["to"], job.facts)),
-        "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
+        "addresses": route.addresses, "proxy": route.proxy, "host": host, "port": port,
         "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
         **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}
 

@@ -14,8 +14,9 @@ from urllib.parse import quote, urlsplit
 from raftmft.features.rules.actions import bodies
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, check_template, fill
 from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
-from raftmft.node.egress import allowed_addresses, http, proxies
+from raftmft.node.egress import allowed_addresses, http
 from raftmft.node.egress.errors import Failed
+from raftmft.outbound import proxy
 
 SECRET_BYTES = 32
 """The specification asks for 24 to 64."""
@@ -64,7 +65,8 @@ def _check(options: Options) -> None:
     for template in (options["url"], *headers_of(options["headers"]).values()):
         check_template(template)
     _signing_key(options["secret"].strip())
-    proxies.parse(options["proxy"])
+    if (parsed := proxy.parse(options["proxy"])) and parsed.is_socks:  # older members could not deliver its events
+        raise ValueError("proxy must be an HTTP proxy; for SOCKS5, set proxy in each host's raftmft.toml instead")
     bodies.check(options)
     allowed_addresses.check_ca(options["ca"], options["url"].lower().startswith("https:"))
 
@@ -100,24 +102,23 @@ async def _perform(options: Options, job: Job) -> str:
         mac = hmac.digest(_signing_key(secret), f"{key}.{now}.".encode() + body, "sha256")
         headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
     # The response body is not read, so that a rule cannot be used to view pages in a private network.
-    proxy = proxies.parse(options["proxy"])
     answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
-                                proxy=proxy)
+                                proxy=proxy.parse(options["proxy"]))
     if answer.status // 100 != 2:
-        raise Failed(_error_message(url, answer.status, proxy), final=answer.status == 410,
+        raise Failed(_error_message(url, answer.status, answer.forwarder), final=answer.status == 410,
                      retry_after_s=answer.retry_after_s, answer=answer.status_text)
     return answer.status_text
 
 
-def _error_message(url: str, status: int, proxy: proxies.Proxy | None) -> str:
+def _error_message(url: str, status: int, forwarder: str) -> str:
     parts = urlsplit(url)
     if status // 100 == 3:
         return f"{parts.netloc} answered {status}; redirects are not followed, so give the final url"
-    if proxy and parts.scheme == "http":  # without a tunnel, the proxy's own answers look like the receiver's
-        hint = {401: "check the credentials in proxy= and headers=",
+    if forwarder:  # without a tunnel, the proxy's own answers look like the receiver's
+        hint = {401: "check the proxy's credentials and those in headers=",
                 403: "check that the proxy allows this host and port, and the receiver's log",
                 502: "check that the proxy can reach the receiver"}.get(status, "see the logs of both")
-        return f"{proxy} or {parts.netloc} behind it answered {status}; {hint}"
+        return f"{forwarder} or {parts.netloc} behind it answered {status}; {hint}"
     return f"{parts.netloc} answered {status}; see its log"
 
 
@@ -133,7 +134,8 @@ FORM = Form("Call a webhook", "Sends a signed HTTP POST request that describes t
                     "not signed."),
     "headers": replace(HEADERS, has_placeholders=True),
     **bodies.INPUTS,
-    "proxy": Input("Proxy", "An HTTP proxy, as http://[USER:PASSWORD@]HOST:PORT.", is_advanced=True),
+    "proxy": Input("Proxy", "An HTTP proxy instead of the host's, as http://[USER:PASSWORD@]HOST:PORT.",
+                   is_advanced=True),
     "ca": CA,
 }, test="Sends one request to the URL, with the event \"test\" and the header Raftmft-Test: true.")
 KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
