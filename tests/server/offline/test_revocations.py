@@ -12,7 +12,7 @@ from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.levels import LEVELS
-from raftmft.server.offline.comparison import authorities
+from raftmft.server.offline.comparison import authorities, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
 from raftmft.server.offline.comparison.saved_state import Revocation, SavedState
 from tests.support import tiers
@@ -225,3 +225,19 @@ def test_an_upgrade_between_the_states_is_no_revocation(level: int) -> None:
         new = old.copied(":memory:")
         new.rise()
         assert old.revocations(new) == [] == new.revocations(old)
+
+
+def test_gateways_that_were_revoked_or_replaced_are_removed_and_newer_ones_are_reported(old: Site) -> None:
+    for name in ("kept", "removed", "replaced", "used", "waiting"):
+        old.ok(c.GatewayAdd(name, name, 7030, name.encode(), b"key", b"hash"))
+    for name in ("kept", "removed", "replaced"):
+        old.ok(c.GatewayEnroll(name, b"hash", b"first"))
+    new = old.copied(":memory:")
+    new.ok(c.GatewayRemove("removed"))
+    new.ok(c.GatewayReset("replaced", b"another", b"key", b"hash"))
+    for name in ("replaced", "used"):
+        new.ok(c.GatewayEnroll(name, b"hash", b"second"))
+    paused, again = reach._gateways(SavedState(old.machine._db), SavedState(new.machine._db), False)
+    assert paused.endswith("resumed: kept.") and again.endswith("token: replaced, used.")
+    old.revoke(new)
+    assert [gateway.name for gateway in old.machine.gateways.all()] == ["kept", "waiting"]

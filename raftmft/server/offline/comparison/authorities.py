@@ -31,6 +31,7 @@ def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revoc
     yield from _sign_ins(old, new, now_ms)
     yield from _providers(old, new)
     yield from _certificate_authorities(old, new)
+    yield from _gateways(old, new, now_ms)
     yield from _links(old, new, now_ms)
     yield from _bans(old, new, now_ms)
 
@@ -135,6 +136,17 @@ def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revoc
         left = certificate_lists.render(tuple(one for one in had if one in has))
         yield Revocation(OPTION, FTP_CAS_KEY, f"{', '.join(removed)} removed", "stop trusting it",
                          (c.ConfigSet(FTP_CAS_KEY, left, ACTOR),))
+
+
+def _gateways(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+    """Each new token comes with a new certificate of the members, which therefore identifies an enrollment."""
+    later = new.by_key("SELECT member_certificate, certificate FROM gateways", level=CONFINED_LINKS)
+    for name, enrollment, certificate in old.rows(
+            "SELECT name, member_certificate, certificate FROM gateways WHERE certificate <> x'' OR "
+            "token_expires_ms > ? ORDER BY name", now_ms, level=CONFINED_LINKS):
+        if later.get(enrollment) != certificate:
+            yield Revocation("gateway", name, "token used" if enrollment in later else "revoked", "remove it",
+                             (c.GatewayRemove(name, ACTOR),))
 
 
 def _links(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.identity.credentials import host_keys
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS
@@ -24,6 +25,7 @@ def differences(restored: SavedState, lost: SavedState, old_host: Mapping[str, s
                 has_new_host_key: bool = False) -> Iterator[str]:
     """Yields sentences. `lost` is the newest known state, and `old_host` is from `Settings.for_clients`, or empty."""
     yield from _addresses(lost, settings)
+    yield from _gateways(restored, lost, has_new_host_key)
     yield from _host_settings(old_host, settings)
     if not old_host or len(lost.rows("SELECT 1 FROM members")) > 1:
         yield from _unserved_protocols(restored, old_host, settings)
@@ -54,6 +56,16 @@ def _addresses(lost: SavedState, settings: Settings) -> Iterator[str]:
                f"balancers{' for ' * bool(public)}{', '.join(public)}, and partners' firewalls.")
     if settings.sftp_port not in (ports := {port for _, port in members}):
         yield f"SFTP is on port {settings.sftp_port} instead of {some_of(map(str, ports))} (sftp_port in {FILE_NAME})."
+
+
+def _gateways(restored: SavedState, lost: SavedState, has_lost_secrets: bool) -> Iterator[str]:
+    had, has = (state.by_key("SELECT name, certificate FROM gateways WHERE certificate <> x''", level=CONFINED_LINKS)
+                for state in (restored, lost))
+    kept = {name for name in has if had.get(name) == has[name] and not has_lost_secrets}
+    if kept:
+        yield f"These gateways serve no clients until the cluster is resumed: {some_of(kept)}."
+    if others := has.keys() - kept:
+        yield f"These gateways must be enrolled again, with raftmft gateway add or token: {some_of(others)}."
 
 
 def _host_settings(old_host: Mapping[str, str], settings: Settings) -> Iterator[str]:
