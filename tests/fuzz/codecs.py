@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import ConfigError
 from raftmft.raft import configuration
 from raftmft.raft.configuration import Configuration
-from raftmft.wire import commands, digests, leases, token
+from raftmft.wire import commands, digests, gateway_token, leases, token
 from raftmft.wire.frames import FrameError
 from raftmft.wire.token import JoinToken
 from tests.fuzz.target import Target, chosen, comes_back, for_choice, refused
@@ -72,6 +72,22 @@ def token_seeds() -> Sequence[bytes]:
     return [for_choice(0, text.encode()), for_choice(1, body)]
 
 
+def run_gateway_token(data: bytes) -> None:
+    """Like `run_token`."""
+    choice, body = chosen(data, 2)
+    coded = token.base64.urlsafe_b64encode(body + gateway_token._checksum(body)).decode().rstrip("=")
+    text = gateway_token.PREFIX + coded if choice else body.decode("latin-1")
+    if (found := refused(lambda: gateway_token.decode(text), ConfigError)) is not None:
+        comes_back(found, gateway_token.encode, gateway_token.decode)
+
+
+def gateway_token_seeds() -> Sequence[bytes]:
+    """One token, as text and as the body within."""
+    fields = ["dmz1", bytes(32), b"certificate"]
+    return [for_choice(0, gateway_token.encode(gateway_token.GatewayToken(*fields)).encode()),
+            for_choice(1, token.msgpack.packb(fields))]
+
+
 def run_leases(data: bytes) -> None:
     """FrameError for what is no note of bandwidth."""
     note = refused(lambda: leases.decode(data), FrameError)
@@ -89,4 +105,5 @@ TARGETS = [
     Target("leases", "wants and leases of bandwidth", run_leases, lease_seeds),
     Target("commands", "commands, outcomes, configurations and digests", run_commands, command_seeds),
     Target("token", "join tokens, with a right checksum and without", run_token, token_seeds),
+    Target("gateway-token", "tokens of gateways, likewise", run_gateway_token, gateway_token_seeds),
 ]
