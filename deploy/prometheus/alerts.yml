@@ -268,6 +268,13 @@ groups:
         annotations:
           summary: "An expectation refers to a user or folder that does not exist"
           runbook: docs/operations/runbook.md#raftmftexpectationbroken
+      - alert: RaftmftGatewayFailing
+        expr: max by (job) (raftmft_gateways_failing) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A gateway is unreachable, lacks a member, or was not enrolled in time"
+          runbook: docs/operations/runbook.md#raftmftgatewayfailing
       - alert: RaftmftJobFailing
         expr: max by (job, pull_job) (raftmft_pull_job_failing) > 0
         for: 15m

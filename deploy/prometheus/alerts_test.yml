@@ -375,6 +375,15 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftExpectationBroken",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftGatewayFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_gateways_failing{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_gateways_failing{job="raftmft-well"}', values: 1x3 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftGatewayFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftJobFailing
     interval: 1m
     input_series:

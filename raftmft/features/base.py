@@ -114,6 +114,8 @@ class Feature:
     """The models from which the panel builds forms."""
     panel: ClassVar[str] = ""
     """Its directory in web/features, which contains pages.js, actions.js, texts.js and style.css."""
+    status_keys: ClassVar[Mapping[str, Any]] = {}
+    """The shapes of the keys that `extend_status` adds, in the notation of node/api/openapi.py."""
     gauges: ClassVar[Mapping[str, str]] = {}
     counters: ClassVar[Mapping[str, str]] = {}
     """The help text of each metric, by its name without the prefix `raftmft_`."""

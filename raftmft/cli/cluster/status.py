@@ -16,7 +16,7 @@ from raftmft.cli.common.output import print_json, size_text, terminal_width
 from raftmft.cli.common.tables import table_lines, wrapped
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.members import zone_tolerance
-from raftmft.text.display import counted
+from raftmft.text.display import counted, one_line
 
 EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
 POLL_S, WATCH_EVERY_S = 0.2, 1.0
@@ -153,7 +153,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         *_voting(document), *_serving(members), *_scores(members),
         *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
-        *restore_lines(document), *backup_lines(document)]
+        *map(_gateway, document.get("gateways", [])), *restore_lines(document), *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
         (m["name"], m["mode"], *_if_current(m, m["role"]), m["state"],
          *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
@@ -174,6 +174,14 @@ def _voting(document: dict[str, Any]) -> list[str]:
         return []
     return [f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
             f"{', '.join(voting['non_voters'])} (raft.max_voters)"]
+
+
+def _gateway(gateway: dict[str, Any]) -> str:
+    parts = [gateway["state"]]
+    if gateway["members"]:
+        parts.append(f"{counted(gateway['connections'], 'client connection')} to {', '.join(gateway['members'])}")
+    return one_line("; ".join([f"gateway {gateway['name']} ({gateway['address']}): {', '.join(parts)}",
+                               *filter(None, [gateway["detail"]])]))
 
 
 def _scores(members: list[dict[str, Any]]) -> list[str]:

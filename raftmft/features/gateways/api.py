@@ -4,24 +4,32 @@ gateway reports.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
+
+import trio
 
 from raftmft.core.gateways.commands import GatewayAdd, GatewayRemove, GatewayReset, GatewaySet
 from raftmft.core.levels import CONFINED_LINKS, not_yet
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.features.gateways import credentials
-from raftmft.features.gateways.health import SHAPE, GatewayHealth
+from raftmft.features.gateways.health import PAUSED, SHAPE, GatewayHealth
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
-from raftmft.node.api.previews import Previews
+from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.previews import Previews, name_field
+from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.addresses import hosts_of, with_port
+from raftmft.text.display import counted
 
 DEFAULT_PORT = 7030
+CATCH_UP_S = 1.0
+"""How long the list waits for the latest state. It must also work without a quorum."""
 _ADDRESS = Field("address", "text", f"the HOST[:PORT] that members dial; the default port is {DEFAULT_PORT}",
                  required=True)
 _WITH_TOKEN = {**SHAPE, "token": str}
@@ -45,11 +53,14 @@ class GatewaysApi(Previews):
             Operation("DELETE", one, "Revoke and remove a gateway", self._remove, {}),
             Operation("POST", f"{one}/token", "Revoke a gateway's host, and create a token that enrolls it again or "
                       "replaces it", self._token, _WITH_TOKEN),
+            self._route("gateway remove", ADMIN, self._revocation, name_field("gateway")),
+            self._route("gateway token", ADMIN, self._revocation, name_field("gateway")),
         ]
 
     async def _list(self, _: Call) -> Any:
-        await self._epoch.barrier()
-        return {"gateways": self._health.describe_all(now_ms())}
+        with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
+            await self._epoch.barrier()
+        return {"gateways": [one.document() for one in self._health.all(now_ms())]}
 
     async def _add(self, call: Call) -> Any:
         name, (host, port) = call.body["name"], _address(call)
@@ -71,6 +82,23 @@ class GatewaysApi(Previews):
     async def _remove(self, call: Call) -> Any:
         return await self._epoch.value(GatewayRemove(call.path["name"], call.actor))
 
+    async def _revocation(self, call: Call) -> Impact:
+        gateway, impact, now = self._machine.gateways.require(call.query["name"]), Impact(), now_ms()
+        if not gateway.certificate:
+            impact.lines.append(f"The gateway {gateway.name} is not enrolled. Its current token will no longer work.")
+            return impact
+        impact.warnings.append(f"Revokes the host at {gateway.address}. It serves no clients until it is enrolled with "
+                               "a new token.")
+        condition = self._health.of(gateway, now)
+        if connections := condition.report.connections:
+            impact.count("connections", Amount(connections))
+            impact.lines.append(f"Cuts {counted(connections, 'client connection')}. Transfers in progress fail.")
+        elif not condition.is_connected and condition.state != PAUSED:
+            impact.lines.append("Cuts any client connections. This member has no link to the gateway to count them.")
+        if [one.gateway for one in self._health.all(now) if one.is_connected] == [gateway]:
+            impact.warnings.append("No other gateway is connected.")
+        return impact
+
     async def _credentials(self, name: str) -> credentials.Credentials:
         await self._epoch.barrier()
         if (level := self._machine.settings.level) < CONFINED_LINKS:
@@ -80,7 +108,7 @@ class GatewaysApi(Previews):
     def _shown(self, name: str) -> dict[str, Any]:
         if (gateway := self._machine.gateways.get(name)) is None:
             raise Rejected(Code.NOT_FOUND, f"the gateway {name} was removed in the meantime")
-        return self._health.describe(gateway, now_ms())
+        return self._health.of(gateway, now_ms()).document()
 
 
 def _address(call: Call) -> tuple[str, int]:

@@ -2,13 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
 from raftmft.core.command import CONFINED_LINKS
-from raftmft.features.base import Feature, Node
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pause import Pause
+from raftmft.features.base import Feature, Labeled, Node
+from raftmft.features.gateways import health
 from raftmft.features.gateways.api import GatewaysApi
-from raftmft.features.gateways.health import GatewayHealth
 from raftmft.features.gateways.links import GatewayLinks
+from raftmft.node.api.attention import Entry
+from raftmft.node.api.finding import Finding
 from raftmft.node.api.operations import Operation
+from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission
+from raftmft.node.host import clock
 from raftmft.node.runtime.tasks import Task
 
 
@@ -17,11 +26,15 @@ class GatewaysFeature(Feature):
 
     omissions = (Omission("gateways", "gateways", "SELECT name FROM gateways",
                           "add them with raftmft gateway add, and enroll their hosts again", CONFINED_LINKS),)
+    panel = "gateways"
+    status_keys = {"gateways": [health.SHAPE]}
+    gauges = health.GAUGES
+    labeled = Labeled("gateway", health.GATEWAY_GAUGES, health.GATEWAY_COUNTERS)
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
         self.links = GatewayLinks(node)
-        self._health = GatewayHealth(self._machine, lambda: self.links.states(), list)
+        self._health = health.GatewayHealth(self._machine, node.view, lambda: self.links.states())
 
     def tasks(self) -> list[Task]:
         return self.links.tasks()
@@ -29,3 +42,24 @@ class GatewaysFeature(Feature):
     def operations(self) -> list[Operation]:
         node = self._node
         return GatewaysApi(node.state, node.epoch, node.vault, self._health).operations()
+
+    def attention(self, now_ms: int) -> Iterator[Entry]:
+        return self._health.attention(now_ms)
+
+    def extend_status(self, status: dict[str, Any], now_ms: int) -> None:
+        status["gateways"] = [one.document() for one in self._health.all(now_ms)]
+
+    def findings(self, now_ms: int) -> list[Finding]:
+        return list(self._health.findings(now_ms))
+
+    def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        return {"gateways_failing": len(self._health.failing(clock.now_ms()))}
+
+    def measure_labeled(self) -> Iterable[tuple[str, Mapping[str, float]]]:
+        return self._health.measure(clock.now_ms())
+
+    @staticmethod
+    async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
+        impact.warnings += [f"Connects to the gateway {gateway.name} ({gateway.address}), which then sends clients to "
+                            "this cluster. If its host was revoked after the backup, first run raftmft gateway remove "
+                            f"{gateway.name}." for gateway in machine.gateways.all()]

@@ -1,50 +1,136 @@
-"""Describes the gateways as this member sees them, and reports their problems."""
+"""Describes the gateways as this member sees them, and reports their problems. Nothing here waits."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Any
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, NamedTuple
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.gateways.registry import Gateway, fingerprint
 from raftmft.core.machine.state_machine import Machine
-from raftmft.features.gateways.links import LinkState
+from raftmft.features.gateways.links import LinkState, Report
+from raftmft.node.api.attention import CLIENTS_FAIL, Entry, clipped_error, named, only
+from raftmft.node.api.finding import Finding, judged
+from raftmft.node.members.view import ClusterView
+from raftmft.text.ages import age_text
+from raftmft.text.display import counted
 
-CONNECTED, DEGRADED, UNREACHABLE, PENDING, EXPIRED, PAUSED, UNKNOWN = (
-    "connected", "degraded", "unreachable", "pending", "expired", "paused", "unknown")
-SHAPE = {"name": str, "address": str, "state": str, "error": str, "since": (str, None), "token_expires": (str, None),
+CONNECTED, DEGRADED, UNREACHABLE, PENDING, EXPIRED = "connected", "degraded", "unreachable", "pending", "expired"
+PAUSED, UNKNOWN = "paused", "unknown"
+"""The states on a member that does not dial."""
+SETTLING_MS = 5000
+"""A link that has changed this recently needs no attention yet, because the members may be connecting."""
+SHAPE = {"name": str, "address": str, "state": str, "detail": str, "since": (str, None), "token_expires": (str, None),
          "fingerprint": str, "version": str, "members": [str], "missing_members": [str], "connections": int,
          "refused": int, "ports": [{"protocol": str, "port": int}]}
+GAUGES = {"gateways_failing": "Gateways that this node cannot reach, that lack a member, or whose token has expired"}
+GATEWAY_GAUGES = {
+    "gateway_connected": "1 if this node is connected to the gateway, otherwise 0",
+    "gateway_members": "Members that are connected to the gateway, or 0 if this node is not",
+    "gateway_connections": "Client connections that the gateway carries to all members, or 0 if it is unreachable"}
+GATEWAY_COUNTERS = {"gateway_refused": "Client connections that the gateway has refused since it started"}
+_NO_REPORT = Report("", (), 0, 0, {})
+_PROBLEMS = {
+    UNREACHABLE: ("unreachable-gateways", "Check that raftmft gateway run is running on its host, and that the "
+                  "firewall lets this host connect to its address."),
+    DEGRADED: ("degraded-gateways", "Run raftmft gateway list on the missing members to see their errors."),
+    EXPIRED: ("expired-gateways", "Create a new token with raftmft gateway token, or remove the gateway.")}
+"""The kind of attention and the doctor's advice, for each state that is a problem."""
+
+
+class Condition(NamedTuple):
+    """A gateway's state. `detail` explains any state other than CONNECTED, and `report` is current or empty."""
+
+    gateway: Gateway
+    state: str
+    detail: str
+    link: LinkState | None
+    report: Report
+    missing: list[str]
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether this member has a link to the enrolled gateway."""
+        return self.state in (CONNECTED, DEGRADED)
+
+    def document(self) -> dict[str, Any]:
+        """Returns the gateway in the form SHAPE."""
+        gateway, report = self.gateway, self.report
+        return {"name": gateway.name, "address": gateway.address, "state": self.state, "detail": self.detail,
+                "since": self.link and iso(self.link.since_ms),
+                "token_expires": None if gateway.certificate else iso(gateway.token_expires_ms),
+                "fingerprint": fingerprint(gateway.certificate) if gateway.certificate else "",
+                "version": report.version, "members": sorted(report.members), "missing_members": self.missing,
+                "connections": report.connections, "refused": report.refused,
+                "ports": [{"protocol": protocol, "port": port} for protocol, port in report.ports.items()]}
 
 
 class GatewayHealth:
-    """`states` returns this member's links, and `serving` the names of the members that should be connected."""
+    """`states` returns this member's links."""
 
-    def __init__(self, machine: Machine, states: Callable[[], Mapping[str, LinkState]],
-                 serving: Callable[[], Collection[str]]) -> None:
-        self._machine, self._states, self._serving = machine, states, serving
+    def __init__(self, machine: Machine, view: ClusterView, states: Callable[[], Mapping[str, LinkState]]) -> None:
+        self._machine, self._view, self._states = machine, view, states
 
-    def describe_all(self, now_ms: int) -> list[dict[str, Any]]:
-        """Returns all gateways in the form SHAPE."""
-        return [self.describe(gateway, now_ms) for gateway in self._machine.gateways.all()]
+    def all(self, now_ms: int) -> list[Condition]:
+        """Returns the condition of each gateway."""
+        return [self.of(gateway, now_ms) for gateway in self._machine.gateways.all()]
 
-    def describe(self, gateway: Gateway, now_ms: int) -> dict[str, Any]:
-        """Returns a gateway in the form SHAPE."""
+    def of(self, gateway: Gateway, now_ms: int) -> Condition:
+        """Returns the condition of one gateway."""
         link = self._states().get(gateway.name)
-        report = link.report if link and link.is_connected and gateway.certificate else None
-        missing = sorted(set(self._serving()) - set(report.members)) if report else []
-        if not gateway.certificate:
-            state = PENDING if now_ms < gateway.token_expires_ms else EXPIRED
+        error = clipped_error(link.error) if link and not link.is_connected else ""
+        if self._machine.settings.is_paused:
+            state, detail = PAUSED, "a restored cluster does not connect until you run raftmft resume"
+        elif not gateway.certificate and now_ms >= gateway.token_expires_ms:
+            state, detail = EXPIRED, "its token expired before it was enrolled"
+        elif not gateway.certificate:
+            left = age_text((gateway.token_expires_ms - now_ms) // 1000)
+            state, detail = PENDING, f"not enrolled yet, and its token expires in {left}" + (error and f"; {error}")
         elif link is None:
-            state = PAUSED if self._machine.settings.is_paused else UNKNOWN
+            state, detail = UNKNOWN, "this member does not connect to it; ask a member that serves clients"
+        elif not link.is_connected:
+            age = age_text(max(0, now_ms - link.since_ms) // 1000)
+            state, detail = UNREACHABLE, f"this member has had no connection for {age}" + (error and f": {error}")
+        elif link.report is None:
+            state, detail = CONNECTED, ""
         else:
-            state = UNREACHABLE if not link.is_connected else DEGRADED if missing else CONNECTED
-        return {"name": gateway.name, "address": gateway.address, "state": state,
-                "error": link.error if link and not link.is_connected else "", "since": link and iso(link.since_ms),
-                "token_expires": None if gateway.certificate else iso(gateway.token_expires_ms),
-                "fingerprint": fingerprint(gateway.certificate) if gateway.certificate else "",
-                "version": report.version if report else "", "members": sorted(report.members) if report else [],
-                "missing_members": missing, "connections": report.connections if report else 0,
-                "refused": report.refused if report else 0,
-                "ports": [{"protocol": protocol, "port": port}
-                          for protocol, port in (report.ports.items() if report else ())]}
+            missing = sorted(member.name for member in self._view.members() if member.mode in ("active", "standby")
+                             and member.name not in link.report.members and self._view.alive(member.id))
+            state, detail = (DEGRADED, f"not connected to {named('member', missing)}") if missing else (CONNECTED, "")
+            return Condition(gateway, state, detail, link, link.report, missing)
+        return Condition(gateway, state, detail, link, _NO_REPORT, [])
+
+    def failing(self, now_ms: int) -> list[Condition]:
+        """Returns the gateways that need attention."""
+        return [one for one in self.all(now_ms) if one.state in _PROBLEMS
+                and (one.state == EXPIRED or not (one.link and 0 <= now_ms - one.link.since_ms < SETTLING_MS))]
+
+    def attention(self, now_ms: int) -> Iterator[Entry]:
+        """Yields at most one entry of each kind."""
+        failing = self.failing(now_ms)
+        for state, (kind, _) in _PROBLEMS.items():
+            if found := {one.gateway.name: one.detail for one in failing if one.state == state}:
+                name, detail = next(iter(found.items()))
+                text = (f"The gateway {name} is {state}: {detail}." if len(found) == 1 else
+                        f"The {named('gateway', found)} are {state}. For {name}: {detail}.")
+                command = f"raftmft gateway token {name}" if state == EXPIRED else "raftmft gateway list"
+                entry = Entry(kind, len(found), text, command, only(found))
+                yield entry._replace(rank=CLIENTS_FAIL) if state == UNREACHABLE else entry
+
+    def findings(self, now_ms: int) -> Iterator[Finding]:
+        """Yields a line of `raftmft doctor` for each gateway."""
+        for one in self.all(now_ms):
+            found = one.detail or f"connected to {counted(len(one.report.members), 'member')}"
+            advice = _PROBLEMS[one.state][1] if one.state in _PROBLEMS else ""
+            yield judged("gateway", f"{one.gateway.name} at {one.gateway.address}: {found}", advice,
+                         warning=bool(advice))
+
+    def measure(self, now_ms: int) -> Iterator[tuple[str, dict[str, float]]]:
+        """Yields the metrics of each gateway that this member dials."""
+        for one in self.all(now_ms):
+            if one.link is not None:
+                # The counter keeps its last value, because Prometheus would count it again after a drop to 0.
+                yield one.gateway.name, {
+                    "gateway_connected": one.is_connected, "gateway_members": len(one.report.members),
+                    "gateway_connections": one.report.connections,
+                    "gateway_refused": (one.link.report or _NO_REPORT).refused}

@@ -21,6 +21,7 @@ from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.members.paused import SHAPE as PAUSED
 from raftmft.server.admin.status import status_of
 from raftmft.server.components import Components
+from raftmft.server.features import FEATURES
 
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""
@@ -38,6 +39,7 @@ STATUS = {
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
     "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),
     "restore": (RESTORE, None), "last_restore": (LAST_RESTORE, None),
+    **{key: shape for feature in FEATURES for key, shape in feature.status_keys.items()},
     "zones": [{"name": str, "members": [str], "can_lose": bool, "reason": str}],
     "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,

@@ -1,0 +1,32 @@
+// The text of the page of the gateways.
+
+import { action } from "../../shared/phrases.js";
+
+const RUN = "Run this command on the gateway's host. The token is shown only once, so copy it now.";
+const SHOW = "Show the gateways";
+
+export const TEXTS = {
+  pages: { gateways: "Gateways" },
+  about: { gateways: "Hosts in a DMZ that accept the connections of clients. The members dial out to them." },
+  problems: {
+    "unreachable-gateways": ["Gateway unreachable", SHOW],
+    "degraded-gateways": ["Gateway degraded", SHOW],
+    "expired-gateways": ["Gateway not enrolled", SHOW],
+  },
+  labels: {
+    gateway_address: "Address", gateway_connections: "Connections", gateway_members: "Members", ports: "Ports",
+  },
+  hints: {
+    gateway_address: "HOST or HOST:PORT at which the members reach this gateway, not an address that several "
+      + "gateways share. The default port is 7030.",
+  },
+  actions: {
+    gatewayAdd: action("Add gateway", "Creates a token that enrolls one host within 24 hours.", { after: RUN }),
+    gatewaySet: action("Edit", "Changes the address that the members dial. The gateway stays enrolled.",
+      { submit: "Save" }),
+    gatewayToken: action("New token", "Creates a token that enrolls the gateway again, or a host that replaces it.",
+      { after: RUN }),
+    gatewayRemove: action("Remove", "Revokes and removes the gateway."),
+  },
+  gateways: { none: ["No gateways", "A gateway lets partners connect without an inbound port to the cluster."] },
+};
