@@ -120,7 +120,7 @@ async def reach(host: str, port: int, make_preface: Callable[[], bytes], protoco
     `make_preface` is called once, after connecting, so that the times in the preface count from then. Raises OSError if
     the member is unreachable, refuses or sends nothing.
     """
-    target = await _connect(host, port)
+    target = await connect(host, port)
     try:
         with trio.move_on_after(first_word_s):
             target.sendall(make_preface())  # A new connection has buffer space for it.
@@ -137,12 +137,13 @@ async def reach(host: str, port: int, make_preface: Callable[[], bytes], protoco
         raise
 
 
-async def _connect(host: str, port: int) -> socket.socket:
+async def connect(host: str, port: int) -> socket.socket:
+    """Returns a non-blocking connection with TCP keepalive. Raises OSError."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
             connection = (await trio.open_tcp_stream(host, port)).socket
     except trio.TooSlowError:
-        raise TimeoutError(f"the member at {host}:{port} did not answer in {CONNECT_TIMEOUT_S:g} s") from None
+        raise TimeoutError(f"{address_text(host, port)} did not answer in {CONNECT_TIMEOUT_S:g} s") from None
     sock = socket.socket(connection.family, socket.SOCK_STREAM, fileno=connection.detach())
     if descriptors.are_few(sock.fileno()):
         sock.close()

@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from raftmft.coordination.scores import BUSY_SESSIONS, STANDARD_WEIGHT, RecentCount, scores
 from raftmft.coordination.swim import Disk, Load
@@ -33,8 +33,17 @@ ARRIVALS_FACTOR = 2
 """A member announces its load when a burst has grown by this factor, which limits the error of the others' view."""
 LOW_DISK_BYTES = 64 << 20
 """A member with less free space, or with a full or stalled disk, is chosen only if there is no better one."""
+RANKS = 4 * len(Disk)
 SETTLE_S = 1.5
 """How long a routed session may take to appear in the reports: relaying, the report interval and gossip."""
+
+
+class Standing(NamedTuple):
+    """A member's `rank` as a number below RANKS, its score, and what one more session adds to that."""
+
+    rank: int
+    score: float
+    step: float
 
 
 class Candidate(Protocol):
@@ -80,6 +89,19 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
     # Each listener breaks ties starting from its own position, so that they do not all pick the same member.
     return min(filter(is_worth_relaying, weights) if self_id in weights else weights,
                key=lambda member: (scored[member].value, member < self_id, member), default=self_id)
+
+
+def standing(members: Sequence[Candidate], loads: Mapping[str, Load], self_id: str,
+             leader: str | None = None) -> Standing | None:
+    """Returns how a gateway should rate this member, or None if it cannot serve. The arguments are as for `choose`."""
+    ranks = {member.id: rank(member, loads[member.id]) for member in members
+             if member.id in loads and not hindrance(member, loads[member.id])}
+    if self_id not in ranks:
+        return None
+    weights = {member.id: max(1, member.weight) for member in members if ranks.get(member.id) == ranks[self_id]}
+    is_stalled, is_standby, disk = ranks[self_id]
+    return Standing((2 * is_stalled + is_standby) * len(Disk) + disk, scores(weights, loads, {}, leader)[self_id].value,
+                    STANDARD_WEIGHT / weights[self_id])
 
 
 def _evenness(here: Load | None, there: Load) -> float:

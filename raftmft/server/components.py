@@ -352,7 +352,7 @@ class Components:
                                  self.is_leader, self.ports.check_names, now_ms)
         limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
             self.me, self.state.machine, self.links, self.epoch, self.workers,
-            self.ports.sftp.origins.of, self._is_dead)
+            self.ports.sftp.origins, self._is_dead)
         self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)

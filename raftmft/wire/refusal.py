@@ -1,5 +1,6 @@
-"""An SSH disconnect before key exchange (RFC 4253, 4.2 and 11.1). It is the only SSH message that raftmft encodes
-itself.
+"""What a client is sent if it is refused before any key exchange.
+
+The SSH disconnect (RFC 4253, 4.2 and 11.1) is the only SSH message that raftmft encodes itself.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ from raftmft import __version__
 
 SERVICE_NOT_AVAILABLE = 7
 NO_QUORUM = "no quorum: this cluster cannot serve now, try again later"
+TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
+"""A record with the fatal alert internal_error, which is the one for an overloaded server (RFC 8446, 6.2)."""
 _MSG_DISCONNECT = 1
 
 
@@ -21,3 +24,8 @@ def refusal(text: str = NO_QUORUM) -> bytes:
     padding += 8 if padding < 4 else 0
     packet = struct.pack(">IB", 1 + len(payload) + padding, padding) + payload + bytes(padding)
     return f"SSH-2.0-raftmft_{__version__}\r\n".encode() + packet
+
+
+def ftp_refusal(text: str) -> bytes:
+    """Returns the reply that replaces the greeting of FTP."""
+    return f"421 Service not available: {text}.\r\n".encode()

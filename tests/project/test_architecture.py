@@ -42,10 +42,11 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     # A protocol reaches chunks only through files/.
     "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography", "h11"}),
     "worker": (STORAGE | {"traces", "transport", "files", "protocols"}, {"uvloop"}),
+    "gateway": ({"core", "wire", "store", "logs", "cluster", "node", "protocols"}, {"uvloop"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
     "cli": (STORAGE | {"raft", "cluster", "node", "features", "server", "files", "protocols", "bench", "drill",
-                       "outbound", "repository"},
+                       "outbound", "repository", "gateway"},
             {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }
 FEATURE_USES = {

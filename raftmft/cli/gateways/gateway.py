@@ -10,6 +10,7 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import print_list, say, second
+from raftmft.cli.gateways.run import install, run
 from raftmft.text.display import one_line
 
 _PATH = "/api/v1/gateways"
@@ -25,6 +26,10 @@ def gateway() -> None:
     A gateway accepts the connections of clients, and stores no files, accounts or cluster keys. The members dial out to
     it, so the firewall admits nothing from the DMZ.
     """
+
+
+gateway.add_command(run)
+gateway.add_command(install)
 
 
 @gateway.command(epilog="Example: raftmft gateway add dmz1 --address 192.0.2.10")

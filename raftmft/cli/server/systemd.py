@@ -1,4 +1,4 @@
-"""raftmft systemd, and the timer of raftmft drill. Adapts the units in raftmft/units/ to this installation."""
+"""raftmft systemd, and the units of drills and gateways. Adapts those in raftmft/units/ to this installation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib.resources import files
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cluster.certificates import write_file
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
+from raftmft.gateway.settings import FILE_NAME as GATEWAY_FILE
 from raftmft.interpreter import build_name, python_command
 from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings, load
@@ -28,6 +29,7 @@ from raftmft.store.files import fsync_directory
 UNITS, DATA_DIR, USER = Path("/etc/systemd/system"), Path("/var/lib/raftmft"), "raftmft"
 SERVICE, DRILL, TIMER = "raftmft.service", "raftmft-drill.service", "raftmft-drill.timer"
 COMMAND, COMMAND_SOCKET = "raftmft-command@.service", "raftmft-command.socket"
+GATEWAY, GATEWAY_STOP_EXTRA_S = "raftmft-gateway.service", 10
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """The directories that the service cannot access (ProtectHome=, PrivateTmp=)."""
 
@@ -65,10 +67,7 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
         return
     require_sqlite()
     _check_root()
-    for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
-        if any(map(path.is_relative_to, HIDDEN)):
-            raise ConfigError(f"the service cannot access {path}: keep the program, Python and the data out of "
-                              f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
+    _check_visible(data_dir)
     _make_home(data_dir)
     _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
     _hand_over(DataDir(data_dir))
@@ -78,6 +77,33 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
             COMMAND_SOCKET: _fitted(COMMAND_SOCKET), **_scheduled_drill()})
     say(output, {"file": str(UNITS / SERVICE), "unit": unit},
         f"{UNITS / SERVICE} is installed. Next: {_next_step(DataDir(data_dir))}")
+
+
+def gateway_unit(data_dir: Path, options: Sequence[str], drain_s: int) -> str:
+    """Returns the unit that runs `raftmft gateway run` with these options."""
+    return _fitted(GATEWAY, ExecStart=_command("gateway", "run", f"--data-dir={data_dir}", *options),
+                   TimeoutStopSec=str(drain_s + GATEWAY_STOP_EXTRA_S))
+
+
+def install_gateway(data_dir: Path, unit: str, enroll: Callable[[], object]) -> Path:
+    """Installs a gateway's unit, and returns its path. `enroll` writes the gateway's file into `data_dir`."""
+    _check_root()
+    _check_visible(data_dir)
+    _make_home(data_dir)
+    enroll()
+    for path in (data_dir, data_dir / GATEWAY_FILE):
+        if path.stat().st_uid == 0 and (path.is_file() or len(os.listdir(path)) == 1):
+            shutil.chown(path, USER, pwd.getpwnam(USER).pw_gid)
+    _select_build()
+    _write({GATEWAY: unit})
+    return UNITS / GATEWAY
+
+
+def _check_visible(data_dir: Path) -> None:
+    for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
+        if any(map(path.is_relative_to, HIDDEN)):
+            raise ConfigError(f"the service cannot access {path}: keep the program, Python and the data out of "
+                              f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
 
 
 def _next_step(data_dir: DataDir) -> str:

@@ -1,8 +1,8 @@
 """Delays a login that has reached a session limit until the sessions of dead nodes stop counting toward that limit.
 
 The leader ends a dead member's sessions a few seconds after the failure (node/members/leader.py). Ending them sooner
-would interrupt the transfers of a member that is only slow. Sessions that the dead member merely relayed are ended
-here, by the node that serves them, because after a power failure TCP would take about 15 minutes to report the loss.
+would interrupt the transfers of a member that is only slow. Sessions that a dead member or gateway merely relayed are
+ended here, by the node that serves them, because after a power failure TCP would take 15 minutes to report the loss.
 
 A pooled HTTPS session without a running request is only a cache, so it is ended to make space for the login.
 """
@@ -20,26 +20,26 @@ from raftmft.core.identity.commands import Login
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.protocols import HTTPS
 from raftmft.errors import RaftmftError
+from raftmft.node.listener.origins import Origins, is_gateway
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.workers.workers import Workers
+from raftmft.wire.gateway import HEARTBEAT_S
 
 OPERATION = "sessions.alive"
 ASK_LIMIT_S, WAIT_LIMIT_S, LOOK_EVERY_S = 1.0, 10.0, 0.1
+GATEWAY_QUIET_S = 1.5 * HEARTBEAT_S
 MAX_WAITING = 96
 MAX_IDLE_ENDED = 64
 """Limits the HTTPS sessions on each member that one login ends."""
 
 
 class SessionLimitWaiter:
-    """Checks that the sessions that block a login are alive.
-
-    `came_by` returns the member that relays a client's address, or "" for a direct connection.
-    """
+    """Checks that the sessions that block a login are alive."""
 
     def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,
-                 came_by: Callable[[str], str], is_dead: Callable[[str], bool]) -> None:
+                 origins: Origins, is_dead: Callable[[str], bool]) -> None:
         self._me, self._machine, self._links, self._epoch = me, machine, links, epoch
-        self._workers, self._came_by, self._is_dead = workers, came_by, is_dead
+        self._workers, self._origins, self._is_dead = workers, origins, is_dead
         self._waiting = trio.CapacityLimiter(MAX_WAITING)
         links.handle(OPERATION, self._answer)
 
@@ -80,16 +80,15 @@ class SessionLimitWaiter:
         return await self._relays_live()
 
     async def _relays_live(self) -> bool:
-        relayed: dict[str, list[int]] = {}
-        for worker in self._workers.live.values():
-            for session, address in worker.addresses.items():
-                if member := self._came_by(address):
-                    relayed.setdefault(member, []).append(session)
-        for member, sessions in relayed.items():
-            if self._is_dead(member):
+        for origin, sessions in self._origins.sessions_by_origin().items():
+            if (heard_s := self._origins.gateways_heard_s.get(origin)) is not None:
+                if trio.current_time() - heard_s < GATEWAY_QUIET_S:
+                    continue
+            elif is_gateway(origin) or self._is_dead(origin):
+                reason = "its gateway is lost" if is_gateway(origin) else "the member that relayed it is dead"
                 for session in sessions:
-                    await self._workers.kill_session(session, "the member that relayed it is dead")
-            elif await self._ask(member, relays=False):
+                    await self._workers.kill_session(session, reason)
+            elif await self._ask(origin, relays=False):
                 continue
             return False
         return True

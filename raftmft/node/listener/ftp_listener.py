@@ -19,10 +19,10 @@ from raftmft.node.listener.ftp_routing import FtpRouting
 from raftmft.node.listener.origins import Origins
 from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.relays import Relays
-from raftmft.node.listener.tls_listener import TLS_ALERT, TlsListener
+from raftmft.node.listener.tls_listener import TlsListener
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.preface import NONCE_SIZE, FtpPreface, Preface
-from raftmft.wire.refusal import NO_QUORUM
+from raftmft.wire.refusal import NO_QUORUM, TLS_ALERT, ftp_refusal
 from raftmft.wire.worker.handover import NewFtpLink
 
 
@@ -80,7 +80,7 @@ class FtpListener(TlsListener):
         return self._routing.choose(tried, False) if self._routing.stays_here(client) else self._choose(tried)
 
     def _refusal(self, text: str) -> bytes:
-        return TLS_ALERT if self._is_implicit else f"421 Service not available: {text}.\r\n".encode()
+        return TLS_ALERT if self._is_implicit else ftp_refusal(text)
 
     def _half_open_of(self, worker: Worker) -> dict[int, tuple[str, float]]:
         return worker.ftp_half_open

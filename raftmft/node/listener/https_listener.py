@@ -15,9 +15,11 @@ from collections.abc import Awaitable, Callable, Collection
 from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import HTTPS
 from raftmft.node.listener.policy import ListenerPolicy
-from raftmft.node.listener.tls_listener import TLS_ALERT, TlsListener
+from raftmft.node.listener.throttle import HTTPS_RATE_FACTOR
+from raftmft.node.listener.tls_listener import TlsListener
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.preface import ACCEPTED
+from raftmft.wire.refusal import TLS_ALERT
 
 
 class HttpsListener(TlsListener):
@@ -27,8 +29,7 @@ class HttpsListener(TlsListener):
     """
 
     PROTOCOL = HTTPS
-    RATE_FACTOR = 4
-    """Browsers open several connections at once, and scripts open one for each request."""
+    RATE_FACTOR = HTTPS_RATE_FACTOR
 
     def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
                  choose: Callable[[Collection[str], bool], str | None],

@@ -1,21 +1,34 @@
-"""Records which member relays each client that this node serves."""
+"""Records which member or gateway relays each client that this node serves."""
 
 from __future__ import annotations
 
 from raftmft.node.workers.workers import Workers
 
 MAX_STALE = 1024
+_GATEWAY = "gateway "
+
+
+def gateway_origin(name: str) -> str:
+    """Returns the origin of a gateway's clients. That of a member's clients is the member's id."""
+    return _GATEWAY + name
+
+
+def is_gateway(origin: str) -> bool:
+    """Whether the origin is a gateway."""
+    return origin.startswith(_GATEWAY)
 
 
 class Origins:
-    """Maps a client's address and port to the relaying member. Stale entries are removed in batches."""
+    """Maps a client's address and port to its origin. Stale entries are removed in batches."""
 
     def __init__(self, workers: Workers) -> None:
         self._workers, self._most = workers, MAX_STALE
         self._members: dict[str, str] = {}
+        self.gateways_heard_s: dict[str, float] = {}
+        """When each gateway that has a control link last sent a message, by its origin."""
 
     def note(self, client: str, member: str) -> None:
-        """Records a new connection. `member` is the relaying member, or "" for a direct connection."""
+        """Records a new connection. `member` is its origin, or "" for a direct connection."""
         if len(self._members) > self._most:
             workers = self._workers.live.values()
             here = {address for worker in workers for address in worker.addresses.values()}
@@ -24,6 +37,11 @@ class Origins:
             self._most = len(self._members) + MAX_STALE
         self._members[client] = member
 
-    def of(self, client: str) -> str:
-        """Returns the member that relays this client, or ""."""
-        return self._members.get(client, "")
+    def sessions_by_origin(self) -> dict[str, list[int]]:
+        """Returns the ids of the SFTP and FTPS sessions that do not have a direct connection."""
+        relayed: dict[str, list[int]] = {}
+        for worker in self._workers.live.values():
+            for session, address in worker.addresses.items():
+                if origin := self._members.get(address):
+                    relayed.setdefault(origin, []).append(session)
+        return relayed

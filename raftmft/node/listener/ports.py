@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Collection
+from dataclasses import replace
 from functools import partial
 from typing import Protocol
 from urllib.parse import urlsplit
@@ -13,6 +14,7 @@ import trio
 from raftmft.cluster.certificates import Issued
 from raftmft.cluster.https_certificates import https_authority
 from raftmft.cluster.links import PeerLinks
+from raftmft.coordination.routing import RANKS
 from raftmft.core.commands import ConfigSet
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network
@@ -182,6 +184,26 @@ class ClientPorts:
             return
         listener = self.https if preface.protocol == HTTPS else self.sftp
         await listener.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000, preface.source)
+
+    def served(self) -> dict[str, int]:
+        """Returns the protocols that this node serves to gateways, each with what it adds to the node's rank.
+
+        With an expired certificate, HTTPS is the last resort, because an ACME challenge must still get through.
+        """
+        served = {SFTP: 0}
+        if self._node.settings.https_port and self.certificate is not None:
+            served[HTTPS] = 0 if self.certificate.is_valid else RANKS
+        if self.ftp and self.ftp_routing.unavailable() is None:
+            served[FTPS] = 0
+        return served
+
+    async def arrived_from_gateway(self, connection: socket.socket, preface: Preface) -> None:
+        """Like `arrived`. A gateway has no certificate that this node's would have to match."""
+        if preface.protocol == HTTPS:
+            await self.https.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000,
+                                     preface.source)
+        else:
+            await self.arrived(connection, replace(preface, audience=self.ftp_routing.audience))
 
     async def _relay_https(self, connection: socket.socket, address: str, target: str,
                            left_s: Callable[[], float]) -> None:

@@ -18,6 +18,8 @@ MAX_DELAY_S = 4.0
 """The longest delay for a connection above the rate. If it would have to wait longer, it is refused."""
 MAX_ADDRESSES = 16_384
 """Beyond this many addresses, the least recently active one is forgotten, which can only work in its favor."""
+HTTPS_RATE_FACTOR = 4
+"""Browsers open several connections at once, and scripts open one for each request."""
 IPV6_PREFIX = 64
 """An IPv6 customer has at least a /64, so that prefix counts as one address."""
 
@@ -49,7 +51,7 @@ class AddressRates:
 
     def take(self, address: Address, rate: float, now_s: float) -> float | None:
         """Counts a connection and returns its delay in seconds. Returns None, without counting, if it is refused."""
-        key = _key(address)
+        key = address_key(address)
         full_at = max(now_s, self._full_at.get(key, now_s)) + 1 / rate
         wait_s = full_at - now_s - self.burst_s
         if wait_s > self.max_delay_s:
@@ -62,7 +64,8 @@ class AddressRates:
         return max(0.0, wait_s)
 
 
-def _key(address: Address) -> int | Address:
+def address_key(address: Address) -> int | Address:
+    """Returns what counts as one address."""
     if isinstance(address, ipaddress.IPv6Address):
         return int(address) >> (128 - IPV6_PREFIX) | 1 << 128
     return address

@@ -20,8 +20,6 @@ from raftmft.store import descriptors
 from raftmft.wakeups import beat
 
 CHECK_TARGETS_S = 1.0
-TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
-"""A record with the fatal alert internal_error, which is the one for an overloaded server (RFC 8446, 6.2)."""
 ESTABLISHED_S = CONNECT_TIMEOUT_S + FIRST_WORD_S
 """After this time, a relay has either reached its target or given up."""
 

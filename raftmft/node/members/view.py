@@ -210,10 +210,7 @@ class ClusterView:
 
         If an audience is given, only members that report the same one are considered.
         """
-        loads = {member: view.load for member, view in self._seen().items()
-                 if view.state == "alive" and view.load is not None}
-        loads[self._seed.me] = self._my_load()
-        now = trio.current_time()
+        loads, now = self._live_loads(), trio.current_time()
         joined = [member for member in self.members() if member.joined and member.id not in tried]
         if https_audience:
             joined = [m for m in joined if m.id in loads and loads[m.id].https_audience == https_audience]
@@ -223,6 +220,15 @@ class ClusterView:
         # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
         return (self._router.route([member for member in joined if self.reaches(member.id)], loads, leader, now)
                 or self._router.route(joined, loads, leader, now))
+
+    def standing(self) -> routing.Standing | None:
+        """Returns how a gateway should rate this member, or None if it cannot serve a session."""
+        return routing.standing(self.members(), self._live_loads(), self._seed.me, self._driver.status().leader)
+
+    def _live_loads(self) -> dict[str, Load]:
+        loads = {member: view.load for member, view in self._seen().items()
+                 if view.state == "alive" and view.load is not None}
+        return {**loads, self._seed.me: self._my_load()}
 
     def arrivals(self) -> tuple[int, int]:
         """Returns `Activity.arrivals` and `Activity.burst` for this member."""

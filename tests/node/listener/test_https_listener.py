@@ -17,8 +17,8 @@ from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.options import Startups
 from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.node.listener import early_drop
-from raftmft.node.listener.tls_listener import TLS_ALERT
 from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, FtpPreface, Preface, decode_preface, encode_preface
+from raftmft.wire.refusal import TLS_ALERT
 from tests.support.node.listeners import KEY, Member
 from tests.support.readiness import readable, writable
 from tests.support.steady_clock import GUARD_S

@@ -1,0 +1,1 @@
+"""`raftmft gateway run`: the process in the DMZ. See DESIGN.md."""

@@ -1,0 +1,86 @@
+"""Bounds what clients can make a gateway hold or pass on. The members limit logins and apply bans themselves."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from raftmft.core.identity.credentials.bans import Address, Network, covers
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
+from raftmft.node.listener.throttle import HTTPS_RATE_FACTOR, AddressRates, address_key
+from raftmft.wire.gateway import Rules
+
+MAX_DELAYED = 1000
+"""The most connections that wait for their address's rate. Further ones are refused."""
+ADDRESS_SHARE = 4
+"""One address may have this fraction of all connections."""
+
+
+class Refused(Exception):
+    """A connection exceeds a limit. The text names the limit, for the log."""
+
+
+class Admission:
+    """The limits of one gateway. `connections` counts those that it holds."""
+
+    def __init__(self, max_connections: int) -> None:
+        self.max_connections = max_connections
+        self.connections = self._delayed = 0
+        self._of_address: Counter[int | Address] = Counter()
+        self._rates = {protocol: AddressRates() for protocol in (SFTP, HTTPS, FTPS)}
+        self.rules = Rules()
+        self.trusted_proxies: tuple[Network, ...] = ()
+        self._reverse_proxies: tuple[Network, ...] = ()
+
+    def set_rules(self, rules: Rules) -> None:
+        """Applies the cluster's options to new connections."""
+        if rules != self.rules:
+            self.rules = rules
+            self.trusted_proxies = tuple(map(ipaddress.ip_network, rules.trusted_proxies))
+            self._reverse_proxies = tuple(map(ipaddress.ip_network, rules.reverse_proxies))
+
+    @contextmanager
+    def connection(self) -> Iterator[None]:
+        """Counts a connection. Raises Refused."""
+        if self.connections >= self.max_connections:
+            raise Refused(f"the gateway has {self.connections} connections (--max-connections)")
+        self.connections += 1
+        try:
+            yield
+        finally:
+            self.connections -= 1
+
+    @contextmanager
+    def share(self, address: Address, protocol: str) -> Iterator[None]:
+        """Counts a connection toward its address. Raises Refused."""
+        key, most = address_key(address), max(1, self.max_connections // ADDRESS_SHARE)
+        if self._of_address[key] >= most and not self._is_reverse_proxy(address, protocol):
+            raise Refused(f"the address has {most} connections, which is its share of --max-connections")
+        self._of_address[key] += 1
+        try:
+            yield
+        finally:
+            self._of_address[key] -= 1
+            if not self._of_address[key]:
+                del self._of_address[key]
+
+    async def pace(self, address: Address, protocol: str) -> None:
+        """Delays a connection that exceeds the rate of its address, as a member would. Raises Refused."""
+        if self._is_reverse_proxy(address, protocol):
+            return
+        rate = self.rules.rate_per_address * (HTTPS_RATE_FACTOR if protocol == HTTPS else 1)
+        wait_s = self._rates[protocol].take(address, rate, asyncio.get_running_loop().time())
+        if wait_s is None or (wait_s and self._delayed >= MAX_DELAYED):
+            raise Refused("the address exceeds login.rate_per_address")
+        if wait_s:
+            self._delayed += 1
+            try:
+                await asyncio.sleep(wait_s)
+            finally:
+                self._delayed -= 1
+
+    def _is_reverse_proxy(self, address: Address, protocol: str) -> bool:
+        return protocol == HTTPS and any(covers(network, address) for network in self._reverse_proxies)

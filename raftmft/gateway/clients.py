@@ -1,0 +1,199 @@
+"""Serves a client's connection: admits it, gets a client link from a member, and joins the two."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from typing import NamedTuple
+
+from raftmft.core.identity.credentials.bans import covers, parse_host
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
+from raftmft.gateway.admission import Admission, Refused
+from raftmft.gateway.members import Banned, Member, Members
+from raftmft.gateway.settings import GatewaySettings
+from raftmft.gateway.sockets import Address, peek, read_exactly
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
+from raftmft.protocols.ftp.control import keep_alive
+from raftmft.protocols.ftp.entry import Entry
+from raftmft.protocols.ftp.settings import FtpSettings
+from raftmft.protocols.host import Client
+from raftmft.protocols.pump import Policy, Pump, Pumps
+from raftmft.store import descriptors
+from raftmft.text.addresses import address_text
+from raftmft.text.passive import advertised_of, port_range_of
+from raftmft.wire.frames import FrameError
+from raftmft.wire.gateway import TICKET_SIZE, Open
+from raftmft.wire.preface import ACCEPTED, WORKER_SIZE
+from raftmft.wire.proxy_header import MAX_BYTES, HeaderReader, ProxyHeader
+from raftmft.wire.refusal import TLS_ALERT, ftp_refusal, refusal
+
+log = logging.getLogger(__name__)
+
+PROXY_LIMIT_S = 5.0
+FIRST_WORD_S = 3.0
+"""A member that has not accepted a client by then is passed over, unless it is the last one."""
+PATIENCE_S, LOOK_AGAIN_S = 3.0, 0.1
+"""How long a client waits while no member can serve it, to ride out an election."""
+MAX_LINGERING, LINGER_S = 64, 2.0
+"""This many refused connections stay open until the client has read the reason, which a reset could discard."""
+BUSY = "too many connections: try again in a moment"
+NO_MEMBER = "no member of the cluster can serve now, try again later"
+
+
+class Service(NamedTuple):
+    """What a port serves."""
+
+    protocol: str
+    is_implicit: bool = False
+
+    @property
+    def label(self) -> str:
+        """Its key in `Report.ports`."""
+        return f"{self.protocol}-implicit" if self.is_implicit else self.protocol
+
+    def refusal(self, text: str) -> bytes:
+        """Returns what a refused client is sent. A gateway has no key with which it could say more in TLS."""
+        if self.protocol == SFTP:
+            return refusal(text)
+        return TLS_ALERT if self.protocol == HTTPS or self.is_implicit else ftp_refusal(text)
+
+
+class Route(NamedTuple):
+    """A client link that `member` has accepted. For FTPS, `request` asks for a data link of the same session."""
+
+    member: Member
+    link: socket.socket
+    request: Open
+
+
+class Clients:
+    """The clients of all ports. `listen` is the IP address of those ports. `refused` counts the unserved ones."""
+
+    def __init__(self, settings: GatewaySettings, listen: str, members: Members, admission: Admission) -> None:
+        self._members, self._admission = members, admission
+        self._loop, self._pumps = asyncio.get_running_loop(), Pumps(descriptors.are_few)
+        self._ftp = FtpSettings(listen, port_range_of(settings.ftp_passive_ports),
+                                advertised_of(settings.ftp_advertise),
+                                frozenset({*settings.client_ports.values(), settings.member_port}))
+        self.refused = self._lingering = 0
+        self._refusals, self._failures, self._unserved = LimitedLog(log), LimitedLog(log), LimitedLog(log)
+
+    async def serve(self, service: Service, connection: socket.socket, peer: Address) -> None:
+        """Takes ownership of a connection, and returns when it has ended. Cancellation resets it."""
+        client, admission = peer, self._admission
+        with connection, ExitStack() as counted:
+            try:
+                async with asyncio.timeout(admission.rules.limit_s) as limit:
+                    counted.enter_context(admission.connection())
+                    if descriptors.are_few(connection.fileno()):
+                        raise Refused("the gateway is running out of file descriptors (raise ulimit -n)")
+                    header = await self._proxy_header(connection, peer)
+                    client = (header and header.client) or peer
+                    address = parse_host(client[0])
+                    assert address is not None
+                    counted.enter_context(admission.share(address, service.protocol))
+                    await admission.pace(address, service.protocol)
+                    session = secrets.token_bytes(TICKET_SIZE) if service.protocol == FTPS else b""
+                    request = Open(bytes(TICKET_SIZE), service.protocol, str(address), client[1], 0, session,
+                                   service.is_implicit, header is not None)
+                    route = await self._route(request, limit.when() or 0.0)
+            except Banned:
+                self.refused += 1
+                return
+            except Refused as error:
+                self._refusals.say("refused a connection from %s: %s", client[0], error,
+                                   extra=fields(address=client[0]))
+                counted.close()
+                return await self._refuse(connection, service.refusal(BUSY))
+            except TimeoutError:
+                route = None
+            if route is None:
+                self._unserved.say("no member can serve the %s connection from %s; see raftmft status",
+                                   service.protocol.upper(), client[0], extra=fields(address=client[0]))
+                return await self._refuse(connection, service.refusal(NO_MEMBER))
+            await self._join(connection, route, header)
+
+    async def _proxy_header(self, connection: socket.socket, peer: Address) -> ProxyHeader | None:
+        """Returns the header of a trusted load balancer, or None for any other peer. Raises Refused."""
+        if not any(covers(network, parse_host(peer[0])) for network in self._admission.trusted_proxies):
+            return None
+        reader = HeaderReader()
+        try:
+            async with asyncio.timeout(PROXY_LIMIT_S):
+                while reader.header is None:
+                    connection.recv(reader.feed(await peek(connection, MAX_BYTES)))
+        except (FrameError, OSError) as error:
+            raise Refused(f"it is in proxy.trusted, but sent no valid PROXY header ({str(error) or 'timed out'})"
+                          ) from None
+        return reader.header
+
+    async def _route(self, request: Open, deadline_s: float) -> Route | None:
+        """Tries each member once, the least loaded one first. Raises Banned."""
+        tried: set[Member] = set()
+        gives_up_s = self._loop.time() + PATIENCE_S
+        while True:
+            if not (candidates := self._members.candidates(request.protocol, tried)):
+                if self._loop.time() >= gives_up_s:
+                    return None
+                await asyncio.sleep(LOOK_AGAIN_S)
+                continue
+            member = candidates[0]
+            tried.add(member)
+            try:
+                async with asyncio.timeout(FIRST_WORD_S if len(candidates) > 1 else None):
+                    return await self._ask(member, replace(
+                        request, limit_ms=max(0, int(1000 * (deadline_s - self._loop.time())))))
+            except OSError as error:
+                self._failures.say("member %s did not accept a connection (%s)", member.name, str(error) or "timed out",
+                                   extra=fields(member=member.name, address=request.host))
+
+    async def _ask(self, member: Member, request: Open) -> Route:
+        """Returns once the member has accepted the client, none of whose data has been read. Raises OSError."""
+        with ExitStack() as on_failure:
+            link = on_failure.enter_context(await self._members.open(member, request))
+            if request.protocol == SFTP:
+                await peek(link, 1)
+            elif await read_exactly(link, 1) != ACCEPTED:
+                raise ConnectionError("too many clients are logging in")
+            if request.protocol == FTPS:
+                request = replace(request, worker=int.from_bytes(await read_exactly(link, WORKER_SIZE)))
+            on_failure.pop_all()
+        return Route(member, link, request)
+
+    async def _join(self, connection: socket.socket, route: Route, header: ProxyHeader | None) -> None:
+        member, link, request = route
+        rules = self._admission.rules
+        pump = Pump(self._pumps, connection, link, Policy(proves_delivery=request.protocol == HTTPS))
+        member.pumps.add(pump)
+        try:
+            if request.protocol != FTPS:
+                await asyncio.shield(pump.ended)
+            elif not pump.ended.done():
+                keep_alive(connection, rules.keepalive_s)
+                dialed = (header and header.server_host) or str(parse_host(connection.getsockname()[0]))
+                client = Client(address_text(request.host, request.port), 0, 0, server_host=dialed,
+                                is_proxied=request.is_proxied)
+                settings = replace(self._ftp, trusted_proxies=self._admission.trusted_proxies,
+                                   allows_active=rules.allows_active)
+                await Entry(self._pumps, pump, settings, client, lambda: self._members.open(member, request)).run()
+        finally:
+            member.pumps.discard(pump)
+            pump.close()
+
+    async def _refuse(self, connection: socket.socket, reason: bytes) -> None:
+        self.refused += 1
+        self._lingering += 1
+        try:
+            with suppress(OSError):
+                connection.send(reason)
+                connection.shutdown(socket.SHUT_WR)
+                async with asyncio.timeout(LINGER_S if self._lingering <= MAX_LINGERING else 0):
+                    while connection.recv(len(await peek(connection, 4096))):
+                        await asyncio.sleep(LOOK_AGAIN_S)
+        finally:
+            self._lingering -= 1

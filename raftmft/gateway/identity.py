@@ -1,0 +1,58 @@
+"""The only file of a gateway: its own TLS key and certificate, and the content of its token."""
+
+from __future__ import annotations
+
+import ssl
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from raftmft.cluster.certificates import write_file
+from raftmft.cluster.gateway_tls import gateway_context, new_identity
+from raftmft.errors import ConfigError
+from raftmft.gateway.settings import FILE_NAME
+from raftmft.node.host import jsonfile
+from raftmft.wire.gateway_token import GatewayToken
+
+KIND, FORMAT = "gateway", 1
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """`context` accepts only the members that have the key of the token's certificate."""
+
+    name: str
+    secret: bytes = field(repr=False)
+    context: ssl.SSLContext
+
+
+def store(data_dir: Path, token: GatewayToken) -> None:
+    """Creates a key for a token. The key stays if the token is the same as before. Raises ConfigError or OSError."""
+    path = data_dir / FILE_NAME
+    try:
+        if jsonfile.read(path, KIND, FORMAT).get("secret") == token.secret.hex():
+            return
+    except (FileNotFoundError, ValueError):
+        pass
+    if (data_dir / "raftmft.toml").exists():
+        raise ConfigError(f"{data_dir} belongs to a member; run the gateway on a host without the cluster's data")
+    data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    certificate, key = new_identity("gateway")
+    write_file(path, jsonfile.render(KIND, FORMAT, {
+        "name": token.name, "secret": token.secret.hex(), "member_certificate": token.member_certificate.hex(),
+        "certificate": certificate.hex(), "key": key.decode()}))
+
+
+def load(data_dir: Path) -> Identity:
+    """Raises ConfigError or OSError."""
+    path = data_dir / FILE_NAME
+    try:
+        table = jsonfile.read(path, KIND, FORMAT)
+        context = gateway_context(bytes.fromhex(table["certificate"]), table["key"].encode(),
+                                  bytes.fromhex(table["member_certificate"]))
+        return Identity(str(table["name"]), bytes.fromhex(table["secret"]), context)
+    except FileNotFoundError:
+        raise ConfigError(f"{data_dir} has no enrolled gateway; run 'raftmft gateway add NAME --address HOST' on a "
+                          "member, and give its token with --token") from None
+    except (AttributeError, KeyError, TypeError, ValueError, ssl.SSLError):
+        raise ConfigError(f"{path} is damaged; run 'raftmft gateway token NAME' on a member, and give the new token "
+                          "with --token") from None
