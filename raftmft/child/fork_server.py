@@ -6,7 +6,8 @@ in the same clean state, and all that a child has learned ends with it.
 Standard input is a packet socket. Each packet is a Request with descriptors: a *lifeline*, and the child's tether, link
 and further sockets. The server answers on the lifeline with STARTED, or with the reason why it has no child.
 When the node shuts its end of the lifeline down, or dies, the server kills the child, reaps it and closes the lifeline.
-Only the parent can do that without the risk that the process ID has been reused.
+Only the parent can do that without the risk that the process ID has been reused. A killed child that waits for a mount
+may never exit, so the server does not block on it, and its lifeline stays open meanwhile.
 
 The server exits when it has had no child for the number of seconds in its argument, or when the node has gone.
 """
@@ -21,6 +22,7 @@ import selectors
 import signal
 import socket
 import sys
+import time
 import traceback
 from contextlib import suppress
 from pathlib import Path
@@ -31,6 +33,7 @@ from raftmft.child import link
 STARTED = b"."
 MAX_PACKET_BYTES = 4096
 MAX_DESCRIPTORS = 4
+MIN_REAP_PAUSE_S, MAX_REAP_PAUSE_S = 0.002, 1.0
 
 
 class Request(NamedTuple):
@@ -52,21 +55,29 @@ class ForkServer:
         self._selector.register(requests, selectors.EVENT_READ)
         self._children: dict[socket.socket, int] = {}
         """The process ID for each lifeline."""
+        self._killed: dict[socket.socket, float] = {}
+        """When the children that have not exited yet were killed."""
 
     def serve(self, max_idle_s: float) -> None:
-        """Returns when the server is no longer needed. No child is left then."""
+        """Returns when the server is no longer needed. All children have been killed then."""
         try:
-            while ready := self._selector.select(None if self._children else max_idle_s):
+            while (ready := self._selector.select(self._timeout_s(max_idle_s))) or self._children:
                 for lifeline in self._children.keys() & {key.fileobj for key, _ in ready}:
-                    self._end(lifeline)
+                    self._kill(lifeline)
+                self._reap()
                 if any(key.fileobj is self._requests for key, _ in ready):
                     packet, descriptors, _, _ = socket.recv_fds(self._requests, MAX_PACKET_BYTES, MAX_DESCRIPTORS)
                     if not packet:
                         return
                     self._start(Request(*link.decode(packet[link.LENGTH.size:])), descriptors)
         finally:
-            for lifeline in list(self._children):
-                self._end(lifeline)
+            for lifeline in self._children.keys() - self._killed.keys():
+                self._kill(lifeline)
+
+    def _timeout_s(self, max_idle_s: float) -> float | None:
+        if self._killed:
+            return min(max(time.monotonic() - max(self._killed.values()), MIN_REAP_PAUSE_S), MAX_REAP_PAUSE_S)
+        return None if self._children else max_idle_s
 
     def _start(self, request: Request, descriptors: list[int]) -> None:
         lifeline, answer = socket.socket(fileno=descriptors.pop(0)), STARTED
@@ -99,12 +110,16 @@ class ForkServer:
 
         link.run(main, descriptors)
 
-    def _end(self, lifeline: socket.socket) -> None:
-        pid = self._children.pop(lifeline)
-        os.kill(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
+    def _kill(self, lifeline: socket.socket) -> None:
+        os.kill(self._children[lifeline], signal.SIGKILL)
         self._selector.unregister(lifeline)
-        lifeline.close()
+        self._killed[lifeline] = time.monotonic()
+
+    def _reap(self) -> None:
+        for lifeline in list(self._killed):
+            if os.waitpid(self._children[lifeline], os.WNOHANG)[0]:
+                del self._children[lifeline], self._killed[lifeline]
+                lifeline.close()
 
 
 def _load(modules: list[str]) -> None:

@@ -16,6 +16,7 @@ import os
 import socket
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -112,10 +113,12 @@ async def spawn(name: str, module: str, variables: Mapping[str, str] | None = No
     return Child(name, stream, tether, partial(_kill, process), MAX_MESSAGE_BYTES)
 
 
-async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Sequence[socket.socket] = ()) -> Child:
+async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Sequence[socket.socket] = (), *,
+               mount: str = "") -> Child:
     """Runs a module's `main` in a fork of the fork server, which is started if necessary. Raises ChildFailed.
 
     `preload` names the modules that the child would otherwise import each time. It gets copies of the `sockets`.
+    `mount` names the file system that it uses, for `is_stuck_on`.
     """
     if (server := _SERVER.get()) is None:
         _SERVER.set(server := _ForkServer())
@@ -135,7 +138,7 @@ async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Seq
                     answer = await watched.recv(fork_server.MAX_PACKET_BYTES)
                 if answer == fork_server.STARTED:
                     ours.pop_all()
-                    return Child(name, stream, tether, partial(_cut, watched), MAX_FORK_MESSAGE_BYTES)
+                    return Child(name, stream, tether, partial(server.cut, watched, mount), MAX_FORK_MESSAGE_BYTES)
             if answer:
                 raise _not_started(name, answer.decode(errors="replace"))
             server.discard(process)
@@ -144,12 +147,18 @@ async def fork(name: str, module: str, preload: Sequence[str] = (), sockets: Seq
     raise _not_started(name, "the fork server does not answer; see the node's standard error and the system log")
 
 
+def is_stuck_on(mount: str) -> bool:
+    """Returns whether a fork that uses this mount was killed more than MAX_EXIT_S ago, and has not exited."""
+    return (server := _SERVER.get()) is not None and server.stuck[mount] > 0
+
+
 class _ForkServer:
     """The node's side of child/fork_server.py. The process ends at the latest with the event loop."""
 
     def __init__(self, max_idle_s: float = MAX_IDLE_S) -> None:
         self._max_idle_s, self._lock = max_idle_s, trio.Lock()
         self._running: tuple[trio.Process, trio.socket.SocketType] | None = None
+        self.stuck: Counter[str] = Counter()
 
     async def send(self, request: bytes, files: Sequence[socket.socket | io.FileIO]) -> trio.Process:
         """Returns the process that was sent the request, which may have ended. Raises OSError."""
@@ -164,6 +173,23 @@ class _ForkServer:
             with trio.move_on_after(MAX_FORK_S), suppress(ConnectionError, trio.ClosedResourceError):
                 await requests.sendmsg([request], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
         return process
+
+    async def cut(self, lifeline: trio.socket.SocketType, mount: str) -> None:
+        """Has a child killed, and waits for its end. If that is cancelled, the child counts as stuck until it ends."""
+        try:
+            with suppress(OSError):
+                lifeline.shutdown(socket.SHUT_WR)
+                await lifeline.recv(1)
+        except trio.Cancelled:
+            self.stuck[mount] += 1
+            trio.lowlevel.spawn_system_task(self._await_end, lifeline, mount)
+            raise
+        lifeline.close()
+
+    async def _await_end(self, lifeline: trio.socket.SocketType, mount: str) -> None:
+        with lifeline, suppress(OSError):
+            await lifeline.recv(1)
+        self.stuck[mount] -= 1
 
     def discard(self, process: trio.Process) -> None:
         """Kills a server. Its children go on until they are closed."""
@@ -213,12 +239,6 @@ def _tether(ours: ExitStack, theirs: ExitStack) -> tuple[io.FileIO, io.FileIO]:
 async def _kill(process: trio.Process) -> None:
     process.kill()
     await process.wait()
-
-
-async def _cut(lifeline: trio.socket.SocketType) -> None:
-    with lifeline, suppress(OSError):
-        lifeline.shutdown(socket.SHUT_WR)
-        await lifeline.recv(1)
 
 
 def _not_started(name: str, reason: str | None) -> ChildFailed:
