@@ -14,11 +14,11 @@ from raftmft.child.link import Link
 from raftmft.outbound.push_link import Journal, PushError, Source, Task, report_end
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import RemoteError
-from raftmft.outbound.remote.endpoint import FTPS, SFTP, Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, SFTP, Endpoint
 
 
 async def push(node: Link, endpoint: Endpoint, task: Task, size: int) -> None:
-    """Delivers the file by FTPS or S3. Raises PushError or RemoteError.
+    """Delivers the file by FTPS or S3, or to a mounted directory. Raises PushError or RemoteError.
 
     The clients block, which is harmless because the process does nothing else. Each is slow to import.
     """
@@ -31,6 +31,12 @@ async def push(node: Link, endpoint: Endpoint, task: Task, size: int) -> None:
 
         with closing(FtpsRemote(endpoint, lambda step, detail: None)) as remote:
             await FtpsDelivery(remote, task, source, journal).deliver()
+            journal.finish()
+    elif endpoint.kind == DIRECTORY:
+        from raftmft.outbound.push.directory import DirectoryDelivery, DirectoryStore
+
+        with closing(DirectoryStore(endpoint, overwrite=task.overwrite)) as store:
+            await DirectoryDelivery(store, task, source, journal).deliver()
             journal.finish()
     else:
         from raftmft.outbound.push.s3 import S3Delivery

@@ -21,6 +21,8 @@ class Step(StrEnum):
     HANDSHAKE = "handshake"
     VERIFY = "verify"
     LOGIN = "login"
+    MOUNT = "mount"
+    """For a mounted directory, it replaces all earlier steps."""
     DIRECTORY = "directory"
     LIST = "list"
     TRANSFER = "transfer"

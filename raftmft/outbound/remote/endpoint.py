@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from raftmft.outbound.network import STALL_LIMIT_S
+from raftmft.outbound.remote.base import Step
 
-SFTP, FTPS, S3 = "sftp", "ftps", "s3"
-KINDS = (SFTP, FTPS, S3)
+SFTP, FTPS, S3, DIRECTORY = "sftp", "ftps", "s3", "directory"
+KINDS = (SFTP, FTPS, S3, DIRECTORY)
+DEFAULT_FILE_MODE = 0o644
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,6 +58,10 @@ class Endpoint:
     """S3: the server-side encryption of new objects (see `outbound.s3.bucket`)."""
     sse_kms_key_id: str = ""
 
+    root: str = ""
+    """A mounted directory: the entry of the setting `directories` that contains it. The node has checked it."""
+    file_mode: int = DEFAULT_FILE_MODE
+
     stall_limit_s: float = STALL_LIMIT_S
     peek_limit_s: float = 2.0
     """How long to wait for the first bytes of a server that may speak another protocol."""
@@ -67,6 +73,14 @@ class Endpoint:
         """What a fork server should load for this kind of server (child/fork_server.py)."""
         shared = ["sftp.login"] if self.kind == SFTP else ["tls"] * (self.uses_tls and self.trusts_system_cas)
         return ["encodings.idna", *(f"raftmft.outbound.{module}" for module in (f"remote.{self.kind}", *shared))]
+
+    @property
+    def steps(self) -> list[Step]:
+        """The steps of a test."""
+        if self.kind == DIRECTORY:
+            return [Step.MOUNT, Step.DIRECTORY, Step.LIST]
+        omitted = (Step.MOUNT, Step.TRANSFER, *(() if self.uses_tls else (Step.HANDSHAKE, Step.VERIFY)))
+        return [step for step in Step if step not in omitted]
 
     @property
     def trusts_system_cas(self) -> bool:

@@ -19,7 +19,7 @@ from raftmft.child.link import Link
 from raftmft.outbound.remote import clients
 from raftmft.outbound.remote.base import Entry, FileError, RemoteError, Step, Truncated
 from raftmft.outbound.remote.dialing import NO_FINGERPRINT
-from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, SFTP, Endpoint
 from raftmft.text.display import clipped, counted
 
 MAX_PROBE_S = 55.0
@@ -45,15 +45,14 @@ def probe(endpoint: Endpoint, *, max_probe_s: float = MAX_PROBE_S) -> dict[str, 
     thread.join(max_probe_s)
     assert outcomes or thread.is_alive(), "the probe has crashed"
     details = dict(passed)
-    steps = [step for step in Step if step not in (Step.RESOLVE, Step.TRANSFER)]
-    if endpoint.kind == S3 and not endpoint.uses_tls:
-        steps = [step for step in steps if step not in (Step.HANDSHAKE, Step.VERIFY)]
+    steps = [step for step in endpoint.steps if step != Step.RESOLVE]
     next_step = next((step for step in steps if step not in details), Step.LIST)
     error = outcomes[0] if outcomes else RemoteError(
         next_step, f"the server did not answer within {max_probe_s:.0f} s; check the server and the firewalls")
     failed = None
     if error:
-        failed = {"step": next_step if isinstance(error, FileError) else error.step, "text": clipped(str(error), 400)}
+        is_in_order = isinstance(error, FileError) or endpoint.kind == DIRECTORY
+        failed = {"step": next_step if is_in_order else error.step, "text": clipped(str(error), 400)}
     return {"ok": error is None,
             "passed": [{"step": step, "detail": clipped(details[step])} for step in steps
                        if step in details and not (failed and step == failed["step"])],
