@@ -15,7 +15,7 @@ from raftmft.cli.common.output import exit_if_json, print_json, print_table, pri
 from raftmft.cli.common.terms import print_problems, print_terms
 from raftmft.cli.connections.options import body_of, connection_options, prompted, s3_defaults
 from raftmft.errors import ConfigError
-from raftmft.outbound.remote.endpoint import S3, SFTP
+from raftmft.outbound.remote.endpoint import DIRECTORY, S3, SFTP
 from raftmft.text.addresses import address_text
 from raftmft.text.display import counted, one_line
 
@@ -29,6 +29,7 @@ def connection() -> None:
     """Manage connections to partners' servers.
 
     A connection is an SFTP server, an FTPS server or an S3 bucket, with its login and the keys or CAs that identify it.
+    It can also be a mounted directory, such as an NFS or SMB share.
     Jobs fetch files through it, and the action 'push' of a rule sends files through it.
     """
 
@@ -44,6 +45,9 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
     NAME identifies it in rules and jobs. URL is sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH or
     s3://BUCKET/PREFIX. A PATH that begins with /~/ is relative to the login directory, which is also the default.
 
+    For a mounted directory, URL is its absolute path. The setting 'directories' in raftmft.toml must list the mount
+    point, which must contain a file .raftmft-mount.
+
     An SFTP connection needs the server's host key. Without --host-key, the command shows the fingerprint that the
     server presents, so that you can confirm it with the server's operator.
     """
@@ -58,7 +62,7 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
         body |= s3_defaults(url.strip(), body)
     if kind == SFTP and not body.get("host_key") and not dry_run:
         body["host_key"] = _confirmed_host_key(client, body)
-    if kind != S3 and not body.get("password") and not body.get("key") and is_interactive():
+    if kind not in (S3, DIRECTORY) and not body.get("password") and not body.get("key") and is_interactive():
         body["password"] = prompted("Password")
     _save(client, output, "POST", ROUTE, body, dry_run, f"connection {name} added")
 
@@ -101,7 +105,8 @@ def show(client: Client, output: str, name: str) -> None:
     use = one["last_use"]
     print_terms({
         "name": one["name"], "url": one["url"], "protocol": one["protocol"],
-        "server": address_text(one["host"], one["port"]), "region": one["s3_region"],
+        "server": one["host"] and address_text(one["host"], one["port"]), "region": one["s3_region"],
+        "file_mode": one.get("file_mode"),
         "addressing": one["s3_addressing"], "trusts": "; ".join(one["trusts"]), "accepts_ssh-rsa": one["ssh_rsa"],
         "encryption": one.get("s3_sse"), "kms_key": one.get("s3_sse_kms_key_id"),
         "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
@@ -121,7 +126,7 @@ def test(client: Client, output: str, name: str) -> None:
 
     NAME is the connection. The node that gets this command resolves the host, connects, verifies the server, logs in
     and lists the directory. Nothing is written, so the permission to write is not tested. The exit code is 1 if a step
-    fails.
+    fails. A mounted directory is tested from every member, and must work on all that allow it.
     """
     with progress(f"testing {name}"):
         report = client.call("POST", f"{_route(name)}/test", timeout_s=TEST_LIMIT_S)
@@ -177,9 +182,13 @@ def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], rem
     elif report["ok"] or report["failed_step"]:
         print_table(("step", "result", "detail"), [  # the error follows on a line of its own
             (one["step"], one["result"], one["detail"] * (one["result"] == "passed")) for one in report["steps"]])
+    if output != "json" and (members := report.get("members")):
+        click.echo()
+        print_table(("member", "result", "detail"), [(one["member"], one["result"], one["detail"]) for one in members])
     if report["ok"]:
         if output != "json":
-            click.echo(f"The connection works from {report['member']}.{remark}")
+            passed = ", ".join(one["member"] for one in report.get("members", ()) if one["result"] == "passed")
+            click.echo(f"The connection works from {passed or report['member']}.{remark}")
         return
     where = report["failed_step"] and f"the test from {report['member']} failed at the step {report['failed_step']}: "
     click.echo(one_line(f"raftmft: {where}{report['error']}"), err=True)

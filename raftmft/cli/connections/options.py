@@ -59,6 +59,8 @@ connection_options = combined(
                  help="S3: request this server-side encryption for new objects."),
     click.option("--s3-sse-kms-key-id", metavar="KEY",
                  help="S3: the ID, ARN or alias of the KMS key for --s3-sse aws:kms."),
+    click.option("--file-mode", metavar="MODE",
+                 help="Mounted directory: the mode of new files, which new directories follow.  [default: 644]"),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
     click.option("--dry-run", is_flag=True, help="Test the connection with these settings, without saving them."),
 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, Command, command
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Command, Frees, command
 
 
 @command(350, PULL_JOBS)
@@ -29,3 +29,15 @@ class ConnectionUsed(Command):
     purpose: str
     member: str
     error: str = ""
+
+
+@command(625, CONFINED_LINKS, Frees.RARELY)
+class PushHandOver(Command):
+    """Makes `heir` the owner of an event that waits in this `turn` on `member`, which lacks the mount for its push.
+    This is not an attempt, and the turn continues. Value: {}.
+    """
+
+    event: int
+    turn: int
+    member: str
+    heir: str

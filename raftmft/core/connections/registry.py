@@ -10,7 +10,7 @@ from typing import Any
 
 from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Handlers
 from raftmft.core.connections import rule_references
-from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
+from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed, PushHandOver
 from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing
 from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.lookups import Lookup, scope_of
@@ -58,7 +58,8 @@ class Connections(ConnectionStore):
     # --- apply ---------------------------------------------------------------------------------------------------
     def wrap(self, inner: Handlers, rules: RulesDomain) -> Handlers:
         """Returns wrappers for the `inner` handlers of rules. They refuse a rule whose connection is missing, and
-        record each attempt at a push as a use, which therefore costs no entry of its own.
+        record each attempt at a push as a use, which therefore costs no entry of its own. Also returns the handler of
+        PushHandOver.
         """
         set_rule, record_attempt = inner[RuleSet], inner[EventAttempt]
 
@@ -79,7 +80,15 @@ class Connections(ConnectionStore):
                     self.note_use(name, f"rule {event.rule}", event.member, error)
             return record_attempt(command)  # if this refuses, the use is rolled back
 
-        return {RuleSet: checked, EventAttempt: noted}
+        def hand_over(command: PushHandOver) -> dict[str, Any]:
+            event = rules.events.in_turn(command.event, command.turn)
+            if event.member != command.member or not self.rows("SELECT 1 FROM members WHERE id = ?", command.heir):
+                raise Refuse(Code.STALE_COMMAND, "the event has another owner, or the member was removed")
+            self._state.db.execute("UPDATE events SET member = ? WHERE id = ?", (command.heir, event.id))
+            rules.events.stirred.add((command.heir, event.rule))
+            return {}
+
+        return {RuleSet: checked, EventAttempt: noted, PushHandOver: hand_over}
 
     def note_use(self, name: str, purpose: str, member: str, error: str = "") -> None:
         """Records the latest use of a connection, if it exists. `error` must not contain secrets."""

@@ -19,7 +19,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections import descriptions, endpoints, model, specs
 from raftmft.features.connections.impact import of_connection_change
 from raftmft.features.connections.problems import problems_of
-from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester
+from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester, TestEverywhere
 from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
@@ -47,22 +47,24 @@ _SET = {**_CONNECTION, "test": (REPORT, None), "warnings": [str]}
 class ConnectionsApi:
     """The operations behind `raftmft connection`."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, vault: Vault, settings: Settings) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, vault: Vault, settings: Settings,
+                 everywhere: TestEverywhere | None = None) -> None:
         self._machine, self._epoch, self._vault = machine, epoch, vault
-        self._tester = ConnectionTester(machine, epoch, settings)
+        self._tester = ConnectionTester(machine, epoch, settings, everywhere)
 
     def operations(self) -> list[Operation]:
         """Returns the operations. As with rules, viewers cannot see connections."""
         every, one = f"{V1}/connections", f"{V1}/connections/{{name}}"
         return [
             Operation("GET", every, "List the connections", self._list, {"connections": [_CONNECTION]}, OPERATOR),
-            Operation("POST", every, "Add a connection to a partner's server", self._set, _SET,
+            Operation("POST", every, "Add a connection to a partner's server or a mounted directory", self._set, _SET,
                       body=(Field("name", "text", "the new connection's name", required=True), *_BODY)),
             Operation("GET", one, "Show a connection", self._show, _CONNECTION, OPERATOR),
             Operation("PATCH", one, "Change the given fields of a connection; another server, user or trusted key "
                       "needs the secrets again", self._set, _SET, body=_BODY),
             Operation("DELETE", one, "Remove a connection that nothing uses", self._remove, {}),
-            Operation("POST", f"{one}/test", "Test a connection from this member, step by step", self._test, REPORT),
+            Operation("POST", f"{one}/test", "Test a connection from this member, step by step; a mounted directory is "
+                      "tested from every member", self._test, REPORT),
         ]
 
     async def _list(self, _: Call) -> Any:

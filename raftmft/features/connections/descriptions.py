@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from cryptography import x509
 
-from raftmft.outbound.remote.endpoint import FTPS, SFTP, Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, SFTP, Endpoint
 from raftmft.text.display import clipped, counted
 
 MAX_NAMED_CAS = 5
@@ -16,6 +16,8 @@ MAX_NAMED_CAS = 5
 
 def protocol_of(endpoint: Endpoint) -> str:
     """Returns a text like "FTPS with explicit TLS"."""
+    if endpoint.kind == DIRECTORY:
+        return "mounted directory"
     if endpoint.kind == FTPS:
         return f"FTPS with {'implicit' if endpoint.is_implicit_tls else 'explicit'} TLS"
     return "SFTP" if endpoint.kind == SFTP else "S3" if endpoint.uses_tls else "S3 without TLS"

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.machine.state_machine import Machine
-from raftmft.features.connections import specs, urls
+from raftmft.features.connections import mounts, specs, urls
 from raftmft.node.config.common.model import Fields
 from raftmft.node.egress import proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
-from raftmft.outbound.remote.endpoint import S3, Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, S3, Endpoint
 from raftmft.text.addresses import address_text
 
 
@@ -52,13 +52,17 @@ def assembled(spec: Fields, secrets: Mapping[str, str]) -> Endpoint:
 
 
 async def resolved(endpoint: Endpoint, machine: Machine, settings: Settings) -> Endpoint:
-    """Returns the endpoint with the addresses that may be dialed. Raises Failed."""
+    """Returns the endpoint with the addresses that may be dialed, or with its root. Raises Failed."""
+    if endpoint.kind == DIRECTORY:
+        return await mounts.mounted(endpoint, settings)
     route = await proxies.route(machine, settings, endpoint.host, endpoint.port)
     return replace(endpoint, addresses=route.addresses, proxy=route.proxy)
 
 
 def server_text(endpoint: Endpoint) -> str:
     """Names a server for the audit log, like "FTPS acme@ftp.example.com:21"."""
+    if endpoint.kind == DIRECTORY:
+        return f"directory {endpoint.directory}"
     address = address_text(endpoint.host, endpoint.port)
     place = f"bucket {endpoint.bucket} at {address}" if endpoint.kind == S3 else f"{endpoint.user}@{address}"
     return f"{endpoint.kind.upper()} {place}"

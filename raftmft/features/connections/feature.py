@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core.command import PULL_JOBS
-from raftmft.features.base import Feature
+from raftmft.features.base import Feature, Node
 from raftmft.features.connections import document
 from raftmft.features.connections.api import ConnectionsApi
 from raftmft.features.connections.impact import ConnectionPreviews
 from raftmft.features.connections.model import ConnectionInFile
+from raftmft.features.connections.mount_finder import MountFinder
 from raftmft.node.api.operations import Operation
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.sections import SECRETS, Export, Section
@@ -24,13 +25,17 @@ class ConnectionsFeature(Feature):
     panel = "connections"
     plan = staticmethod(document.plan_all)
 
+    def __init__(self, node: Node) -> None:
+        super().__init__(node)
+        self.mounts = MountFinder(node)
+
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*ConnectionsApi(self._machine, node.epoch, node.vault, node.settings).operations(),
+        return [*ConnectionsApi(self._machine, node.epoch, node.vault, node.settings, self.mounts.test).operations(),
                 *ConnectionPreviews(node.state, node.epoch).operations()]
 
     @staticmethod
     def omitted_secrets(export: Export) -> Iterator[str]:
-        if names := export.stored.connections:
+        if names := [name for name, one in export.stored.connections.items() if one.spec.get("secrets")]:
             yield (f"secrets of connections ({some_of(names)}): for another cluster, provide the files in "
                    f"{SECRETS}/connections/")

@@ -32,6 +32,8 @@ def connection_removal(machine: Machine, name: str) -> Impact:
     connection, impact = machine.connections.require(name), Impact()
     if references := machine.connections.references(name):
         impact.refusal = in_use(name, references)
+    elif not connection.spec.get("secrets"):
+        impact.warnings.append(f"Deletes the connection to {connection.url}. The files there are kept.")
     else:
         impact.warnings.append(f"Deletes the connection to {connection.url} and its secrets, which no export contains.")
     return impact

@@ -1,4 +1,4 @@
-"""A connection to a partner's SFTP server, FTPS server or S3 bucket.
+"""A connection to a partner's SFTP server, FTPS server or S3 bucket, or to a mounted directory.
 
 specs.py turns it into the form that the state keeps, with its secrets sealed.
 """
@@ -17,19 +17,20 @@ from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag, Line, Secret
 from raftmft.outbound import tls
-from raftmft.outbound.remote.endpoint import FTPS, S3, SFTP
+from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, S3, SFTP
 from raftmft.outbound.s3.bucket import SSE_METHODS, uses_kms
 
 MAX_PEM_CHARS = 64 << 10
 MAX_KEY_CHARS = 16 << 10
-KIND_NAMES = {SFTP: "SFTP", FTPS: "FTPS", S3: "S3"}
+KIND_NAMES = {SFTP: "an SFTP", FTPS: "an FTPS", S3: "an S3", DIRECTORY: "a directory"}
 APPLIES_TO = {
     "host_key": (SFTP,), "ssh_rsa": (SFTP,), "implicit_tls": (FTPS,), "client_certificate": (FTPS,),
     "ca": (FTPS, S3), "fingerprint": (FTPS, S3), "s3_endpoint": (S3,), "s3_region": (S3,), "s3_addressing": (S3,),
     "password": (SFTP, FTPS), "key": (SFTP, FTPS), "key_passphrase": (SFTP, FTPS), "access_key": (S3,),
-    "secret_key": (S3,), "s3_sse": (S3,), "s3_sse_kms_key_id": (S3,)}
+    "secret_key": (S3,), "s3_sse": (S3,), "s3_sse_kms_key_id": (S3,),
+    "legacy_algorithms": (SFTP, FTPS, S3), "file_mode": (DIRECTORY,)}
 """The fields and secrets that only some kinds of connection have."""
-LEVEL_13_FIELDS = ("legacy_algorithms", "s3_sse", "s3_sse_kms_key_id")
+LEVEL_13_FIELDS = ("file_mode", "legacy_algorithms", "s3_sse", "s3_sse_kms_key_id")
 """They are stored only if they are set, so a connection without them is the same as at level 12."""
 SECRETS = {"password": "the password", "key": "the private key, for SFTP or for the client certificate of FTPS",
            "key_passphrase": "the passphrase of the private key", "access_key": "the access key ID of S3",
@@ -53,6 +54,13 @@ def _certificates(text: str) -> str:
     return tls.certificates_in(text)
 
 
+def _file_mode(text: str) -> str:
+    if not re.fullmatch(r"0?6[046][046]", text):
+        raise ValueError('it must be an octal mode like "644" or "660", in quotes in a file, that lets the owner read '
+                         "and write, and nobody execute")
+    return text[-3:]
+
+
 _Word = Annotated[values.Text, _unless_none(str)]
 _Certificates = Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(_certificates)]
 
@@ -62,7 +70,8 @@ class Connection(Resource):
 
     unknown: ClassVar[str] = "a connection has no field"
 
-    url: Line = Field("", description="sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH or s3://BUCKET/PREFIX")
+    url: Line = Field("", description="sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH, s3://BUCKET/PREFIX, "
+                                      "or the absolute path of a mounted directory")
     host_key: Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(str)] = Field(
         "", description="SFTP: the server's SHA256: fingerprints, public keys or known_hosts lines")
     ssh_rsa: Flag = Field(False, description="SFTP: accept RSA signatures with SHA-1, for an old server")
@@ -80,6 +89,8 @@ class Connection(Resource):
                         "AWS, otherwise path")
     s3_sse: _Word = Field("", description=f"S3: the server-side encryption of new objects: {', '.join(SSE_METHODS)}")
     s3_sse_kms_key_id: _Word = Field("", description="S3: the ID, ARN or alias of the KMS key for aws:kms")
+    file_mode: Annotated[values.Text, _unless_none(_file_mode)] = Field(
+        "", description="mounted directory: the mode of new files, which new directories follow; default: 644")
     note: values.Text = Field("", description="a one-line comment")
 
 
@@ -130,6 +141,8 @@ def changed(before: Fields, fields: Fields) -> Fields:
 
 def check_level(fields: Fields, level: int) -> None:
     """Raises ValueError if a field is set that members of an older version would ignore."""
+    if level < CONFINED_LINKS and urls.kind_of(fields["url"]) == DIRECTORY:
+        raise ValueError(f"a mounted directory: {not_yet(CONFINED_LINKS, level)}")
     for name in LEVEL_13_FIELDS:
         if fields.get(name) and level < CONFINED_LINKS:
             raise ValueError(f"{name}: {not_yet(CONFINED_LINKS, level)}")
@@ -151,9 +164,9 @@ def check_login(spec: Fields, secrets: Collection[str]) -> None:
     if kind == FTPS and ("key" in secrets) != bool(spec["client_certificate"]):
         raise ValueError("give a client certificate (--client-certificate-file) and its private key (--key-file) "
                          "together")
-    if not secrets:
+    if not secrets and kind != DIRECTORY:
         other = "a private key (--key-file)" if kind == SFTP else "a client certificate"
-        raise ValueError(f"an {KIND_NAMES[kind]} connection needs a password (--password-file) or {other}")
+        raise ValueError(f"{KIND_NAMES[kind]} connection needs a password (--password-file) or {other}")
 
 
 def read_secrets(given: Mapping[str, str]) -> dict[str, str]:
@@ -186,4 +199,4 @@ def _private_key(text: str) -> str:
 def _check_kind(names: Collection[str], kind: str) -> None:
     for name in names:
         if not applies(name, kind):
-            raise ValueError(f"{name} does not apply to an {KIND_NAMES[kind]} connection; omit it")
+            raise ValueError(f"{name} does not apply to {KIND_NAMES[kind]} connection; omit it")

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 
+from raftmft.features.connections import mounts
 from raftmft.node.egress.answers import without_secrets
 from raftmft.node.egress.errors import Failed
+from raftmft.node.host.settings import Settings
 from raftmft.node.runtime import children
+from raftmft.outbound.remote.base import Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
@@ -18,25 +21,37 @@ _PROBE = "raftmft.outbound.remote.probe"
 class Findings:
     """`passed` maps each step that succeeded to a detail. `failed` is the step that failed with `error`, or "".
 
-    `presented` is the fingerprint of a host key or certificate that was not trusted.
+    `presented` is the fingerprint of a host key or certificate that was not trusted. The findings of a member that does
+    not allow a directory, or is down, are not `is_applicable`.
     """
 
     passed: dict[str, str] = field(default_factory=dict)
     failed: str = ""
     error: str = ""
     presented: str = ""
+    is_applicable: bool = True
 
 
 async def probe(endpoint: Endpoint) -> Findings:
     """Logs in and lists the endpoint's directory. The caller limits the time. Raises Failed if the process fails."""
     try:
-        async with await children.fork("test", _PROBE, endpoint.client_modules) as child:
+        async with await children.fork("test", _PROBE, endpoint.client_modules, mount=endpoint.root) as child:
             (result,) = await child.ask(asdict(endpoint))
     except children.ChildFailed as error:
         raise Failed(str(error)) from None
     failure = result["failed"] or {"step": "", "text": ""}
     return Findings({one["step"]: safe_text(one["detail"], endpoint) for one in result["passed"]}, failure["step"],
                     safe_text(failure["text"], endpoint), result["presented"])
+
+
+async def probe_directory(endpoint: Endpoint, settings: Settings) -> Findings:
+    """Tests a mounted directory on this member, within about a minute."""
+    try:
+        endpoint = await mounts.mounted(endpoint, settings, is_test=True)
+        return await probe(replace(endpoint, stall_limit_s=mounts.ANSWER_LIMIT_S))
+    except Failed as error:
+        return Findings(failed=Step.MOUNT.value, error=str(error),
+                        is_applicable=bool(mounts.root_of(endpoint.directory, settings)))
 
 
 def safe_text(text: str, endpoint: Endpoint) -> str:

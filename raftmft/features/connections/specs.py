@@ -50,6 +50,8 @@ class Draft:
 
 def secrets_of(connection: Connection, vault: Opener) -> dict[str, str] | None:
     """Returns the secrets, or None if they were never given or their key was lost in a restore. Raises KeyMissing."""
+    if connection.spec.get("secrets") == []:
+        return {}
     with suppress(SealBroken):
         return dict(json.loads(vault.open(SEALED_AS, connection.sealed)))
     return None

@@ -1,7 +1,11 @@
-"""Tests a connection from this member, with the code and the restrictions of a real transfer."""
+"""Tests a connection from this member, with the code and the restrictions of a real transfer.
+
+A mounted directory is tested from every member. It works if some member allows it, and all that do pass the test.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any
 
@@ -10,13 +14,13 @@ import trio
 from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.connections import endpoints
-from raftmft.features.connections.probe import Findings, probe
+from raftmft.features.connections.probe import Findings, probe, probe_directory
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.outbound.dialer import Route
 from raftmft.outbound.remote.base import Step
-from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
 MAX_RUNNING = 4
 MAX_RESOLVE_S = 15
@@ -24,8 +28,8 @@ MAX_PROBE_S = 70
 """The process ends by itself after 60 s, and then reports the step that it had reached."""
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
 REPORT = {"ok": bool, "steps": [{"step": str, "result": str, "detail": str}], "failed_step": str, "error": str,
-          "presented": str, "member": str}
-_STEPS = [step.value for step in Step if step != Step.TRANSFER]
+          "presented": str, "member": str, "members": [{"member": str, "result": str, "detail": str}]}
+TestEverywhere = Callable[[Endpoint], Awaitable[dict[str, Findings]]]
 
 
 class Busy(Exception):
@@ -35,8 +39,10 @@ class Busy(Exception):
 class ConnectionTester:
     """Runs the tests of one member."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings,
+                 everywhere: TestEverywhere | None = None) -> None:
         self._machine, self._epoch, self._settings = machine, epoch, settings
+        self._everywhere = everywhere
         self._running = 0
 
     async def test(self, name: str, endpoint: Endpoint, actor: str) -> dict[str, Any]:
@@ -51,9 +57,21 @@ class ConnectionTester:
         self._running += 1
         try:
             await self._epoch.value(AdminDid(f"connection test {name}: {endpoints.server_text(endpoint)}", actor))
+            if endpoint.kind == DIRECTORY:
+                return await self._test_directory(endpoint)
             return self._report(endpoint, await self._findings(endpoint))
         finally:
             self._running -= 1
+
+    async def _test_directory(self, endpoint: Endpoint) -> dict[str, Any]:
+        """The steps are those of the member that decides the result."""
+        me = self._settings.name
+        found = await self._everywhere(endpoint) if self._everywhere else {
+            me: await probe_directory(endpoint, self._settings)}
+        decisive = min(found, key=lambda name: (not found[name].is_applicable, not found[name].failed, name != me))
+        return self._report(endpoint, found[decisive]) | {"member": decisive, "members": [
+            {"member": name, "result": SKIPPED if not one.is_applicable else FAILED if one.failed else PASSED,
+             "detail": one.error or one.passed[Step.DIRECTORY]} for name, one in sorted(found.items())]}
 
     async def _findings(self, endpoint: Endpoint) -> Findings:
         try:
@@ -77,8 +95,7 @@ class ConnectionTester:
             result = PASSED if step in findings.passed else SKIPPED
             return {"step": step, "result": result, "detail": findings.passed.get(step, "")}
 
-        steps = [step for step in _STEPS
-                 if endpoint.uses_tls or step == findings.failed or step not in (Step.HANDSHAKE, Step.VERIFY)]
+        steps = [step.value for step in Step if step in endpoint.steps or step == findings.failed != Step.TRANSFER]
         return {"ok": not findings.error and not findings.failed, "steps": list(map(outcome, steps)),
                 "failed_step": findings.failed, "error": findings.error, "presented": findings.presented,
-                "member": self._settings.name}
+                "member": self._settings.name, "members": []}

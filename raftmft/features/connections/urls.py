@@ -4,30 +4,31 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from raftmft.errors import ConfigError
-from raftmft.outbound.remote.endpoint import FTPS, S3, SFTP, Endpoint
+from raftmft.outbound.remote.endpoint import DEFAULT_FILE_MODE, DIRECTORY, FTPS, S3, SFTP, Endpoint
 from raftmft.repository.storage import urls
 
-FORMS = "give sftp://USER@HOST/PATH, ftps://USER@HOST/PATH or s3://BUCKET/PREFIX"
+FORMS = "give sftp://USER@HOST/PATH, ftps://USER@HOST/PATH, s3://BUCKET/PREFIX or an absolute directory"
 FTP_PORT, IMPLICIT_TLS_PORT = 21, 990
 _WORDING = {urls.FORMS: FORMS, "the location": "the URL", "of location": "of URL",
             "--sftp-password-file": "--password-file"}
 
 
 def kind_of(url: str) -> str:
-    """Returns SFTP, FTPS or S3. Raises ValueError."""
+    """Returns SFTP, FTPS, S3 or DIRECTORY. Raises ValueError."""
     if url.lower().startswith("ftp:"):
         raise ValueError("plain FTP sends passwords and files unencrypted and is not supported; write ftps:// if the "
                          "server offers TLS, or ask its operator for FTPS or SFTP")
+    if re.match(r"(?i)(smb|cifs|nfs):|//|\\\\", url):
+        raise ValueError("mount the share on the members' hosts, and give the mounted directory, like /mnt/nas/in")
     is_ftps = re.match(r"(?i)ftpe?s://", url)
     try:
         kind = urls.kind_of(f"sftp://{url[is_ftps.end():]}" if is_ftps else url)
     except ConfigError as error:
         raise _reworded(error) from None
-    if kind not in (SFTP, S3):
-        raise ValueError(f"this kind of URL is not supported; {FORMS}")
     return FTPS if is_ftps else kind
 
 
@@ -35,6 +36,8 @@ def server_of(spec: Mapping[str, Any]) -> Endpoint:
     """Returns where a connection leads, without addresses, trust and secrets. Raises ValueError."""
     url = spec["url"]
     kind = kind_of(url)
+    if kind == DIRECTORY:
+        return replace(directory_of(url), file_mode=int(spec.get("file_mode") or f"{DEFAULT_FILE_MODE:o}", 8))
     try:
         if kind == S3:
             return _bucket(url, spec)
@@ -49,6 +52,17 @@ def server_of(spec: Mapping[str, Any]) -> Endpoint:
         kind=kind, host=server.host, port=server.port, addresses=[], user=server.user,
         directory="" if server.path == "." else server.path,
         is_implicit_tls=kind == FTPS and not is_explicit and (is_implicit or server.port == IMPLICIT_TLS_PORT))
+
+
+def directory_of(url: str) -> Endpoint:
+    """Returns the endpoint of a mounted directory, without its root. Raises ValueError."""
+    try:
+        names = [name for name in urls.directory_of(url).split("/") if name not in ("", ".")]
+    except ConfigError:
+        names = []
+    if not names or ".." in names:
+        raise ValueError("give the directory as an absolute path without .., like /mnt/nas/in or file:///mnt/nas/in")
+    return Endpoint(kind=DIRECTORY, host="", port=0, addresses=[], directory="/" + "/".join(names), uses_tls=False)
 
 
 def _bucket(url: str, spec: Mapping[str, Any]) -> Endpoint:

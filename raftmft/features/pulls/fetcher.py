@@ -135,7 +135,8 @@ class Fetcher:
             except FileError as error:
                 await self.close()
                 raise RemoteError(Step.CONNECT, str(error)) from None
-            self._progress.phase, self._address = phase, answered or address_text(endpoint.addresses[0], endpoint.port)
+            first = address_text(endpoint.addresses[0], endpoint.port) if endpoint.addresses else "localhost"
+            self._progress.phase, self._address = phase, answered or first
         assert self._process is not None
         return self._process
 
@@ -187,7 +188,7 @@ async def _start(endpoint: Endpoint) -> FetchProcess:
             for_worker, for_child = socket.socketpair()
             on_failure.enter_context(for_worker)
             with for_child:
-                child = await children.fork("fetch", MODULE, endpoint.client_modules, [for_child])
+                child = await children.fork("fetch", MODULE, endpoint.client_modules, [for_child], mount=endpoint.root)
             on_failure.pop_all()
     except OSError as error:
         raise RemoteError(Step.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None

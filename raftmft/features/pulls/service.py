@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -22,6 +22,7 @@ from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied, RaftmftError
 from raftmft.features.base import Node
 from raftmft.features.connections.endpoints import endpoint_of, refusal
+from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.pulls.attempt import Attempt, KeepsLosing, UserProblem
 from raftmft.features.pulls.fetcher import Fetcher, Progress
 from raftmft.features.pulls.idle import IdleProcesses
@@ -60,7 +61,7 @@ class PullService:
         self._node, self._machine = node, node.state.machine
         self._scheduler = PullScheduler(self._machine, node.epoch, node.driver, node.view)
         self._slots, self._dry_run_slots = trio.Semaphore(MAX_PROCESSES), trio.Semaphore(MAX_DRY_RUNS)
-        self._idle = IdleProcesses()
+        self._idle, self._mounts = IdleProcesses(), node.features.get(ConnectionsFeature).mounts
         self._runs = JobRunner(JobKind(
             name="pull", noun="run", commands=_COMMANDS, new_progress=Progress, begin=self._begin,
             assignments=lambda: map(Assignment._make, self._machine.pulls.assignments()),
@@ -108,15 +109,17 @@ class PullService:
             job, run = self._machine.pulls.current(one.job, one.attempt)
         except Refuse:
             return None
-        return _AssignedRun(self._node, job, run, progress, partial(self._fetcher, job, self._slots, progress))
+        return _AssignedRun(self._node, job, run, progress, partial(self._fetcher, job, self._slots, progress),
+                            self._mounts.substitute)
 
 
 class _AssignedRun:
     """A run on this member, with its session. It begins a new Attempt after each outage or edit."""
 
-    def __init__(self, node: Node, job: Job, run: Run, progress: Progress, new_fetcher: Callable[[], Fetcher]) -> None:
+    def __init__(self, node: Node, job: Job, run: Run, progress: Progress, new_fetcher: Callable[[], Fetcher],
+                 substitute: Callable[[str], Awaitable[str]]) -> None:
         self._node, self._machine, self._job, self._run = node, node.state.machine, job, run
-        self._progress, self._new_fetcher = progress, new_fetcher
+        self._progress, self._new_fetcher, self._substitute = progress, new_fetcher, substitute
         self._session = 0
 
     async def perform(self) -> None:
@@ -132,6 +135,9 @@ class _AssignedRun:
         fetcher, is_done = self._new_fetcher(), False
         self._attempt = Attempt(self._machine, self._node.epoch, self._job, self._run, fetcher, self._open_session,
                                 self._progress)
+        if member := await self._substitute(self._job.settings.connection):
+            await self._node.epoch.value(PullAssign(self._run.id, self._run.attempt, member))
+            return True  # the end of an attempt that is no longer assigned is not committed
         try:
             with suppress(JobEdited):
                 await self._attempt.perform()

@@ -61,6 +61,15 @@ def _full_paths(value: Any) -> tuple[str, ...]:
     return tuple(value)
 
 
+def _roots(value: Any) -> tuple[str, ...]:
+    if type(value) is not list or not all(type(path) is str and path.startswith("/") for path in value):
+        raise ValueError('it must be a list of absolute paths, like ["/mnt/nas"]')
+    roots = [[name for name in path.split("/") if name not in ("", ".")] for path in value]
+    if any(not names or ".." in names for names in roots) or "\0" in "".join(value):
+        raise ValueError('it must list mount points like "/mnt/nas", without .., and not "/"')
+    return tuple("/" + "/".join(names) for names in roots)
+
+
 def _certificate_names(value: Any) -> tuple[str, ...]:
     if type(value) is not list or not all(type(name) is str for name in value):
         raise ValueError('it must be a list of DNS names and IP addresses, like ["files.example", "203.0.113.7"]')
@@ -165,6 +174,9 @@ class Settings:
     command_user: str = _text(
         "The name or numeric ID of the system user that runs the programs in `commands`.", COMMAND_USER,
         lambda text: not user_name_problem(text), "the name or number of a system user")
+    directories: tuple[str, ...] = _setting(
+        "The mount points in and below which connections may read and write on this host. Each needs a file "
+        "`.raftmft-mount`.", (), read=_roots)
     https_port: int = _integer(
         "The TCP port for the web client, links and the file API. With 0, this host does not serve HTTPS.",
         0, 0, MAX_PORT)
@@ -228,7 +240,7 @@ class Settings:
                 "https_rsa_certificate", "admin_listen", "admin_port", "admin_url", "admin_certificate"]
         keys += ["proxy"] if self.proxy else []
         keys += ["ftp_passive_ports", "ftp_advertise"] if self.has_ftp else []
-        lists = {"commands": ", ".join(self.commands), "certificate_names": ", ".join(self.certificate_names)}
+        lists = {key: ", ".join(getattr(self, key)) for key in ("commands", "directories", "certificate_names")}
         return {key: str(getattr(self, key)) for key in keys} | lists
 
     @property
@@ -250,7 +262,7 @@ class Settings:
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
           "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
           "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key", "certificate_names",
-          "proxy", "proxy_password_file", "proxy_bypass",
+          "proxy", "proxy_password_file", "proxy_bypass", "directories",
           "enforce_zone")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """

@@ -106,7 +106,7 @@ async def test_bad_input_gets_one_line_that_names_the_cause_and_no_secret(cluste
         (S3 | {"url": f"https://AKIA:{PASSWORD}@h/bucket", "s3_endpoint": ""}, "must not contain keys"),
         (FTPS | {"url": "ftps://h"}, "no user; give ftps://USER@HOST"),
         (FTPS | {"url": "ftps://acme%0d%0aDELE%20x@h"}, "control character"),
-        (FTPS | {"url": "/mnt/files"}, "not supported; give sftp://"),
+        (FTPS | {"url": "webdav://host/files"}, "not supported; give sftp://"),
         (FTPS | {"url": "ftpes://acme@h", "implicit_tls": True}, "ftpes:// means explicit TLS"),
         (FTPS | {"password": f"{PASSWORD}\r\nDELE x"}, "line break"),
         (FTPS | {"password": ""}, "needs a password"),

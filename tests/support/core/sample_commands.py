@@ -80,6 +80,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.RestorePut(-3, "/:f/a", "/:f/b", 1, 0o644, 5, 2, Manifest(1, 0, bytes(32)), "d", b"", 6, 7, 8, 9, 10, False, True,
                  c.Verdict((1,)), "as of", "root"),
     c.ConnectionSet("a", "{}", b"s", 1, "root"), c.ConnectionUsed("a", 1, "test", "n1", "no"),
+    c.PushHandOver(1, 0, "n1", "n2"),
     c.ExpectationSet("a", "{}", 1, 2, 3, "*.csv", "06:00", "root"), c.ExpectationsTick(),
     c.ExpectationDue("a", 1, 2, 3, 4, "*.csv", "06:00", "two"), c.MissDismiss((1, 2), "a", "root"),
     c.RuleSet("a", "{}", 1, "root"), c.Happened("a", "expiry", "ann", 5, "soon", "ann"), c.EventStep(1, 2, "no", 3),

@@ -23,7 +23,7 @@ from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, I
 from raftmft.node.egress import allowed_addresses, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
-from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
@@ -176,7 +176,7 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
     if endpoint is None:
         return await children.fork("push", _PUSHER, [_LOGIN])
     delivery = _PUSHER if endpoint.kind == SFTP else f"raftmft.outbound.push.{endpoint.kind}"
-    return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery])
+    return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery], mount=endpoint.root)
 
 
 async def _perform(options: Options, job: Job) -> str:
@@ -209,9 +209,12 @@ def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
 
 
 async def _test_connection(options: Options, job: Job) -> str:
-    subject, findings = f"connection {options['connection']}", await probe(await job.endpoint(options["connection"]))
+    endpoint = await job.endpoint(options["connection"])
+    subject, findings = f"connection {options['connection']}", await probe(endpoint)
     if findings.failed:
         raise Failed(f"{subject} fails at the step {findings.failed}: {findings.error}")
+    if endpoint.kind == DIRECTORY:
+        return f"{subject}: on {job.settings.name}, {findings.passed['directory']}"
     return f"{subject}: logged in to {options['server']}, and listed the connection's directory"
 
 
@@ -232,7 +235,7 @@ async def _test(options: Options, job: Job) -> str:
     return text
 
 
-FORM = Form("Push to a server", "Uploads the file to an SFTP server, an FTPS server or an S3 bucket.", {
+FORM = Form("Push to a server", "Uploads the file to an SFTP or FTPS server, an S3 bucket or a mounted directory.", {
     "connection": Input("Connection", "A server from the Connections page. Without one, describe an SFTP server here.",
                         CONNECTION),
     "server": Input("Server", "HOST or HOST:PORT.", example="sftp.example.com"),

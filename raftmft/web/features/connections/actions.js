@@ -30,6 +30,7 @@ const FIELDS = {
     ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }),
       clearable("sse", "--s3-sse {}", { sentAs: "s3_sse" }),
       clearable("sse_kms_key_id", "--s3-sse-kms-key-id {}", { sentAs: "s3_sse_kms_key_id" }), ...trust, legacy)],
+  directory: [clearable("file_mode", "--file-mode {}")],
 };
 const note = folded(field("note", "--note {}"));
 /** They precede the fields of the secrets, so that a new value takes their place in the request. */
@@ -44,8 +45,8 @@ export const ACTIONS = {
     [`${kind}ConnectionAdd`, admin("POST /connections", "connection add {name} {server_url}", {
       fields: [needed("name"), needed("server_url", "", { sentAs: "url" }), ...fields, ...note], ...tested })],
     [`${kind}ConnectionSet`, admin("PATCH /connections/{name}", "connection set {name}", {
-      fields: [needed("server_url", "--url {}", { sentAs: "url" }), ...(kind === "s3" ? [] : removals), ...fields,
-        ...note], edits: true, ...tested })],
+      fields: [needed("server_url", "--url {}", { sentAs: "url" }), ...(kind.includes("ftp") ? removals : []),
+        ...fields, ...note], edits: true, ...tested })],
   ])),
   connectionTest: admin("POST /connections/{name}/test", "connection test {name}", {
     result: [], show: (report) => html`<${TestReport} report=${report} />` }),

@@ -17,10 +17,12 @@ const subjectOf = (one) => ({
   ca_certificate: one.ca, server_fingerprint: one.fingerprint, own_certificate: one.client_certificate,
   endpoint: one.s3_endpoint, region: one.s3_region, addressing: one.s3_addressing, note: one.note,
   legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse, sse_kms_key_id: one.s3_sse_kms_key_id,
+  file_mode: one.file_mode,
   ...Object.fromEntries(one.secrets.map((secret) => [`has_${secret === "key" ? "private_key" : secret}`, true])),
 });
 
-const addButtons = () => buttons(["sftpConnectionAdd", "ftpsConnectionAdd", "s3ConnectionAdd"]);
+const addButtons = () => buttons(["sftpConnectionAdd", "ftpsConnectionAdd", "s3ConnectionAdd",
+  "directoryConnectionAdd"]);
 const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.problem(name, line)));
 const stateOf = ({ problems, last_use }) =>
   badge(problems.length || last_use?.error ? "failed" : last_use ? "ok" : "untried");
@@ -53,6 +55,7 @@ function Connection({ query: { name = "?" } }) {
       region: one.s3_region, trusts: one.trusts.length && one.trusts.map((line) => html`<div>${text(line)}</div>`),
       ssh_rsa: one.ssh_rsa, legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse,
       sse_kms_key_id: one.s3_sse_kms_key_id,
+      file_mode: one.file_mode,
       stored_secrets: one.secrets.map((secret) => WORDS.secret[secret]).join(", "),
       used_by: one.used_by.length ? usedBy(one.used_by) : WORDS.unused, last_use: lastUse(one.last_use),
       note: one.note,

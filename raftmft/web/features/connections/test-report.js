@@ -20,11 +20,17 @@ function trust(form, fingerprint) {
 }
 
 /** With `isInForm`, it offers to trust a key or certificate that the server has presented. */
-export const TestReport = ({ report: { ok, steps, failed_step, error, presented, member }, isInForm }) => html`
+export const TestReport = ({
+  report: { ok, steps, failed_step, error, presented, member, members = [] }, isInForm,
+}) => html`
   <ol class="test-steps" aria-label=${WORDS.steps}>
     ${steps.map(({ step, result, detail }) => html`
       <li><span>${WORDS.step[step]}</span>${badge(result)}<small>${result === "passed" && text(detail)}</small></li>`)}
   </ol>
+  ${members.length > 0 && html`<ul class="test-steps" aria-label=${WORDS.members}>
+    ${members.map((one) => html`
+      <li><span>${text(one.member)}</span>${badge(one.result)}<small>${text(one.detail)}</small></li>`)}
+  </ul>`}
   <div class="notice ${ok ? "good" : "bad"}">
     <strong>${ok ? WORDS.works(member) : failed_step ? WORDS.fails(member, failed_step) : WORDS.notTested}</strong>
     ${error && html`<p>${text(/^[a-z]+ /.test(error) ? sentence(error) : error)}</p>`}

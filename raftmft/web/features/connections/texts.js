@@ -19,23 +19,30 @@ const HINTS = {
     private_key: "The key of the client certificate, in PEM format.",
   },
   s3: { server_url: "Example: s3://bucket/prefix.", access_key: "", secret_key: "", ...TRUST },
+  directory: {
+    server_url: "An absolute path, such as /mnt/nas/inbox. The setting directories in each host's raftmft.toml must "
+      + "list the mount point, which must contain a file .raftmft-mount.",
+    file_mode: "Default: 644. With 660, the group can also remove files from the directories that a push creates.",
+  },
 };
-const TITLES = { sftp: "Add SFTP server", ftps: "Add FTPS server", s3: "Add S3 bucket" };
+const TITLES = {
+  sftp: "Add SFTP server", ftps: "Add FTPS server", s3: "Add S3 bucket", directory: "Add mounted directory",
+};
 const TESTED = { tryFirst: "Test", tried: "Nothing has been saved yet." };
 const STEPS = {
   resolve: "Resolve the host", connect: "Connect", handshake: "Handshake", verify: "Verify the server",
-  login: "Log in", directory: "Find the directory", list: "List the directory",
+  login: "Log in", mount: "Check the mount", directory: "Find the directory", list: "List the directory",
 };
 
 export const TEXTS = {
   pages: { connections: "Connections", connection: "Connection" },
-  about: { connections: "Partners' servers and buckets, for jobs and for rules that push files." },
+  about: { connections: "Partners' servers, buckets and mounted directories, for jobs and for rules that push files." },
   words: { untried: "not tried" },
   labels: {
     server_url: "URL", server_fingerprint: "Certificate fingerprint", implicit_tls: "Implicit TLS",
     own_certificate: "Client certificate", without_password: "Remove the stored password",
     without_key: "Remove the stored private key", used_by: "Used by", last_use: "Last use", trusts: "Trusts",
-    stored_secrets: "Stored secrets", legacy_algorithms: "Allow legacy algorithms",
+    stored_secrets: "Stored secrets", legacy_algorithms: "Allow legacy algorithms", file_mode: "Mode of new files",
   },
   hints: {
     legacy_algorithms: "Old ciphers, key exchanges, host keys and TLS versions. Current ones are still preferred.",
@@ -44,17 +51,21 @@ export const TEXTS = {
   },
   actions: {
     ...Object.fromEntries(Object.entries(HINTS).flatMap(([kind, hints]) => [
-      [`${kind}ConnectionAdd`, action(TITLES[kind], "Rules and jobs refer to the connection by its name. Its secrets "
-        + "are stored encrypted and never shown.", { submit: "Add", hints, ...TESTED })],
-      [`${kind}ConnectionSet`, edit("The change applies to the next attempt of each push and job. If you change the "
-        + "server, the user or what is trusted, enter the secrets again.", { hints, ...TESTED })],
+      [`${kind}ConnectionAdd`, action(TITLES[kind], "Rules and jobs refer to the connection by its name."
+        + (kind === "directory" ? "" : " Its secrets are stored encrypted and never shown."),
+      { submit: "Add", hints, ...TESTED })],
+      [`${kind}ConnectionSet`, edit("The change applies to the next attempt of each push and job."
+        + (kind === "directory" ? "" : " If you change the server, the user or what is trusted, enter the secrets "
+          + "again."), { hints, ...TESTED })],
     ])),
     connectionTest: action("Test", "This member connects, verifies the server, logs in and lists the directory. "
-      + "Nothing is written, so the permission to write is not tested."),
+      + "Nothing is written, so the permission to write is not tested. A mounted directory is tested from every "
+      + "member."),
     connectionRemove: action("Remove", "This is refused while a rule, a waiting event or a job uses the connection."),
   },
   connections: {
     none: ["No connections", "Add a partner's server, and then use it in a job or in a rule's push action."],
+    members: "Results of the members",
     unused: "Nothing", steps: "Steps of the test", step: STEPS, notTested: "The connection was not tested.",
     secret: {
       password: "password", key: "private key", key_passphrase: "passphrase", access_key: "access key",
