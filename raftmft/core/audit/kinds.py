@@ -47,6 +47,7 @@ DROPPED = "dropped"
 
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
 _STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
+_UNPACKED = re.compile(r"ok: unpacked by event (\d+) of index (\d+)")
 _ORIGIN = re.compile(r"job ([^ ,]+), connection ([^ :]+): (.*)", re.DOTALL)
 
 
@@ -97,6 +98,23 @@ class ActionStep(NamedTuple):
             return None
         event, cause, step, steps, attempt = map(int, match.groups()[:5])
         return cls(event, cause, step, steps, attempt, match[6])
+
+
+class Unpacked(NamedTuple):
+    """Marks a `copy` record whose target is an entry of the archive at its path. The fields are as in ActionStep."""
+
+    event: int
+    cause: int
+
+    @property
+    def text(self) -> str:
+        """The record's outcome."""
+        return f"ok: unpacked by event {self.event} of index {self.cause}"
+
+    @classmethod
+    def parse(cls, outcome: str) -> Unpacked | None:
+        """Reverses `text`. Returns None for an outcome in another format."""
+        return cls(int(match[1]), int(match[2])) if (match := _UNPACKED.fullmatch(outcome)) else None
 
 
 class ActionResult(NamedTuple):

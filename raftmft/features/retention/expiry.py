@@ -32,7 +32,7 @@ from raftmft.core.retention.commands import (
 )
 from raftmft.core.retention.enforcement.policies import TICK_MS, Policies
 from raftmft.core.retention.expiry import FILES_AT_ONCE, TREES_AT_ONCE
-from raftmft.core.rules.actions.commands import EventAction, EventFileAttempt
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task
@@ -86,7 +86,7 @@ class RetentionDuty:
         self._schedule = TreeSchedule(self._retention.policies)
         self._full: set[int] = set()
         # A rule can create the cluster's first trash.
-        state.subscribe(lambda *_: self._wake() if self._is_idle else None, (EventAction, EventFileAttempt))
+        state.subscribe(lambda *_: self._wake() if self._is_idle else None, (EventAction, EventEntry, EventFileAttempt))
         state.on_installed(self._wake)
 
     def tasks(self) -> list[Task]:

@@ -87,6 +87,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.EventFile(1, 2, "write", "/ann/a", True, Manifest(0), "d", 3), c.EventsTake("m", ("n",)),
     c.EventRetry((1,), True, "root"), c.EventAttempt(1, 2, "no", 3, "webhook to h", "HTTP 503", 1),
     c.EventFileAttempt(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,)), "decrypt", "done"),
+    c.EventEntry(1, 2, "", "unzip 1", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,)), "unzip to /ann"),
     c.ProviderSet("https://login.example", "id", b"x", "openid", "groups", (("a", "admin"),), "root"),
     c.NoOp(b"p"), c.Bootstrap("c", "i", (SPEC, SPEC), "k", b"h", b"a", 2), c.MemberBoot("m", b"n", "v"),
     c.ExpireMember("m", 1), c.UserAdd("u", None, ("k",), 1, 2, True, "a"),

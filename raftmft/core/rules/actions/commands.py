@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, Command, Path, Verdict, command
+from raftmft.core.command import (
+    AUTOMATION,
+    CONFINED_LINKS,
+    EVENT_ORDER,
+    EXPECTED_FILES,
+    Command,
+    Frees,
+    Path,
+    Verdict,
+    command,
+)
 from raftmft.core.manifest import Manifest
 
 
@@ -68,6 +78,36 @@ class EventFileAttempt(Command):
     verdict: Verdict = field(default_factory=Verdict)
     action: str = ""
     answer: str = ""
+
+
+@command(650, CONFINED_LINKS, Frees.RARELY)
+class EventEntry(Command):
+    """Publishes one entry of the archive that the event's step unpacks. Without `content`, `target` is a directory.
+
+    The same log entry changes the event's progress from `before` to `after`, and the command is rejected as
+    STALE_COMMAND if that is not `before`. Each file is therefore published once, whichever members try. The turn ends
+    only if the verdict refuses the file. The other fields are as in EventFileAttempt.
+
+    Value: {"again": True} as for EventAction, {"refused": the event's error}, or {}.
+    """
+
+    event: int
+    turn: int
+    before: str
+    after: str
+    target: str
+    exists: str = "wait"
+    result: int = 0
+    content: Manifest | None = None
+    digest: str = ""
+    placement: int = 0
+    verdict: Verdict = field(default_factory=Verdict)
+    action: str = ""
+
+    def as_action(self) -> EventAction:
+        """Returns the action that publishes the file."""
+        return EventAction(self.event, self.turn, "copy", self.target, self.exists, self.result, self.content,
+                           self.digest, self.placement, self.verdict)
 
 
 @command(170, EVENT_ORDER)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult
+from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult, Unpacked
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
@@ -25,11 +25,11 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt
 from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import Attempts
-from raftmft.core.rules.commands import EventStep
+from raftmft.core.rules.commands import EventProgress, EventStep
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry, sent_names_of, with_sent_names
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
@@ -50,9 +50,10 @@ class FileActions:
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
         self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
         self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
-        self._attempts = attempts
+        self._attempts, self.quota_of = attempts, targets.quota
         self.handlers: Handlers = {
-            EventFile: self.apply_level_5, EventAction: self.apply, EventFileAttempt: self.apply_recorded}
+            EventFile: self.apply_level_5, EventAction: self.apply, EventFileAttempt: self.apply_recorded,
+            EventEntry: self.apply_entry}
 
     def case_of(self, command: EventAction) -> Case:
         """Returns the inspection case for the action's target. Raises Refuse if the turn is over or has no file."""
@@ -78,15 +79,13 @@ class FileActions:
               on_end: Callable[[Event, str], None] = lambda event, error: None) -> dict[str, Any]:
         """Applies EventAction. If the turn ends, `on_end` is called with the step's input and its error, if any."""
         event = self._input(command)
-        if len(event.facts.get("chain", ())) >= MAX_CHAIN:
-            raise Refuse(Code.INVALID, f"{MAX_CHAIN} rules have passed this file on already")
+        _check_chain(event)
         if command.verb == "restore":
             result = self._written(event, command)._replace(file=0, file_version=0)
             self._events.set_file(result._replace(facts=self._facts_at(result, command.target)), command.result)
             return {}
         if command.verdict.rule:
-            refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
-            error = f"{command.target}: {refusal}"
+            error = self._refuse(event, command)
             on_end(event, error)
             return self._events.step(EventStep(event.id, event.turn, error))
         if command.verb == "delete":
@@ -99,6 +98,33 @@ class FileActions:
             self._move(event, command, *target)
         on_end(event, "")
         return self._events.step(EventStep(event.id, event.turn))
+
+    def apply_entry(self, command: EventEntry) -> dict[str, Any]:
+        """Applies EventEntry."""
+        action = command.as_action()
+        event = self._input(action)
+        _check_chain(event)
+        if event.progress != command.before:
+            raise Refuse(Code.STALE_COMMAND, "another attempt has unpacked this file meanwhile")
+        if command.content is None:
+            return {} if self._targets.reach(event.rule, f"{command.target}/_") else {"again": True}
+        if command.verdict.rule:
+            self._uploads.check_content(command.content, command.placement)  # it may go to the quarantine
+            error = self._refuse(event, action)
+            self._attempts.record(event, command.action, ActionResult(GAVE_UP, error))
+            self._events.step(EventStep(event.id, event.turn, error))
+            return {"refused": error}
+        if (target := self._targets.reach(event.rule, command.target)) is None:
+            return {"again": True}
+        self._copy(event, action, *target, Unpacked(event.id, event.facts["index"]).text)
+        if event.is_provisional:  # it must not be withdrawn and created again, which would start from the beginning
+            self._state.db.execute("UPDATE events SET due_ms = 0 WHERE id = ?", (event.id,))
+        return self._events.save_progress(EventProgress(event.id, event.turn, command.after))
+
+    def _refuse(self, event: Event, command: EventAction) -> str:
+        """Records that an inspector has refused the target, and returns the event's error."""
+        refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
+        return f"{command.target}: {refusal}"
 
     def _input(self, command: EventAction) -> Event:
         """Returns the event with the file that the action works on: its own, or the result of an earlier step."""
@@ -119,7 +145,7 @@ class FileActions:
             self._namespace.changed(source[0])
             self._triggers.fire("delete", facts)
 
-    def _copy(self, event: Event, command: EventAction, parent: int, name: bytes) -> Event:
+    def _copy(self, event: Event, command: EventAction, parent: int, name: bytes, outcome: str = "ok") -> Event:
         """Creates the target file, and returns the event with that file in place of its own."""
         copy = self._written(event, command)
         name, sent = self._choose(copy, parent, name, command.exists)
@@ -131,7 +157,7 @@ class FileActions:
                                (copy.size, copy.depth, copy.ids, copy.facts["digest"], file))
         self._place(copy, parent, name, file, sent)
         self._namespace.gate.set_author(file, self._uid(event))
-        facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent)
+        facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent, outcome)
         self._triggers.fire(UPLOAD, facts, file)
         copy = copy._replace(file=file, file_version=file, facts=_for_later_actions(facts))
         if command.verb == "write" and self._fresh.is_on:
@@ -247,13 +273,18 @@ class FileActions:
         return with_sent_names(event.facts | facts, sent)
 
     def _record(self, event: Event, kind: str, file: str, target: str | None = None,
-                sent: Sequence[bytes] = ()) -> Facts:
+                sent: Sequence[bytes] = (), outcome: str = "ok") -> Facts:
         """Audits the action, and returns the facts of the event that it causes."""
         self._audit.record(kind, user=f"rule:{event.rule}", path=file, target=target, member=event.member,
-                           size=event.size, digest=event.facts["digest"])
+                           size=event.size, digest=event.facts["digest"], outcome=outcome)
         return {**self._facts_at(event, target or file, sent), "before": file if target else "",
                 **({AFTER_DOWNLOAD: True} if self._follows_download(event) else {}),
                 "chain": [*event.facts.get("chain", ()), event.rule]}
+
+
+def _check_chain(event: Event) -> None:
+    if len(event.facts.get("chain", ())) >= MAX_CHAIN:
+        raise Refuse(Code.INVALID, f"{MAX_CHAIN} rules have passed this file on already")
 
 
 def _inherited(event: Event, name: bytes) -> list[bytes]:

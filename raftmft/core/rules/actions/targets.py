@@ -7,7 +7,7 @@ from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.core.identity.access.permissions import Principal, charge
+from raftmft.core.identity.access.permissions import Principal, Quota, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path
@@ -89,11 +89,15 @@ class Targets:
 
     def charge(self, parent: int, content: Manifest) -> int:
         """Charges a file to the quota of the directory's tree, and returns that tree. Raises Refuse(QUOTA)."""
-        _, called, view = self._tree(parent)
-        owner = Principal(0, "", "", max(view.uid, 0), called, read_only=0, enabled=1)
-        self._namespace.quota(owner, view.uid).check(content.size, 1)
-        charge(self._state, view.uid, files=1, file_bytes=content.size)
-        return view.uid
+        self.quota(parent).check(content.size, 1)
+        tree = self._namespace.tree_of(parent)
+        charge(self._state, tree, files=1, file_bytes=content.size)
+        return tree
+
+    def quota(self, directory: int) -> Quota:
+        """Returns the quota of the directory's tree."""
+        _, called, view = self._tree(directory)
+        return self._namespace.quota(Principal(0, "", "", max(view.uid, 0), called, read_only=0, enabled=1), view.uid)
 
     def text(self, parent: int, name: bytes) -> str:
         """Returns the path of a directory entry, beginning with its tree."""
