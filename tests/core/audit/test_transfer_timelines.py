@@ -390,6 +390,15 @@ def test_a_late_action_belongs_to_the_upload_that_caused_it_and_not_to_the_newer
         ("done", ["/:g/a"]), ("failed", ["/:f/e/a.pgp"])]
 
 
+def test_unpacked_files_belong_to_their_archive_although_it_was_replaced(w):
+    w.rule(names="*.zip")
+    w.send("a.zip", 10)
+    w.send("a.zip", 11)
+    w.ok(c.EventEntry(1, 0, "", "1", "/:g/a", content=content(30), digest=digest(30), placement=w.placement))
+    assert [w.timeline(one).locations for one in w.transfers()] == [["/:g/a"], ["/ann/a.zip"]]
+    assert w.timeline(0).steps[-1].text.startswith("Unpacked to /:g/a (30 B) by rule ")
+
+
 def test_the_delivery_of_a_rule_on_downloads_is_the_downloads(w):
     w.rule(on=("download",))
     w.send("a")

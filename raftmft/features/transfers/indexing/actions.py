@@ -22,8 +22,7 @@ class Actions:
         """Handles `action`."""
         if (step := ActionStep.parse(record.target or "")) is None or not record.path:
             return
-        known = self._db.execute("SELECT owner, transfer FROM events WHERE id = ?", (step.event,)).fetchone()
-        owner, transfer = known or self._cause(record.path, step.cause)
+        owner, transfer = self.transfers_of(step.event, record.path, step.cause)
         if not owner:
             return
         result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
@@ -36,8 +35,10 @@ class Actions:
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
         self._update_delivery(transfer)
 
-    def _cause(self, location: str, cause: int) -> tuple[int, int]:
+    def transfers_of(self, event: int, location: str, cause: int) -> tuple[int, int]:
         """Returns the transfer whose timeline has the file, and the transfer that caused the event. Both may be 0."""
+        if known := self._db.execute("SELECT owner, transfer FROM events WHERE id = ?", (event,)).fetchone():
+            return known[0], known[1]
         report = self._db.execute("SELECT no FROM reports WHERE idx = ? AND location = ?", (cause, location)).fetchone()
         if report is not None:
             return report[0], report[0]

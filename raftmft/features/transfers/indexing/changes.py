@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 
-from raftmft.core.audit.kinds import Failure
+from raftmft.core.audit.kinds import Failure, Unpacked
 from raftmft.core.command import EXPECTED_FILES
+from raftmft.features.transfers.indexing.actions import Actions
 from raftmft.features.transfers.indexing.downloads import Downloads
 from raftmft.features.transfers.indexing.places import Move, Place, mark_of
 from raftmft.features.transfers.indexing.uploads import Uploads
@@ -25,6 +26,7 @@ class Changes:
 
     def __init__(self, writer: Writer, uploads: Uploads, downloads: Downloads) -> None:
         self._writer, self._places, self._uploads, self._downloads = writer, writer.places, uploads, downloads
+        self._actions = Actions(writer)
 
     def renamed(self, record: Record) -> None:
         """Handles `rename`."""
@@ -58,14 +60,16 @@ class Changes:
             location = self._writer.mounts.label(record.user, target) or f"/{record.user}{target}"
             self._writer.step(self._downloads.copied(record), record, "copied by client", location)
             return
-        same = self._places.with_digest(source, record.digest)
-        place = same or self._places.last(source)
-        upload = place.upload if place else 0
-        # The `action` record that follows from level 10 knows the original better, and may add this step again.
-        self._writer.note(record, "copy", [record.no, upload, target])
+        if (entry := Unpacked.parse(record.outcome)) is not None:
+            upload, what = self._actions.transfers_of(entry.event, source, entry.cause)[0], "unpacked"
+        else:
+            same = self._places.with_digest(source, record.digest)
+            place = same or self._places.last(source)
+            upload, what = place.upload if place else 0, "converted" if place and not same else "copied"
+            # The `action` record that follows from level 10 knows the original better, and may add this step again.
+            self._writer.note(record, "copy", [record.no, upload, target])
         self._writer.attach_scan(upload, record, target)
-        self._writer.step(upload, record, "converted" if place and not same else "copied", target,
-                          detail=size_text(record.size or 0))
+        self._writer.step(upload, record, what, target, detail=size_text(record.size or 0))
         self._put(record, target, upload, mark_of(record.digest))
 
     def removed(self, record: Record) -> None:

@@ -44,6 +44,7 @@ STEP_KINDS = {
     "linked": StepKind("copied", OK, "Linked as {location} by {who}", ARRIVES),
     "copied": StepKind("copied", OK, "Copied to {location} by {who}", ARRIVES),
     "converted": StepKind("copied", OK, "Converted to {location} ({detail}) by {who}", ARRIVES),
+    "unpacked": StepKind("copied", OK, "Unpacked to {location} ({detail}) by {who}", ARRIVES),
     "copied by client": StepKind("copied", OK, "Copied to {location} by {who}"),
     "replaced": StepKind("replaced", OK, "Replaced at {location} by {who}", LEAVES),
     "deleted": StepKind("deleted", OK, "Deleted from {location} by {who}", LEAVES),
