@@ -46,8 +46,7 @@ def list_events(client: Client, output: str, **query: Any) -> None:
     """
     value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
     print_list(output, value["events"], ("id", "time", "rule", "state", "of", "error"), lambda one: (
-        one["id"], second(one["facts"]["time"]), one["rule"], one["state"], subject(one["facts"]),
-        f"waits for {one['waits_for']}" if one.get("waits_for") else one["error"]))
+        one["id"], second(one["facts"]["time"]), one["rule"], one["state"], subject(one["facts"]), _remark(one)))
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
     if value["missed"]:
@@ -66,6 +65,7 @@ def show(client: Client, output: str, number: int) -> None:
     exit_if_json(output, value)
     facts = value["facts"]
     omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
+    omitted += ("progress",) * (not value.get("progress"))
     print_terms({**value, **facts, "owner": value["member"]}, omitted)
     if history := value.get("history"):  # an older node does not report it
         click.echo()
@@ -95,6 +95,12 @@ def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
     _check(which)
     preview.confirm("event drop", "Drop these events?", **which)
     _ask(client, output, "drop", which, "dropped")
+
+
+def _remark(event: dict[str, Any]) -> str:
+    if event.get("waits_for"):
+        return f"waits for {event['waits_for']}"
+    return "; ".join(filter(None, (event.get("progress"), event["error"])))
 
 
 def _check(which: dict[str, Any]) -> None:

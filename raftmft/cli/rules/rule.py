@@ -28,9 +28,9 @@ _rule_options = combined(
                  help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
     click.option("--do", "actions", multiple=True, metavar="ACTION",
                  help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
-                      "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt and "
-                      "encrypt. Repeat the option to run several in order. @FILE is replaced by the content of a file, "
-                      "and @env:NAME by an environment variable."),
+                      "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt, "
+                      "encrypt, unzip and zip. Repeat the option to run several in order. @FILE is replaced by the "
+                      "content of a file, and @env:NAME by an environment variable."),
     click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}."),
     *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
                    help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")

@@ -25,7 +25,7 @@ from raftmft.features.rules.action_tests import ActionTester, Busy
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.facts import placeholder_values
-from raftmft.features.rules.inputs import CONVERSIONS, input_text
+from raftmft.features.rules.inputs import has_result, input_text
 from raftmft.features.rules.problems import RuleChecker
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import SECRETS, Field, fields_of, validating
@@ -207,8 +207,8 @@ class RulesApi:
             for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
                 now = files[steps[step - 1]]
                 lines.append(kind.describe(for_action(options, self._machine), now))
-                if name in ("move", "rename", *CONVERSIONS):
-                    changed = step if name in CONVERSIONS else steps[step - 1]
+                if name in ("move", "rename") or has_result(name, options):
+                    changed = step if has_result(name, options) else steps[step - 1]
                     files[changed] = self._at(now, target_of(options["to"], now))
         except Failed as error:
             lines.append(f"fail: {error}")

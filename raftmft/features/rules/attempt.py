@@ -10,11 +10,12 @@ from functools import partial
 
 import trio
 
+from raftmft.core.command import Verdict
 from raftmft.core.levels import EVENT_ORDER, EXPECTED_FILES, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt
 from raftmft.core.rules.actions.files import NO_FILE
 from raftmft.core.rules.actions.targets import OVERWRITE
 from raftmft.core.rules.commands import EventProgress
@@ -23,10 +24,12 @@ from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import results, specs
-from raftmft.features.rules.actions.base import Job
+from raftmft.features.rules.actions.base import Facts, Job
 from raftmft.features.rules.actions.files import exists_of, target_of
 from raftmft.features.rules.facts import placeholder_values
-from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.features.rules.inputs import has_result
+from raftmft.features.rules.inspection import InspectionRunner, Read
+from raftmft.features.rules.unpacking import Unpacker
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.egress.answers import sanitized
@@ -64,8 +67,8 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
         step += 1
     if step == len(actions):
         return EMPTY
-    name, kind, _ = specs.opened(actions[step])
-    if not kind.needs_file or name == "delete":
+    name, kind, options = specs.opened(actions[step])
+    if not (kind.needs_file or has_result(name, options)) or name == "delete":
         return EMPTY
     input_step = specs.inputs_of(rule.spec)[step]
     has_results = input_step and machine.settings.level >= EVENT_ORDER
@@ -93,7 +96,7 @@ class Attempt:
 
     async def run(self) -> None:
         """Raises Failed or RaftmftError. An action on files ends the event's turn itself."""
-        if self._kind.needs_file and not self._event.file:
+        if (self._kind.needs_file or has_result(self._name, self._options)) and not self._event.file:
             raise Failed(NO_FILE, final=True)
         file = await self._input()
         try:
@@ -132,6 +135,8 @@ class Attempt:
                     partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
                             settings=self._services.settings), self._services.mailer))
                 self._set_answer(answer or "")
+            elif self._name == "unzip":
+                await self._unpack(file, facts)
             elif "to" in self._options:
                 await self._services.contents.require(file.content, file.facts["file"])
                 await self._commit(self._action(self._name, target_of(self._options["to"], facts)))
@@ -140,6 +145,14 @@ class Attempt:
             return
         raise Failed(f"{self._name} did not finish within {self._options['timeout']}; find the cause, or increase "
                      "timeout=")
+
+    async def _unpack(self, archive: Event, facts: Facts) -> None:
+        services = self._services
+        command = EventEntry(archive.id, archive.turn, before=archive.progress, after="", target="",
+                             exists=exists_of(self._options), result=self.input_step, action=self.label)
+        unpacker = Unpacker(self._machine, services.epoch, services.contents, services.volume, self._verdict, archive,
+                            command)
+        self._set_answer(await unpacker.run(self._options, facts))
 
     async def _input(self) -> Event:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
@@ -186,7 +199,7 @@ class Attempt:
         except Rejected as refusal:
             if refusal.code != Code.UNINSPECTED:
                 raise
-            await self._propose(await self._inspected(action))
+            await self._propose(replace(action, verdict=await self._verdict(action)))
 
     async def _propose(self, action: EventAction) -> None:
         command: EventAction | EventFile | EventFileAttempt = action
@@ -200,15 +213,15 @@ class Attempt:
         while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing
             pass
 
-    async def _inspected(self, action: EventAction) -> EventAction:
-        """The action with the verdict of its target's inspectors. They have time limits of their own."""
+    async def _verdict(self, action: EventAction, read: Read | None = None) -> Verdict:
+        """The verdict of the inspectors of the action's target. They have time limits of their own."""
         try:
             case = self._machine.file_actions.case_of(action)
         except Refuse as refusal:
             raise Failed(str(refusal)) from None
         left_s, self._limit.deadline = self._limit.deadline - trio.current_time(), math.inf
-        verdict = await self._services.inspection_runner.judge(case)
+        verdict = await self._services.inspection_runner.judge(case, read=read)
         self._limit.deadline = trio.current_time() + left_s
         if verdict.is_doubt:
             raise Failed(f"{action.target} could not be inspected by {verdict.text}")
-        return replace(action, verdict=verdict)
+        return verdict

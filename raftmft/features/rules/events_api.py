@@ -17,6 +17,7 @@ from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.history import ATTEMPT, attempts_of
 from raftmft.features.rules.reuse import ReuseChecks
+from raftmft.features.rules.unpacking import progress_text
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.config.view import read_view
@@ -26,7 +27,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
-         "due": (str, None), "waits_for": str, "facts": None}
+         "due": (str, None), "waits_for": str, "progress": str, "facts": None}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
 _WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
           Field("waiting", "flag", "with rule: also select its waiting events"))
@@ -122,5 +123,5 @@ class EventsApi:
         return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
                 "due": iso(event.due_ms) if is_scheduled else None,
-                "waits_for": self._machine.events.blocker(event),
+                "waits_for": self._machine.events.blocker(event), "progress": progress_text(event),
                 "facts": placeholder_values(self._machine, event.rule, event.facts)}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import secrets
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
 from weakref import WeakValueDictionary
@@ -46,6 +46,7 @@ MAX_WAITING = 128
 MAX_RUNNING = 64
 """The limit on pending files that are being inspected."""
 LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
+Read = Callable[[], AsyncGenerator[bytes, None]]
 
 
 class InspectionRunner:
@@ -142,10 +143,13 @@ class InspectionRunner:
         self._wake.set()
 
     # --- inspectors ------------------------------------------------------------------------------
-    async def judge(self, case: Case, *, is_awaited: bool = False) -> Verdict:
-        """Runs the case's inspectors. Time spent in their queue counts toward the timeout only if `is_awaited`."""
+    async def judge(self, case: Case, *, is_awaited: bool = False, read: Read | None = None) -> Verdict:
+        """Runs the case's inspectors. Time spent in their queue counts toward the timeout only if `is_awaited`.
+
+        `read` supplies content that is not stored yet.
+        """
         for rule in case.rules:
-            verdict = await self._refusal(case, rule, is_awaited)
+            verdict = await self._refusal(case, rule, is_awaited, read)
             if verdict is None or not verdict.is_doubt:
                 self.on_result(rule.name, rule.version, "")
             elif is_awaited:
@@ -154,11 +158,11 @@ class InspectionRunner:
                 return verdict
         return Verdict(tuple(rule.version for rule in case.rules))
 
-    async def _refusal(self, case: Case, rule: Rule, is_awaited: bool) -> Verdict | None:
+    async def _refusal(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> Verdict | None:
         """Returns None if the rule accepts the file, and otherwise a refusal or an inconclusive verdict."""
         try:
             for step in range(len(rule.spec["actions"])):
-                await self._inspect(case, rule, step, is_awaited)
+                await self._inspect(case, rule, step, is_awaited, read)
         except (Objection, Failed, RaftmftError, OSError) as error:
             reason = clipped(str(error).encode(errors="replace").decode())
             return Verdict((), rule.name, reason, not isinstance(error, Objection))
@@ -167,7 +171,7 @@ class InspectionRunner:
             return Verdict((), rule.name, "internal error; see the member's log", True)
         return None
 
-    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool) -> None:
+    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool, read: Read | None) -> None:
         machine = self._machine
         name, _, options = opened(rule.spec["actions"][step], self._vault)
         kind = INSPECTORS[name]
@@ -175,7 +179,7 @@ class InspectionRunner:
         key = f"{machine.settings.cluster_id[:12]}-inspect-{secrets.token_hex(8)}"
         facts = placeholder_values(machine, rule.name, {
             **case.facts, "event": INSPECT, "key": key, "index": machine.applied, "time": now_ms(), "member": self._me})
-        job = Job(key, facts, machine, self._settings, partial(self._contents.read, case.content), _no_write)
+        job = Job(key, facts, machine, self._settings, read or partial(self._contents.read, case.content), _no_write)
         limit_s = duration_of(options["timeout"])
         with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
             async with self._slots_of(rule):

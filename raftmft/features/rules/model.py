@@ -178,7 +178,7 @@ class Action(NamedTuple):
             if has_secrets:
                 self.kind.check(options)
         except ValueError as error:
-            raise Invalid(f"{self.name}: {error}", option) from None
+            raise Invalid(f"{self.name}: {error}", error.field if isinstance(error, Invalid) else option) from None
 
 
 def conditions_of(trigger: str) -> Sequence[str]:
@@ -204,6 +204,8 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
             if action.name == "report" and trigger != SCHEDULE:
                 raise Invalid("report works only with the trigger schedule; give --schedule and no other trigger",
                               step=step)
+            if action.name == "command" and action.given.get("to") and trigger not in WITH_FILE:
+                raise Invalid(f"command: to= works only with the triggers {', '.join(WITH_FILE)}", "to", step)
             if action.kind.needs_file and trigger not in WITH_FILE:
                 raise Invalid(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one",
                               step=step)

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import FOLDER, owner_of
@@ -54,8 +55,7 @@ class ResultGuard:
 
     def __init__(self, path: str, limits: list[Limit], input_bytes: int, known_bytes: int) -> None:
         """Raises Failed if the size that an earlier run has measured, `known_bytes`, still does not fit."""
-        self._path = path
-        self._limits = sorted(limits, key=lambda limit: (not limit.is_final, limit.size))
+        self._check = partial(check_size, path, limits)
         self._check(known_bytes)
         unmeasured_bytes = max(MAX_UNMEASURED_BYTES, MAX_UNMEASURED_EXPANSION * input_bytes)
         self._max_stored = min([limit.size for limit in limits] + [known_bytes + unmeasured_bytes])
@@ -77,11 +77,13 @@ class ResultGuard:
             self._check(size)
             raise Measured(size)
 
-    def _check(self, size: int, *, only_final: bool = False) -> None:
-        for limit in self._limits:
-            if size > limit.size and (limit.is_final or not only_final):
-                needs = "" if limit.is_final else f"needs {size} bytes, but "
-                raise Failed(f"the result for {self._path} {needs}{limit.error}", final=limit.is_final)
+
+def check_size(path: str, limits: list[Limit], size: int, *, only_final: bool = False) -> None:
+    """Raises Failed if a result of this size exceeds a limit. Those that waiting cannot help with come first."""
+    for limit in sorted(limits, key=lambda limit: (not limit.is_final, limit.size)):
+        if size > limit.size and (limit.is_final or not only_final):
+            needs = "" if limit.is_final else f"needs {size} bytes, but "
+            raise Failed(f"the result for {path} {needs}{limit.error}", final=limit.is_final)
 
 
 def disk_limits(volume: Volume) -> list[Limit]:

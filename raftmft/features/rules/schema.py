@@ -7,8 +7,9 @@ from typing import Any
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
 from raftmft.features.rules.actions import forms
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
+from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.inspectors import INSPECTORS
-from raftmft.features.rules.inputs import CONVERSIONS, TAKES_RESULT_OF
+from raftmft.features.rules.inputs import RESULT_NEEDS, TAKES_RESULT_OF, has_result
 from raftmft.features.rules.model import ACTIONS, KINDS, MAX_ACTIONS, Rule, conditions_of
 from raftmft.node.config.common.spelling import FLAGS
 
@@ -55,11 +56,12 @@ PLACEHOLDER_HELP = {
 }
 _OPTION = {"name": str, "label": str, "help": str, "control": str, "required": bool, "default": str, "secret": bool,
            "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool,
-           "replaced_by": str}
+           "replaced_by": str, "needs_file": bool}
 SHAPE = {
     "triggers": [{"name": str, "help": str, "has_file": bool, "conditions": [str]}],
     "kinds": [{"name": str, "title": str, "summary": str, "test": str, "acts": bool, "inspects": bool,
-               "needs_file": bool, "has_result": bool, "takes_result_of": [str], "options": [_OPTION]}],
+               "needs_file": bool, "has_result": bool, "result_needs": str, "takes_result_of": [str],
+               "options": [_OPTION]}],
     "placeholders": [{"name": str, "help": str}], "defaults": None, "yes": [str], "max_actions": int}
 
 
@@ -82,8 +84,10 @@ def _kind(name: str, kind: Kind) -> dict[str, Any]:
                 "secret": option in kind.secrets,
                 "choices": [{"value": value, "label": label} for value, label in (one.choices or {}).items()],
                 "example": one.example, "placeholders": one.has_placeholders, "advanced": one.is_advanced,
-                "replaced_by": kind.replaced_by.get(option, "")}
+                "replaced_by": kind.replaced_by.get(option, ""),
+                "needs_file": name in RESULT_NEEDS and option in OUTPUT_OPTIONS}
                for option, one in {**form.inputs, **forms.COMMON}.items()]
     return {"name": name, "title": form.title, "summary": form.summary, "test": form.test, "acts": name in ACTIONS,
-            "inspects": name in INSPECTORS, "needs_file": kind.needs_file, "has_result": name in CONVERSIONS,
+            "inspects": name in INSPECTORS, "needs_file": kind.needs_file, "has_result": has_result(name, {}),
+            "result_needs": RESULT_NEEDS.get(name, ""),
             "takes_result_of": list(TAKES_RESULT_OF.get(name, ())), "options": options}

@@ -29,6 +29,7 @@ from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, L
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs
 from raftmft.features.rules.actions.base import Invalid, Kind
+from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import Reference, Values
@@ -123,6 +124,10 @@ def check_level(action: Action, level: int) -> None:
     if level < CONFINED_LINKS and action.uses_cluster_mail:
         raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(CONFINED_LINKS, level)}",
                       "server")
+    if level < CONFINED_LINKS and action.name in ("zip", "unzip"):
+        raise ValueError(f"the action {action.name}: {not_yet(CONFINED_LINKS, level)}")
+    if level < CONFINED_LINKS and action.name == "command" and (newer := sorted(action.given.keys() & OUTPUT_OPTIONS)):
+        raise ValueError(f"command {newer[-1]}=: {not_yet(CONFINED_LINKS, level)}")
     if level < PULL_JOBS and "connection" in action.given:
         raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
     if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):

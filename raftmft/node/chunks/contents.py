@@ -48,14 +48,15 @@ class Contents:
         self.require = presence.require
         """Call this before content gets a new name by reference."""
 
-    async def read(self, manifest: Manifest) -> AsyncGenerator[bytes, None]:
-        """Yields the verified plaintext, one chunk at a time. Raises RaftmftError.
+    async def read(self, manifest: Manifest, skip: int = 0) -> AsyncGenerator[bytes, None]:
+        """Yields the verified plaintext, one chunk at a time, without the first `skip` chunks. Raises RaftmftError.
 
         The replicated state must keep referencing the content while it is read.
         """
-        keys, left = self._keys(), manifest.size
+        keys, left = self._keys(), manifest.size - skip * CHUNK_SIZE
         for index_id in [*manifest.index_ids(), None]:
             ids = manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id))
+            ids, skip = ids[skip:], max(0, skip - len(ids))
             for number, chunk_id in enumerate(ids):
                 if not number % ANNOUNCED_CHUNKS:
                     self._fetcher.expect(ids[number : number + ANNOUNCED_CHUNKS])

@@ -56,7 +56,7 @@ def check_program(program: str) -> None:
 
 
 async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
-                      env: Mapping[str, str] | None = None) -> Ran:
+                      env: Mapping[str, str] | None = None, sink: Sink | None = None) -> Ran:
     """Like `run`, but only for a program in the setting `commands`, and as `command_user`."""
     program, user = argv[0], settings.command_user
     if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
@@ -67,14 +67,14 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
     except (KeyError, ValueError):
         account = {}
     if account.get("user") == os.geteuid():
-        return await run(argv, stdin, env=env)
+        return await run(argv, stdin, env=env, sink=sink)
     request = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
     if os.geteuid() == 0:
         if not account:
             raise Failed(f"{settings.name} has no user {user} to run commands as; on that host, run useradd --system "
                          f"{user}")
         async with _start_supervisor(program) as supervisor:
-            return await _communicate(supervisor, request | account, stdin, None)
+            return await _communicate(supervisor, request | account, stdin, sink)
     if user != COMMAND_USER:
         raise Failed(f"{settings.name} does not run as root and cannot switch to {user}; remove command_user from its "
                      f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service")
@@ -84,7 +84,7 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
         raise Failed(f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
                      "raftmft-command.socket (without systemd, set command_user to the node's own user)") from None
     with supervisor.socket:
-        return await _communicate(supervisor, request, stdin, None)
+        return await _communicate(supervisor, request, stdin, sink)
 
 
 async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *, env: Mapping[str, str] | None = None,

@@ -2,9 +2,11 @@
 
 import asyncio
 import hashlib
+import json
 import os
 import struct
 import threading
+import zipfile
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -130,3 +132,44 @@ def test_the_encrypted_file_is_pushed_into_a_drop_box_and_inspected_once_it_is_d
     tried = cluster.run("rule", "test", "send", "--event", str(sent["id"])).stdout.decode()
     assert "2. push /:outgoing/bad.pgp to /partner/bad.pgp" in tried and "4. delete /:outgoing/bad\n" in tried
     assert cluster.run("rule", "show", "send").stdout.count(b"gets the result of step 1") == 2
+
+
+def unpack_and_deliver(cluster, tmp_path, files, action):
+    """Uploads an archive. One rule unpacks it, and another runs `action` for each of its files."""
+    with zipfile.ZipFile(tmp_path / "batch.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in files.items():
+            archive.writestr(name, data)
+    for name in ("zips", "unpacked", "delivered"):
+        folder(cluster, name)
+    cluster.run("rule", "add", "unpack", "--on", "upload", "--folder", "zips", "--names", "*.zip",
+                "--do", "unzip to=/:unpacked/{{stem}}/", "--do", "delete")
+    cluster.run("rule", "add", "deliver", "--on", "upload", "--folder", "unpacked", "--do", action)
+    cluster.settle()
+    cluster.sftp("n1", f"put {tmp_path}/batch.zip zips/\n")
+
+
+def test_the_files_of_an_archive_are_pushed_one_by_one(shared_cluster, tmp_path):
+    files = {"large": os.urandom(2_500_000), "ü.csv": b"1;2\n"}
+    push, server = push_to_itself(shared_cluster, "/delivered{{path}}")
+    shared_cluster.run("config", "set", "rules.allowed_hosts", server)
+    unpack_and_deliver(shared_cluster, tmp_path, files, push)
+    events(shared_cluster, "deliver", "done", "done")
+    assert contents(shared_cluster, "delivered/batch") == files
+
+
+@pytest.mark.soak
+def test_each_file_is_unpacked_once_although_the_member_is_killed_half_way(cluster, tmp_path):
+    def unpacking():
+        listed = json.loads(cluster.run("event", "list", "--rule", "unpack", "-o", "json").stdout)
+        return next((one["member"] for one in listed if one["progress"]), None)
+
+    files = {f"{number}.csv": os.urandom(20_000) for number in range(400)}
+    unpack_and_deliver(cluster, tmp_path, files, "move to=/:delivered/ exists=number")
+    cluster.kill(victim := wait_for("the first files", unpacking))
+    [event] = events(cluster, "unpack", "done")
+    copies = cluster.audit("--kind", "copy", "--limit", "1000")
+    assert [record["target"] for record in copies] == [f"/:unpacked/batch/{name}" for name in files]
+    assert event["member"] != victim and len({record["member"] for record in copies}) == 2
+    cluster.restart(victim)
+    wait_for("all deliveries", lambda: not contents(cluster, "unpacked/batch"))
+    assert contents(cluster, "delivered") == files

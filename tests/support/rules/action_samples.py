@@ -11,7 +11,8 @@ _MAIL = "server=smtp.example.com from=a@example.com to=b@example.com user=u pass
 LINES: dict[str, tuple[str, dict[str, object]]] = {
     "webhook": (f"webhook url='https://example.com/?a={{{{name}}}}&b' secret=sesame headers='A: sesame' proxy= {_CA}",
                 {"names": "*.csv,!tmp*", "min_bytes": 1001, "users": ["b", "a"], "networks": "192.0.2.0/24"}),
-    "command": ("command run=\"/bin/true 'a b' {{name}}\" timeout=60s file=source", {"attempts": 3, "enabled": False}),
+    "command": ("command run=\"/bin/true 'a b' {{name}}\" timeout=60s file=source to={{name}}.gz",
+                {"attempts": 3, "enabled": False}),
     "mail": (f"mail {_MAIL} subject='one\ntwo' body='a\r\nb\n' tls=starttls", {"on": ["login", "quota"]}),
     "report": (f"report partner=demo period=week zone=Europe/Berlin {_MAIL}",
                {"on": ["schedule"], "schedule": "0 7 * * mon"}),
@@ -24,6 +25,8 @@ LINES: dict[str, tuple[str, dict[str, object]]] = {
     "move": ("move overwrite=yes to='/demo/a b/'", {}),
     "rename": ("rename to={{stem}}.old", {}),
     "delete": ("delete", {}),
+    "unzip": ("unzip to=. entries=50 encoding=CP866 limit=1GiB", {}),
+    "zip": ("zip to={{stem}}.zip exists=number", {}),
     "decrypt": ("decrypt key='-----BEGIN PGP PRIVATE KEY BLOCK-----\nsesame' passphrase=sesame mdc=no", {}),
     "encrypt": ("encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----\nsesame' armor=true limit=1MiB", {}),
     "http": ("http url=https://example.com/scan headers='A: sesame'", _INSPECT | {"hold": True}),

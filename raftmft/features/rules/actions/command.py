@@ -1,17 +1,32 @@
-"""The action `command`: runs an allowed program with the file on standard input. Exit status 0 is success."""
+"""The action `command`: runs an allowed program with the file on standard input. Exit status 0 is success.
+
+With `to=`, the program is a filter: its standard output is stored as it arrives, and published if the program succeeds.
+"""
 
 from __future__ import annotations
 
 import os
 import shlex
 from contextlib import aclosing
+from dataclasses import replace
 
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Invalid, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
+from raftmft.features.rules.actions.publishing import (
+    RESULT_INPUTS,
+    RESULT_OPTIONS,
+    check_result,
+    discarding,
+    publishing,
+)
 from raftmft.node.egress import running
 from raftmft.node.egress.errors import Failed
 from raftmft.text.display import one_line
 
+OUTPUT_OPTIONS = {"to": "", **RESULT_OPTIONS}
+"""The options for storing the program's output."""
+_SUCCESS = "exited with status 0"
 _OPTION_PREFIXES = ("-", "+", "@")
 """Programs interpret an argument with one of these prefixes as an option or as a file of options."""
 
@@ -37,31 +52,64 @@ def arguments(line: str, facts: Facts) -> list[str]:
             for word, text in filled]
 
 
+def _check(options: Options) -> None:
+    try:
+        words_of(options["run"])
+    except ValueError as error:
+        raise Invalid(str(error), "run") from None
+    check_result(options)
+
+
 def _describe(options: Options, facts: Facts) -> str:
-    return "run " + shlex.join(arguments(options["run"], facts))
+    output = f", and store its output as {target_of(options['to'], facts)}" if options["to"] else ""
+    return "run " + shlex.join(arguments(options["run"], facts)) + output
 
 
-async def run(options: Options, job: Job) -> running.Ran:
+def _destination(options: Options, facts: Facts) -> str:
+    return words_of(options["run"])[0] + (f" {destination(options, facts)}" if options["to"] else "")
+
+
+async def run(options: Options, job: Job, sink: running.Sink | None = None) -> running.Ran:
     """Runs the command and returns its result, whatever the exit status. Raises Failed if it cannot be run."""
     argv = arguments(options["run"], job.facts)
     env = {f"RAFTMFT_EVENT_{name.upper()}": one_line(str(job.facts[name])) for name in PLACEHOLDERS}
     async with aclosing(job.content()) as content:
-        return await running.run_allowed(job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key})
+        return await running.run_allowed(job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key},
+                                         sink=sink)
 
 
 async def _perform(options: Options, job: Job) -> str:
-    ran, program = await run(options, job), words_of(options["run"])[0]
+    if not options["to"]:
+        await _run_successfully(options, job)
+        return _SUCCESS
+    async with publishing(options, job) as result:
+        await _run_successfully(options, job, result)
+        job.set_answer(_SUCCESS)
+    return _SUCCESS
+
+
+async def _run_successfully(options: Options, job: Job, sink: running.Sink | None = None) -> None:
+    ran, program = await run(options, job, sink), words_of(options["run"])[0]
     if ran.status:
         how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
         # The program's output may repeat its arguments, so it is kept out of the attempt's audit record.
         raise Failed(f"{program} {how}: {ran.last_line or 'no error message'}", final=ran.status == os.EX_DATAERR,
                      answer=how)
-    return "exited with status 0"
+
+
+async def _test(options: Options, job: Job) -> str:
+    answer = await _perform(options, discarding(job))
+    return f"{answer}; {await probe_target(options, job)}" if options["to"] else answer
 
 
 FORM = Form("Run a program", "Runs a program on the node, with the file on standard input.", {
     "run": Input("Program and arguments", "An absolute path that the setting commands allows on every host. No shell "
                  "is involved.", example="/usr/local/bin/import --name={{name}}", has_placeholders=True),
+    **RESULT_INPUTS,
+    "to": replace(RESULT_INPUTS["to"], label="Store the output as", example="{{name}}.gz",
+                  help="If given, standard output becomes this file when the program succeeds. Use /:FOLDER/path, "
+                       "/USER/path, or a path relative to the file's directory."),
+    "exists": replace(RESULT_INPUTS["exists"], is_advanced=True),
 }, test="Runs the program once, with a short sample text on standard input and RAFTMFT_EVENT_EVENT=test.")
-KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60, form=FORM,
-            destination=lambda options, _: words_of(options["run"])[0])
+KIND = Kind({"run": None, **OUTPUT_OPTIONS}, _check, _describe, _perform, timeout_s=60, expands=True, form=FORM,
+            test=_test, destination=_destination)

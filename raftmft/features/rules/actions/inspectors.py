@@ -97,7 +97,7 @@ _ICAP_FORM = Form("Scan with an ICAP server", "Sends the file to a virus scanner
     "ca": CA,
 }, _TEST)
 INSPECTORS = {
-    "command": replace(command.KIND, perform=_command),
+    "command": replace(command.KIND, perform=_command, test=None),
     "http": Kind({"url": None, "headers": "", "ca": ""}, _check_http, _describe, _http, secrets=("headers",),
                  destination=_destination, form=_HTTP_FORM),
     "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap, destination=_destination, form=_ICAP_FORM),

@@ -12,9 +12,8 @@ stream ends, and the file is published, only after every check has passed.
 from __future__ import annotations
 
 import codecs
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing, asynccontextmanager, suppress
-from dataclasses import replace
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing, suppress
 from functools import partial
 
 import trio
@@ -22,21 +21,21 @@ import trio
 from raftmft.core.names import bytes_of
 from raftmft.features.rules.actions import gpg_status, pgp_packets
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, is_yes
-from raftmft.features.rules.actions.files import (
-    TARGET_INPUTS,
-    TARGET_OPTIONS,
-    check_target,
-    destination,
-    probe_target,
-    target_of,
-)
+from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import FILE, FLAG, Form, Input
 from raftmft.features.rules.actions.gpg import Gpg, temporary_gpg
 from raftmft.features.rules.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
 from raftmft.features.rules.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
+from raftmft.features.rules.actions.publishing import (
+    RESULT_INPUTS,
+    RESULT_OPTIONS,
+    check_result,
+    discarding,
+    publishing,
+    task_group,
+)
 from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.running import Sink
-from raftmft.text.amounts import size_of
 
 TIMEOUT_S = 600
 MAX_EMBEDDED_NAME_BYTES = 255
@@ -44,10 +43,8 @@ TEXT_SAMPLE_BYTES = 64
 
 
 def _check(key_kind: str, signer_kind: str, switch: str, options: Options) -> None:
-    check_target(options)
+    check_result(options)
     is_yes(options, switch)
-    if not size_of(options["limit"]):
-        raise ValueError("limit must be the maximum size of the result, like 10GiB")
     for option, kind in (("key", key_kind), ("signer", signer_kind)):
         if options[option] and f"-----BEGIN PGP {kind} KEY BLOCK-----" not in options[option]:
             raise ValueError(f"{option} must be a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "
@@ -62,7 +59,7 @@ async def _decrypt(options: Options, job: Job) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
         fingerprints = await gpg.import_keys("key", options["key"])
         signers = await gpg.import_keys("signer", options["signer"]) if options["signer"] else []
-        async with aclosing(job.content()) as content, _publishing(options, job) as result, _tasks() as tasks:
+        async with aclosing(job.content()) as content, publishing(options, job) as result, task_group() as tasks:
             message = Reader.of(content)
             if await message.peek(len(codecs.BOM_UTF8)) == codecs.BOM_UTF8:
                 await message.read(len(codecs.BOM_UTF8))
@@ -158,7 +155,7 @@ async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[st
         is_signed = await _read(packets, result, to_verifier)
         send.close()
 
-    async with _tasks() as tasks:
+    async with task_group() as tasks:
         tasks.start_soon(read)
         with receive:
             report = await gpg.verify(receive)
@@ -184,7 +181,7 @@ async def _encrypt(options: Options, job: Job) -> str:
         answer = f"encrypted to key {listed(key.key_id for key in recipients)}"
         answer += f"; signed with key {signer.key_id}" if signer else ""
         job.set_answer(answer)
-        async with aclosing(job.content()) as content, _publishing(options, job) as result:
+        async with aclosing(job.content()) as content, publishing(options, job) as result:
             gpg_status.check_encryption(await gpg.run(*arguments, stdin=content, sink=result), signer=signer)
     return answer
 
@@ -198,26 +195,6 @@ async def _import_signer(gpg: Gpg, text: str) -> Key:
     raise Failed(f"signing key {keys[0].name} {keys[0].problem('s')}; renew or replace it in signer=", final=True)
 
 
-@asynccontextmanager
-async def _publishing(options: Options, job: Job) -> AsyncIterator[Sink]:
-    """Yields a sink for the result, which is published only if the block ends without an exception."""
-    target = target_of(options["to"], job.facts)
-    remaining_bytes = size_of(options["limit"])
-    send, receive = trio.open_memory_channel[bytes](0)
-
-    async def sink(piece: bytes) -> None:
-        nonlocal remaining_bytes
-        remaining_bytes -= len(piece)
-        if remaining_bytes < 0:
-            raise Failed(f"the result is larger than {options['limit']}; if that is expected, raise limit=", final=True)
-        await send.send(piece)
-
-    async with _tasks() as tasks:
-        tasks.start_soon(job.write, target, receive)
-        yield sink
-        send.close()
-
-
 def _start_stage(tasks: trio.Nursery, stage: Callable[[Sink], Awaitable[None]]) -> Reader:
     """Starts a stage of the pipeline and returns its output, which ends only if the stage succeeds."""
     send, receive = trio.open_memory_channel[bytes](0)
@@ -228,16 +205,6 @@ def _start_stage(tasks: trio.Nursery, stage: Callable[[Sink], Awaitable[None]]) 
 
     tasks.start_soon(run)
     return Reader.of(receive)
-
-
-@asynccontextmanager
-async def _tasks() -> AsyncIterator[trio.Nursery]:
-    """A nursery that raises its first exception instead of a group."""
-    try:
-        async with trio.open_nursery() as nursery:
-            yield nursery
-    except ExceptionGroup as group:
-        raise group.exceptions[0] from None
 
 
 async def _test_decrypt(options: Options, job: Job) -> str:
@@ -258,22 +225,16 @@ async def _test_decrypt(options: Options, job: Job) -> str:
 
 
 async def _test_encrypt(options: Options, job: Job) -> str:
-    async def discard(_path: str, pieces: AsyncIterator[bytes]) -> None:
-        async for _piece in pieces:
-            pass
-
-    answer = await _encrypt(options, replace(job, write=discard))
+    answer = await _encrypt(options, discarding(job))
     return f"the sample was {answer}; {await probe_target(options, job)}"
 
 
 _PASSPHRASE = Input("Passphrase", "Only if the private key has one.")
-_RESULT_INPUTS = {**TARGET_INPUTS, "limit": Input("Maximum size", "The action fails if its result is larger.",
-                                                  is_advanced=True)}
 _DECRYPT_FORM = Form("Decrypt with PGP", "Decrypts the file and stores the result as a new file.", {
     "key": Input("Your private key", "As exported by gpg --armor --export-secret-keys.", FILE),
     "passphrase": _PASSPHRASE,
     "signer": Input("Sender's public key", "If given, the file must be signed with this key.", FILE),
-    **_RESULT_INPUTS,
+    **RESULT_INPUTS,
     "mdc": Input("Require integrity protection", "Without it, a manipulated message may go unnoticed.", FLAG,
                  is_advanced=True),
 }, test="Checks the keys, the passphrase and the target. No file is changed.")
@@ -281,10 +242,10 @@ _ENCRYPT_FORM = Form("Encrypt with PGP", "Encrypts the file and stores the resul
     "key": Input("Recipients' public keys", "As exported by gpg --armor --export.", FILE),
     "signer": Input("Your private key", "If given, the file is also signed with this key.", FILE),
     "passphrase": _PASSPHRASE,
-    **_RESULT_INPUTS,
+    **RESULT_INPUTS,
     "armor": Input("ASCII armor", "Writes text instead of binary data.", FLAG, is_advanced=True),
 }, test="Encrypts a sample text, discards the result, and checks the target. No file is changed.")
-_OPTIONS = {"key": None, "signer": "", "passphrase": "", **TARGET_OPTIONS, "limit": "10GiB"}
+_OPTIONS = {"key": None, "signer": "", "passphrase": "", **RESULT_OPTIONS}
 _kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True,
                 destination=destination)
 KINDS = {

@@ -1,0 +1,105 @@
+"""The actions `zip` and `unzip`. The latter is only defined here; rules/unpacking.py performs it."""
+
+from __future__ import annotations
+
+import posixpath
+import stat
+import zipfile
+from contextlib import aclosing
+from dataclasses import replace
+from datetime import datetime
+from typing import IO, cast
+
+import trio
+
+from raftmft.core.names import bytes_of
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
+from raftmft.features.rules.actions.files import destination, probe_target, target_of
+from raftmft.features.rules.actions.forms import Form, Input
+from raftmft.features.rules.actions.publishing import RESULT_INPUTS, RESULT_OPTIONS, check_result, publishing
+
+MAX_ENTRIES = 100_000
+"""The highest value of `entries`. The list of an archive's entries is kept in memory."""
+_FIRST_DOS_TIME = (1980, 1, 1, 0, 0, 0)
+
+
+class _Output(bytearray):
+    """The unseekable file into which zipfile writes."""
+
+    def write(self, data: bytes) -> int:
+        self.extend(data)
+        return len(data)
+
+    def flush(self) -> None:
+        pass
+
+    def take(self) -> bytes:
+        data = bytes(self)
+        self.clear()
+        return data
+
+
+async def _zip(options: Options, job: Job) -> None:
+    # Most programs that unpack an archive take a backslash for a directory separator.
+    name = bytes_of(job.facts["name"]).decode(errors="replace").replace("\\", "_")
+    info = zipfile.ZipInfo(name, max(_FIRST_DOS_TIME, datetime.fromisoformat(job.facts["time"]).timetuple()[:6]))
+    info.compress_type, info.external_attr = zipfile.ZIP_DEFLATED, (stat.S_IFREG | 0o644) << 16
+    info.file_size = job.facts["size"]  # zipfile decides by this whether the entry needs Zip64
+    output = _Output()
+    async with aclosing(job.content()) as content, publishing(options, job) as result:
+        with zipfile.ZipFile(cast(IO[bytes], output), "w") as archive, archive.open(info, "w") as entry:
+            async for piece in content:
+                await trio.to_thread.run_sync(entry.write, piece)
+                await result(output.take())
+        await result(output.take())
+
+
+def directory_of(options: Options, facts: Facts) -> str:
+    """Returns the absolute path of the directory that `unzip` writes to. Raises Failed."""
+    return posixpath.dirname(target_of(_for_one_file(options)["to"], facts))
+
+
+def _for_one_file(options: Options) -> Options:
+    """Returns the options with which another action would write a file into the directory `to`."""
+    return {**options, "to": "{{name}}" if options["to"] in (".", "./") else options["to"].rstrip("/") + "/"}
+
+
+def _check_unzip(options: Options) -> None:
+    check_result(_for_one_file(options))
+    if not (options["entries"].isdecimal() and 0 < int(options["entries"]) <= MAX_ENTRIES):
+        raise ValueError(f"entries must be a number from 1 to {MAX_ENTRIES}")
+    try:
+        is_usable = b"a/.".decode(options["encoding"]) == "a/."
+    except (LookupError, ValueError):
+        is_usable = False
+    if not is_usable:
+        raise ValueError("encoding must be a code page like cp437, cp850, cp866, cp932 or gbk")
+
+
+async def _test_unzip(options: Options, job: Job) -> str:
+    return await probe_target(_for_one_file(options), job)
+
+
+_TEST = "Checks that the target's folder or user exists and that no file is in the way. No file is changed."
+_ZIP_FORM = Form("Pack into a zip archive", "Compresses the file and stores the archive as a new file.", RESULT_INPUTS,
+                 _TEST)
+_UNZIP_FORM = Form("Unpack a zip archive", "Checks the whole archive, and then stores its files. Each counts as an "
+                   "upload for other rules.", {
+    **RESULT_INPUTS,
+    "to": replace(RESULT_INPUTS["to"], label="Target directory", example="/:work/{{stem}}/",
+                  help="/:FOLDER/path, /USER/path, or a path relative to the archive's directory, which is a dot."),
+    "limit": replace(RESULT_INPUTS["limit"], help="The action fails if the unpacked files are larger in total."),
+    "entries": Input("Maximum entries", "The action fails if the archive has more files and directories.",
+                     is_advanced=True),
+    "encoding": Input("Code page of names", "For names that are not UTF-8, such as cp850, cp866, cp932 or gbk.",
+                      is_advanced=True),
+}, _TEST)
+KINDS = {
+    "zip": Kind({"to": "{{name}}.zip", **RESULT_OPTIONS}, check_result,
+                lambda options, facts: f"zip {facts['file']} {destination(options, facts)}", _zip, timeout_s=3600,
+                needs_file=True, form=_ZIP_FORM, test=probe_target, destination=destination),
+    "unzip": Kind({"to": "{{stem}}/", **RESULT_OPTIONS, "entries": "10000", "encoding": "cp437"}, _check_unzip,
+                  lambda options, facts: f"unzip {facts['file']} to {directory_of(options, facts)}/", None,
+                  timeout_s=3600, needs_file=True, form=_UNZIP_FORM, test=_test_unzip,
+                  destination=lambda options, facts: f"to {directory_of(options, facts)}/"),
+}

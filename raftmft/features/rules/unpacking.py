@@ -1,0 +1,221 @@
+"""Performs the action `unzip`.
+
+A log entry can create only one file, so an archive cannot be published atomically. Instead, an attempt first does
+everything that can refuse the archive, and stores nothing meanwhile: it checks the names and limits, compares them with
+the target, and decompresses and inspects each file. Only then does it read the archive again and publish the files.
+
+Each file is committed together with the number of files that are published (EventEntry). If the member dies, or another
+upload takes the space or a name, the next attempt repeats the checks for the remaining files and continues with them.
+The event references the archive until then, so it survives being deleted or replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from blake3 import blake3
+
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.command import Verdict
+from raftmft.core.fs.namespace import DIRECTORY, FILE
+from raftmft.core.identity.access.fields import FOLDER, owner_of
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import bytes_of, check_path, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.rules.actions.commands import EventAction, EventEntry
+from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
+from raftmft.core.rules.events import Event
+from raftmft.core.state import Refuse
+from raftmft.features.rules import results
+from raftmft.features.rules.actions.base import Facts, Options
+from raftmft.features.rules.actions.zip_paths import listing_of
+from raftmft.features.rules.actions.zip_reader import BadArchive, Entry, ZipReader
+from raftmft.features.rules.actions.zips import directory_of
+from raftmft.features.rules.inspection import Read
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.egress.errors import Failed
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.text.amounts import size_of, size_text
+from raftmft.text.display import clipped, counted
+
+Files = list[tuple[bytes, Entry]]
+Judge = Callable[[EventAction, Read | None], Awaitable[Verdict]]
+"""Returns the verdict for the target of an action. Raises Failed if the inspection is inconclusive."""
+
+
+class Progress(NamedTuple):
+    """An event's progress. `key` identifies archive and target, because a retry may follow a changed rule."""
+
+    key: str
+    published: int = 0
+    files: int = 0
+
+    @property
+    def text(self) -> str:
+        """The form in which it is stored."""
+        return f"unzip {self.key} {self.published} {self.files}"
+
+    @classmethod
+    def parse(cls, text: str) -> Progress:
+        """Reads `text`. The progress of any other action is that of no archive."""
+        name, *words = text.split(" ")
+        return cls(words[0], int(words[1]), int(words[2])) if name == "unzip" else cls("")
+
+
+def progress_text(event: Event) -> str:
+    """Says how much of an event's archive is unpacked. Returns "" unless that has begun."""
+    progress = Progress.parse(event.progress)
+    return f"{progress.published} of {counted(progress.files, 'file')} unpacked" if progress.key else ""
+
+
+class Unpacker:
+    """One attempt at unpacking. `command` has the fields that all entries share, and the event's current progress."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, contents: Contents, volume: results.Volume, judge: Judge,
+                 archive: Event, command: EventEntry) -> None:
+        self._machine, self._epoch, self._contents, self._volume, self._judge = machine, epoch, contents, volume, judge
+        self._archive, self._command = archive, command
+        self._reader = ZipReader(partial(contents.read, archive.content), archive.size)
+        self._directory = ""
+
+    async def run(self, options: Options, facts: Facts) -> str:
+        """Returns the answer for the audit log. Raises Failed or RaftmftError."""
+        self._directory = directory_of(options, facts)
+        async with aclosing(self._reader):
+            most = int(options["entries"])
+            listing = await listing_of(await self._reader.entries(most), options["encoding"], most)
+            size = sum(entry.size for entry in listing.files.values())
+            if size > size_of(options["limit"]):
+                raise BadArchive(f"the archive's files have {size_text(size)}, which is more than {options['limit']}; "
+                                 "if that is expected, raise limit=")
+            # Empty files come last, because they are often markers that announce the others (core/rules/order.py).
+            files = sorted(listing.files.items(), key=lambda file: not file[1].size)
+            await self._unpack(files, list(listing.directories))
+        omitted = listing.metadata_files and f"; omitted {counted(listing.metadata_files, 'macOS metadata file')}"
+        return f"unpacked {counted(len(files), 'file')} ({size_text(size)}){omitted or ''}"
+
+    async def _unpack(self, files: Files, directories: list[bytes]) -> None:
+        key = blake3(self._archive.ids + self._directory.encode()).hexdigest(8)
+        saved = Progress.parse(self._command.before)
+        progress = saved if saved.key == key else Progress(key, 0, len(files))
+        files = files[progress.published :]
+        try:
+            missing = await self._check_target(files, directories)
+        except Refuse as refusal:
+            raise Failed(f"{self._directory} cannot take the archive's files: {refusal}",
+                         final=refusal.rejection.code == Code.NAME_TOO_LONG) from None
+        verdicts = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
+        for path in missing:
+            await self._propose(replace(self._command, target=self._target(path)))
+        for (path, entry), verdict in zip(files, verdicts, strict=True):
+            progress = progress._replace(published=progress.published + 1)
+            await self._publish(replace(self._command, after=progress.text, target=self._target(path), verdict=verdict),
+                                entry)
+            self._command = replace(self._command, before=progress.text)
+
+    def _target(self, path: bytes) -> str:
+        return f"{self._directory}/{text_of(path)}"
+
+    async def _check_target(self, files: Files, directories: list[bytes]) -> list[bytes]:
+        """Returns the directories that must be created. Raises Failed or Refuse if the target cannot take everything.
+
+        This only avoids a partial result. The state machine decides again for each file.
+        """
+        machine, walk, base = self._machine, Walk(), tuple(bytes_of(self._directory).split(b"/")[2:])
+        inode, reached, new_directories = self._root(), "/" + self._directory.split("/")[1], 0
+        for name in base:
+            reached += f"/{text_of(name)}"
+            inode = self._subdirectory(inode, name, reached)
+            new_directories += not inode
+        inodes = {b"": inode}
+        async for path in walk.over(directories, QUERY_COST):
+            parent, _, name = path.rpartition(b"/")
+            check_path((*base, *path.split(b"/"), b"_"))
+            inodes[path] = self._subdirectory(inodes[parent], name, self._target(path))
+        upload_limits = results.upload_limits(machine, self._archive.facts["user"], self._archive.facts["file"],
+                                              self._directory)
+        more_bytes = more_files = peak_bytes = peak_files = 0
+        async for path, entry in walk.over(files, QUERY_COST):
+            parent, _, name = path.rpartition(b"/")
+            check_path((*base, *path.split(b"/")))
+            results.check_size(self._target(path), upload_limits, entry.size)
+            freed_bytes = self._replaced_bytes(inodes[parent], name, self._target(path))
+            more_bytes, more_files = more_bytes + entry.size - (freed_bytes or 0), more_files + (freed_bytes is None)
+            peak_bytes, peak_files = max(peak_bytes, more_bytes), max(peak_files, more_files)
+        missing = [path for path in directories if not inodes[path]]
+        root, size = self._root(), sum(entry.size for _, entry in files)
+        whole_quota = results.quota_limits(machine, self._directory, self._command.exists, is_published=False)
+        results.check_size(self._directory, whole_quota + results.disk_limits(self._volume), size)
+        machine.file_actions.quota_of(root).check(peak_bytes, peak_files)
+        machine.namespace.directories.check(machine.namespace.tree_of(root), new_directories + len(missing))
+        return missing
+
+    def _root(self) -> int:
+        kind, name = owner_of(self._directory)
+        self._machine.catalog.require(kind, name)
+        query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
+        return int(self._machine.catalog.rows(query, name)[0][0])
+
+    def _subdirectory(self, parent: int, name: bytes, shown: str) -> int:
+        """Returns a directory's inode, or 0 if it does not exist. Symbolic links are never followed."""
+        inode, kind = (parent and self._machine.namespace.lookup(parent, name)) or (0, DIRECTORY)
+        if kind != DIRECTORY:
+            raise Failed(f"{clipped(shown)} is not a directory; remove it, or change to=",
+                         final=self._command.exists == FAIL)
+        return inode
+
+    def _replaced_bytes(self, parent: int, name: bytes, shown: str) -> int | None:
+        """Returns the size of the file whose space a new file with this name frees, if there is one."""
+        exists = self._command.exists
+        if exists == NUMBER or not parent or (found := self._machine.namespace.lookup(parent, name)) is None:
+            return None
+        inode, kind = found
+        if exists != OVERWRITE or kind == DIRECTORY:
+            raise Failed(f"{clipped(shown)} exists; remove it, or set exists=overwrite or exists=number",
+                         final=exists == FAIL)
+        try:
+            self._machine.namespace.gate.check(inode)
+        except Refuse as refusal:
+            raise Failed(f"{clipped(shown)} cannot be replaced: {refusal}") from None
+        [(size, names)] = self._machine.catalog.rows("SELECT size, nlink FROM inodes WHERE id = ?", inode)
+        return int(size) if kind == FILE and names == 1 else None
+
+    async def _check_content(self, path: bytes, entry: Entry) -> Verdict:
+        """Decompresses and inspects a file. If it is refused, it goes to the quarantine and the event fails."""
+        digest = blake3()
+        async with aclosing(self._reader.read(entry)) as pieces:
+            async for piece in pieces:
+                digest.update(piece)
+        if not self._machine.inspection.scope.is_on:
+            return Verdict()
+        command = replace(self._command, target=self._target(path), content=Manifest(entry.size),
+                          digest=digest.hexdigest())
+        verdict = await self._judge(command.as_action(), partial(self._reader.read, entry))
+        if verdict.rule:
+            await self._publish(replace(command, verdict=verdict), entry)
+        return verdict
+
+    async def _publish(self, command: EventEntry, entry: Entry) -> None:
+        async def commit(content: Manifest, digest: str, placement: int) -> None:
+            stored = replace(command, content=content, digest=digest, placement=placement)
+            try:
+                await self._propose(stored)
+            except Rejected as refusal:
+                if refusal.code != Code.UNINSPECTED:  # the rules or the numbered name have changed since the check
+                    raise
+                await self._propose(replace(stored, verdict=await self._judge(stored.as_action(), None)))
+
+        async with aclosing(self._reader.read(entry)) as pieces:
+            await self._contents.store(pieces, commit)
+
+    async def _propose(self, command: EventEntry) -> None:
+        while (value := await self._epoch.value(command)).get("again"):  # once for each directory that is missing
+            pass
+        if "refused" in value:
+            raise Failed(value["refused"], final=True)
