@@ -3,7 +3,7 @@
 import { html, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { Card } from "./card.js";
-import { INSPECT, newCard, producersOf } from "./draft.js";
+import { hasResult, INSPECT, newCard, producersOf } from "./draft.js";
 
 const W = T.ruleEditor;
 
@@ -49,7 +49,8 @@ export function Actions({ schema, cards, setCards, on, rule, errorsOf, error }) 
   }
 
   const fileOf = (producer) => (producer ? W.resultOf(kinds[producer.kind].title) : W.source);
-  const hasResults = cards.some(({ kind }) => kinds[kind].has_result);
+  const hasResults = cards.some((card) => hasResult(kinds, card));
+  const hasFile = !inspects && triggers.every(({ has_file }) => has_file);
   const cardAt = (card, at) => {
     const [now, before] = [producers[at], rewired[card.id]];
     const lacksResult = card.options.file === "result" && !now;
@@ -60,11 +61,11 @@ export function Actions({ schema, cards, setCards, on, rule, errorsOf, error }) 
     const onChange = (change) => setCards((all) => all.map((one) => (one.id === card.id ? change(one) : one)));
     return html`
       <${Card} key=${card.id} kind=${kinds[card.kind]} number=${at + 1} count=${cards.length} errors=${errorsOf(card)}
-        ...${{ schema, card, rule, inspects, input, notice, onChange }} onMove=${(by) => move(at, by)}
+        ...${{ schema, card, rule, inspects, hasFile, input, notice, onChange }} onMove=${(by) => move(at, by)}
         onRemove=${() => remove(at)} />`;
   };
   const offered = schema.kinds.filter((kind) =>
-    (inspects ? kind.inspects : kind.acts && (!kind.needs_file || triggers.every(({ has_file }) => has_file))));
+    (inspects ? kind.inspects : kind.acts && (!kind.needs_file || hasFile)));
   return html`
     <div ref=${list}>
       ${cards.length > 0 && html`<ol class="action-cards">${cards.map(cardAt)}</ol>`}

@@ -48,15 +48,16 @@ const Placeholders = ({ placeholders }) => html`
 
 /**
  * `input` describes the file that the action gets, and `notice` is a warning about it. `errors` are those of this step.
- * `onMove` takes -1 or 1.
+ * `hasFile` says that all events of the rule have a file that can be converted. `onMove` takes -1 or 1.
  */
 export function Card({
-  schema, kind, card, number, count, rule, inspects, input, notice, errors, onChange, onMove, onRemove,
+  schema, kind, card, number, count, rule, inspects, hasFile, input, notice, errors, onChange, onMove, onRemove,
 }) {
   const [id, box, advanced] = [useId(), useRef(), useRef()];
   const about = W.actionName(number, kind.title);
   const errorOf = (name) => errors.find(({ field }) => field === name)?.text;
   const options = kind.options.filter(({ name }) => name !== "file" || input || card.options.file)
+    .filter(({ name, needs_file }) => !needs_file || hasFile || card.options[name])
     .filter(({ name }) => !replacedIn(kind, card.options).includes(name));
   const [basic, more] = [false, true].map((wanted) => options.filter((one) => one.advanced === wanted));
   const general = errors.filter(({ field }) => !options.some(({ name }) => name === field));

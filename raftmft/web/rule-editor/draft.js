@@ -60,11 +60,13 @@ export const stepOf = (card) => ({
   options: Object.fromEntries(Object.entries(card.options).filter(([name]) => !card.replaced.includes(name))),
 });
 
+export const hasResult = (kinds, { kind, options }) => kinds[kind].has_result || !!options[kinds[kind].result_needs];
+
 /** For each card, the card whose result it works on, or null for the source file. As in features/rules/inputs.py. */
 export function producersOf(kinds, cards) {
-  return cards.map(({ kind, options: { file } }, at) => cards.slice(0, at).findLast((earlier) => (
-    file === "result" ? kinds[earlier.kind].has_result
-      : !file && kinds[kind].takes_result_of.includes(earlier.kind))) ?? null);
+  return cards.map(({ kind, options: { file } }, at) => cards.slice(0, at).findLast((earlier) =>
+    hasResult(kinds, earlier) && (file ? file === "result" : kinds[kind].takes_result_of.includes(earlier.kind)))
+    ?? null);
 }
 
 /** Returns the typed fields that differ from `initial`. Settings of a trigger that is not chosen are reset. */

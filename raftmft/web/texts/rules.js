@@ -78,7 +78,7 @@ export const RULES = {
     resultOfStep: (number) => `the result of step ${number}`,
     gets: (file) => `It gets ${file}.`,
     rewired: (now, before) => `This action now gets ${now}. Before the change, it got ${before}.`,
-    noResult: "This action uses the result of an earlier action, but no earlier action encrypts or decrypts.",
+    noResult: "This action uses the result of an earlier action, but no earlier action writes one new file.",
     required: "Required.", takesPlaceholders: "May contain placeholders.", placeholders: "Placeholders",
 
     secretStored: "A value is stored. Leave the field empty to keep it.",
