@@ -8,6 +8,7 @@ performed again with the same idempotency key.
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 
@@ -45,9 +46,11 @@ class Delivery:
     """Delivers this member's events while `run` is running."""
 
     def __init__(self, me: str, state: ReplicatedState, services: Services, *,
-                 look_every_s: float = LOOK_EVERY_S) -> None:
+                 look_every_s: float = LOOK_EVERY_S,
+                 hand_over: Callable[[Event], Awaitable[bool]] | None = None) -> None:
+        """`hand_over` returns True if it has given an event to a member that is better able to perform it."""
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
-        self.look_every_s = look_every_s
+        self.look_every_s, self._hand_over = look_every_s, hand_over
         self._running: dict[str, set[int]] = {}
         self._slots = trio.CapacityLimiter(MAX_RUNNING)
         self._started, self._ended = 0, trio.Event()
@@ -104,7 +107,8 @@ class Delivery:
             async with self._slots:
                 await self._epoch.barrier()
                 event = self._machine.events.get(number)
-                if event is not None and (event.member, event.state, event.blocked) == (self._me, WAITING, 0):
+                if (event is not None and (event.member, event.state, event.blocked) == (self._me, WAITING, 0)
+                        and not (self._hand_over and await self._hand_over(event))):
                     await self._report(event, await self._attempt(event))
         except RaftmftError:
             await trio.sleep(self.look_every_s)
