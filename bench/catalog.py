@@ -9,6 +9,7 @@ BENCHMARKS = {
         "compare": "Small files, large files and listings, compared with a release, sshd and GlusterFS (the default)",
         "https": "Speed, CPU time and memory of transfers by HTTPS, compared with SFTP and nginx",
         "ftps": "Speed and CPU time of transfers by FTPS, compared with SFTP and vsftpd",
+        "gateway": "CPU time of a gateway compared with HAProxy, and its memory with 2,000 connections",
         "web-listing": "Time until the web client shows, sorts and filters a folder of 10,000 files",
         "file-search": "Time to find a name among 100,000, compared with find, and the delay of other requests",
         "small-files": "Rate, latency, CPU time, commits and syncs for 4 KiB files, compared with sshd",

@@ -273,6 +273,13 @@ def test_https(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_gateway(tmp_path: Path) -> None:
+    (line,) = run("gateway", "--rounds", "1", "--mib", "8", "--connections", "20", "--dir", str(tmp_path))
+    result = json.loads(line)
+    assert [row["ratio"] > 0 for row in result["rows"]] == [True] * 4 and result["memory"]["peak_mib"] > 0
+
+
+@pytest.mark.soak
 def test_ftps(tmp_path: Path) -> None:
     (line,) = run("ftps", "--nodes", "1", "--rounds", "1", "--mib", "8", "--files", "5", "--dir", str(tmp_path))
     assert {row["subject"] for row in json.loads(line)["rows"] if row["per_s"] > 0} == {"ftps", "sftp", "vsftpd"}

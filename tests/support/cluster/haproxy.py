@@ -1,4 +1,4 @@
-"""Runs HAProxy in front of the FTP ports of a real cluster."""
+"""Runs HAProxy in front of the ports of a real cluster."""
 
 from __future__ import annotations
 
@@ -33,11 +33,17 @@ def haproxy(cluster: Cluster, public: str) -> Iterator[None]:
         config = config.replace(f"10.0.0.{number}:21 port 7480", f"{cluster.node(name)['ftp']} port {admin_port}")
     config = re.sub(r"10\.0\.0\.\d", "127.0.0.1", config).replace("203.0.113.7", public).replace(":21\n", ":2121\n")
     config = config.replace("mode tcp", f"mode tcp\n    source {public}").replace("1 send-proxy-v2", "1 send-proxy", 1)
-    (cluster.folder / "haproxy.cfg").write_text(f"global\n    maxconn 100\n{config}")
+    with running_haproxy(cluster.folder, f"global\n    maxconn 100\n{config}"):
+        yield
+
+
+@contextmanager
+def running_haproxy(folder: Path, config: str) -> Iterator[subprocess.Popen[bytes]]:
+    (folder / "haproxy.cfg").write_text(config)
     libraries = os.pathsep.join(map(str, _UNPACKED.glob("usr/lib/*-linux-*")))
-    with subprocess.Popen([HAPROXY, "-db", "-f", cluster.folder / "haproxy.cfg"],
+    with subprocess.Popen([HAPROXY, "-db", "-f", folder / "haproxy.cfg"],
                           env={"LD_LIBRARY_PATH": libraries}) as process:
         try:
-            yield
+            yield process
         finally:
             process.kill()
