@@ -8,28 +8,28 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.formats import iso
 from raftmft.core.gateways.registry import Gateway, fingerprint
 from raftmft.core.machine.state_machine import Machine
-from raftmft.features.gateways.links import LinkState, Report
-from raftmft.node.api.attention import CLIENTS_FAIL, Entry, clipped_error, named, only
+from raftmft.features.gateways.link import LinkState
+from raftmft.node.api.attention import CLIENTS_FAIL, Entry, named, only
 from raftmft.node.api.finding import Finding, judged
 from raftmft.node.members.view import ClusterView
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
+from raftmft.wire.gateway import Report
 
 CONNECTED, DEGRADED, UNREACHABLE, PENDING, EXPIRED = "connected", "degraded", "unreachable", "pending", "expired"
 PAUSED, UNKNOWN = "paused", "unknown"
 """The states on a member that does not dial."""
 SETTLING_MS = 5000
 """A link that has changed this recently needs no attention yet, because the members may be connecting."""
-SHAPE = {"name": str, "address": str, "state": str, "detail": str, "since": (str, None), "token_expires": (str, None),
-         "fingerprint": str, "version": str, "members": [str], "missing_members": [str], "connections": int,
-         "refused": int, "ports": [{"protocol": str, "port": int}]}
+SHAPE = {"name": str, "address": str, "state": str, "detail": str, "error": str, "since": (str, None),
+         "token_expires": (str, None), "fingerprint": str, "version": str, "members": [str], "missing_members": [str],
+         "connections": int, "refused": int, "ports": [{"protocol": str, "port": int}]}
 GAUGES = {"gateways_failing": "Gateways that this node cannot reach, that lack a member, or whose token has expired"}
 GATEWAY_GAUGES = {
     "gateway_connected": "1 if this node is connected to the gateway, otherwise 0",
     "gateway_members": "Members that are connected to the gateway, or 0 if this node is not",
     "gateway_connections": "Client connections that the gateway carries to all members, or 0 if it is unreachable"}
 GATEWAY_COUNTERS = {"gateway_refused": "Client connections that the gateway has refused since it started"}
-_NO_REPORT = Report("", (), 0, 0, {})
 _PROBLEMS = {
     UNREACHABLE: ("unreachable-gateways", "Check that raftmft gateway run is running on its host, and that the "
                   "firewall lets this host connect to its address."),
@@ -57,7 +57,7 @@ class Condition(NamedTuple):
         """Returns the gateway in the form SHAPE."""
         gateway, report = self.gateway, self.report
         return {"name": gateway.name, "address": gateway.address, "state": self.state, "detail": self.detail,
-                "since": self.link and iso(self.link.since_ms),
+                "error": self.link.error if self.link else "", "since": self.link and iso(self.link.since_ms),
                 "token_expires": None if gateway.certificate else iso(gateway.token_expires_ms),
                 "fingerprint": fingerprint(gateway.certificate) if gateway.certificate else "",
                 "version": report.version, "members": sorted(report.members), "missing_members": self.missing,
@@ -70,6 +70,7 @@ class GatewayHealth:
 
     def __init__(self, machine: Machine, view: ClusterView, states: Callable[[], Mapping[str, LinkState]]) -> None:
         self._machine, self._view, self._states = machine, view, states
+        self._refused: dict[str, int] = {}
 
     def all(self, now_ms: int) -> list[Condition]:
         """Returns the condition of each gateway."""
@@ -78,7 +79,7 @@ class GatewayHealth:
     def of(self, gateway: Gateway, now_ms: int) -> Condition:
         """Returns the condition of one gateway."""
         link = self._states().get(gateway.name)
-        error = clipped_error(link.error) if link and not link.is_connected else ""
+        error = link.error if link and not link.is_connected else ""
         if self._machine.settings.is_paused:
             state, detail = PAUSED, "a restored cluster does not connect until you run raftmft resume"
         elif not gateway.certificate and now_ms >= gateway.token_expires_ms:
@@ -98,7 +99,7 @@ class GatewayHealth:
                              and member.name not in link.report.members and self._view.alive(member.id))
             state, detail = (DEGRADED, f"not connected to {named('member', missing)}") if missing else (CONNECTED, "")
             return Condition(gateway, state, detail, link, link.report, missing)
-        return Condition(gateway, state, detail, link, _NO_REPORT, [])
+        return Condition(gateway, state, detail, link, Report(), [])
 
     def failing(self, now_ms: int) -> list[Condition]:
         """Returns the gateways that need attention."""
@@ -127,10 +128,12 @@ class GatewayHealth:
 
     def measure(self, now_ms: int) -> Iterator[tuple[str, dict[str, float]]]:
         """Yields the metrics of each gateway that this member dials."""
+        # The counter keeps its last value during an outage, because Prometheus would count it again after a drop to 0.
+        known, self._refused = self._refused, {}
         for one in self.all(now_ms):
             if one.link is not None:
-                # The counter keeps its last value, because Prometheus would count it again after a drop to 0.
-                yield one.gateway.name, {
+                name = one.gateway.name
+                self._refused[name] = one.report.refused if one.link.report else known.get(name, 0)
+                yield name, {
                     "gateway_connected": one.is_connected, "gateway_members": len(one.report.members),
-                    "gateway_connections": one.report.connections,
-                    "gateway_refused": (one.link.report or _NO_REPORT).refused}
+                    "gateway_connections": one.report.connections, "gateway_refused": self._refused[name]}

@@ -14,9 +14,7 @@ from raftmft.features.gateways.link import GatewayLink, LinkState
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.runtime.tasks import Task, note_run
 from raftmft.wakeups import next_beat
-from raftmft.wire.gateway import HEARTBEAT_S, Report
-
-__all__ = ["GatewayLinks", "LinkState", "Report"]
+from raftmft.wire.gateway import HEARTBEAT_S
 
 
 class GatewayLinks:

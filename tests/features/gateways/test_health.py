@@ -6,7 +6,7 @@ from raftmft.core import commands as c
 from raftmft.core.gateways.registry import TOKEN_LIFETIME_MS
 from raftmft.errors import NoQuorum
 from raftmft.features.gateways.health import SETTLING_MS, SHAPE
-from raftmft.features.gateways.links import LinkState
+from raftmft.features.gateways.link import LinkState
 from raftmft.node.config.impact import Impact
 from tests.support.node.api_world import Client, bearer
 from tests.support.node.gateways_world import GATEWAYS
@@ -28,15 +28,16 @@ async def test_an_unused_token_needs_attention_once_it_has_expired(w):
     assert reported(w, TOKEN_LIFETIME_MS) == ("expired", ["expired-gateways"], "warning")
 
 
-async def test_a_lost_link_needs_attention_after_a_moment_and_hides_the_last_report(w):
+async def test_a_lost_link_needs_attention_after_a_moment_and_keeps_the_counter(w):
     w.enroll(await w.add())
     w.connect(connections=7)
     assert reported(w) == ("connected", [], "ok")
-    w.links["dmz1"] = LinkState(False, "connection refused", w.now_ms, w.links["dmz1"].report)
+    assert dict(w.feature.measure_labeled())["dmz1"]["gateway_connections"] == 7
+    w.links["dmz1"] = LinkState(False, "connection refused", w.now_ms, None)
     assert reported(w, 0)[:2] == ("unreachable", [])
     assert reported(w) == ("unreachable", ["unreachable-gateways"], "warning")
     assert dict(w.feature.measure_labeled()) == {
-        "dmz1": {"gateway_connected": 0, "gateway_members": 0, "gateway_connections": 0, "gateway_refused": 0}}
+        "dmz1": {"gateway_connected": 0, "gateway_members": 0, "gateway_connections": 0, "gateway_refused": 2}}
     w.trouble = NoQuorum("no quorum")
     assert (await w.api.get(GATEWAYS))["gateways"][0]["detail"].endswith(": connection refused")
 

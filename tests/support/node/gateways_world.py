@@ -8,10 +8,11 @@ from raftmft.core import commands as c
 from raftmft.core.gateways.registry import token_hash
 from raftmft.core.levels import CONFINED_LINKS
 from raftmft.features.gateways.feature import GatewaysFeature
-from raftmft.features.gateways.links import LinkState, Report
+from raftmft.features.gateways.link import LinkState
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.wire import gateway_token
+from raftmft.wire.gateway import Report
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.node.features import features_of
 
@@ -39,5 +40,5 @@ class GatewaysWorld(World):
         return self.apply(c.GatewayEnroll(token.name, token_hash(token.secret), certificate))
 
     def connect(self, name="dmz1", members=("n1", "n2", "n3"), connections=0):
-        report = Report("1.0", tuple(members), connections, 0, {"sftp": 22})
+        report = Report("1.0", tuple(members), connections, 2, {"sftp": 22})
         self.links[name] = LinkState(True, "", self.now_ms, report)
