@@ -13,7 +13,7 @@ from typing import NamedTuple
 from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.gateway.admission import Admission, Refused
-from raftmft.gateway.members import Banned, Member, Members
+from raftmft.gateway.members import Banned, Declined, Member, Members
 from raftmft.gateway.settings import GatewaySettings
 from raftmft.gateway.sockets import Address, peek, read_exactly
 from raftmft.logs.lines import fields
@@ -133,7 +133,7 @@ class Clients:
         return reader.header
 
     async def _route(self, request: Open, deadline_s: float) -> Route | None:
-        """Tries each member once, the least loaded one first. Raises Banned."""
+        """Tries the members, the least loaded one first. Raises Banned."""
         tried: set[Member] = set()
         gives_up_s = self._loop.time() + PATIENCE_S
         while True:
@@ -148,6 +148,8 @@ class Clients:
                 async with asyncio.timeout(FIRST_WORD_S if len(candidates) > 1 else None):
                     return await self._ask(member, replace(
                         request, limit_ms=max(0, int(1000 * (deadline_s - self._loop.time())))))
+            except Declined:
+                tried.discard(member)
             except OSError as error:
                 self._failures.say("member %s did not accept a connection (%s)", member.name, str(error) or "timed out",
                                    extra=fields(member=member.name, address=request.host))

@@ -28,6 +28,10 @@ class Banned(Exception):
     """The cluster has banned the client's address."""
 
 
+class Declined(ConnectionError):
+    """The member cannot serve at the moment. It may be asked again after its next offer."""
+
+
 class Member:
     """A member, from its first control link until that has been down for LOST_S. `pumps` are its clients."""
 
@@ -45,7 +49,7 @@ class ControlLink(asyncio.Protocol):
         self._members, self._reader = members, wire.MessageReader()
         self._loop = asyncio.get_running_loop()
         self.member: Member | None = None
-        self.offer, self.asked = Offer(), 0
+        self.rules, self.offer, self.asked = Rules(), Offer(), 0
         self.heard_s = self._loop.time()
         self.tickets: set[bytes] = set()
 
@@ -152,17 +156,23 @@ class Members:
                     log.error("the cluster refuses this gateway: %s", clipped(reason, MAX_REASON_CHARS))
                 self._last_reason = reason
                 link.transport.abort()
+                if link.member is not None:
+                    self._give_up(link.member)
             case Welcome() if link.member is None:
                 self._welcome(link, message)
-            case Rules() if link.member is not None:
-                self.rules = message
-                self._on_change()
+            case Rules():
+                link.rules = message
             case Offer() if link.member is not None:
                 before, link.offer = link.offer, message
-                if before.ranks.keys() != message.ranks.keys():
+                rules = link.rules if message.ranks else self.rules  # without a quorum, its own may be outdated
+                if rules != self.rules or before.ranks.keys() != message.ranks.keys():
+                    self.rules = rules
                     self._on_change()
-            case Decline(ticket, is_banned):
-                self.resolve(ticket, Banned() if is_banned else ConnectionError("it declined the connection"))
+            case Decline(ticket, is_banned=True):
+                self.resolve(ticket, Banned())
+            case Decline(ticket):
+                link.offer = replace(link.offer, ranks={})
+                self.resolve(ticket, Declined("it declined the connection"))
 
     def _welcome(self, link: ControlLink, welcome: Welcome) -> None:
         # A restored cluster has the same key as its original. Sharing a gateway would split the partners' files.
@@ -184,14 +194,14 @@ class Members:
         """Handles the end of a control link. Transfers continue for `lost_s`, in case the member connects again."""
         self.links.discard(link)
         for ticket in list(link.tickets):
-            self.resolve(ticket, ConnectionError("its control link has ended"))
+            self.resolve(ticket, Declined("its control link has ended"))
         if (member := link.member) is not None and member.link is link:
             log.warning("member %s has disconnected", member.name, extra=fields(member=member.name))
             member.link, member.expiry = None, self._loop.call_later(self.lost_s, self._give_up, member)
             self._on_change()
 
     def _give_up(self, member: Member) -> None:
-        """Resets the clients of a lost member, so that they can resume without waiting for TCP to time out."""
+        """Resets the clients of a member that is gone, so that they can resume without waiting for TCP to time out."""
         self._members = {key: other for key, other in self._members.items() if other is not member}
         for pump in list(member.pumps):
             pump.close()
