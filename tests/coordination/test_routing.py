@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.coordination.routing import LOW_DISK_BYTES, SETTLE_S, Routed, Router, choose
+from raftmft.coordination.routing import LOW_DISK_BYTES, RANKS, SETTLE_S, Routed, Router, choose, standing
 from raftmft.coordination.scores import scores
 from raftmft.coordination.swim import Activity, Disk, Load
 
@@ -254,3 +254,10 @@ def test_a_member_of_an_earlier_version_gets_its_share(newer):
 def test_one_session_after_the_other_is_not_relayed():
     router, loads = Router("a", lambda: None), dict.fromkeys("abc", measured())
     assert {router.route(THREE, loads, None, tenth / 10) for tenth in range(9)} == {"a"}
+
+
+def test_a_member_tells_gateways_its_rank_its_score_and_the_cost_of_a_session():
+    members = [Member("a", weight=200), Member("full"), Member("spare", "standby"), Member("drained", "draining")]
+    loads = all_idle(members) | {"a": replace(IDLE, sessions=6), "full": replace(IDLE, disk=Disk.FULL)}
+    active, full, spare, drained = (standing(members, loads, member.id) for member in members)
+    assert active == (0, 3.0, 0.5) and 0 < full.rank < spare.rank < RANKS and drained is None

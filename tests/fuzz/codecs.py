@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import ConfigError
 from raftmft.raft import configuration
 from raftmft.raft.configuration import Configuration
-from raftmft.wire import commands, digests, gateway_token, leases, token
+from raftmft.wire import commands, digests, gateway, gateway_token, leases, token
 from raftmft.wire.frames import FrameError
 from raftmft.wire.token import JoinToken
 from tests.fuzz.target import Target, chosen, comes_back, for_choice, refused
@@ -101,7 +101,22 @@ def lease_seeds() -> Sequence[bytes]:
     return [leases.encode(leases.Note("w", 1.5, amounts, amounts))]
 
 
+def run_gateway_link(data: bytes) -> None:
+    """FrameError, and nothing else, for what no encoder made."""
+    for message in refused(lambda: gateway.MessageReader().feed(data), FrameError) or ():
+        comes_back(message, gateway.encode, lambda frame: gateway.MessageReader().feed(frame)[0])
+
+
+def gateway_link_seeds() -> Sequence[bytes]:
+    """One message of each kind."""
+    return [gateway.encode(message) for message in (
+        gateway.Hello(b"s"), gateway.Report("1", ("a",), 1, 2, {"sftp": 22}), gateway.Welcome("c", "m", "a"),
+        gateway.Open(bytes(16), "ftps", "192.0.2.1", 1, 2, bytes(16), worker=1), gateway.Rules(1, 2, ("10.0.0.0/8",)),
+        gateway.Offer({"sftp": 0}), gateway.Decline(b"t"), gateway.Goodbye("why"))]
+
+
 TARGETS = [
+    Target("gateway-link", "messages between a gateway and a member", run_gateway_link, gateway_link_seeds),
     Target("leases", "wants and leases of bandwidth", run_leases, lease_seeds),
     Target("commands", "commands, outcomes, configurations and digests", run_commands, command_seeds),
     Target("token", "join tokens, with a right checksum and without", run_token, token_seeds),

@@ -15,10 +15,12 @@ from click.testing import CliRunner
 from raftmft.cli import main
 from raftmft.cli.server import systemd
 from raftmft.cli.server.systemd import COMMAND, COMMAND_SOCKET
+from raftmft.cluster.gateway_tls import new_identity
 from raftmft.node.actions import keeper
 from raftmft.node.egress.running import SUPERVISOR_SOCKET
 from raftmft.node.host.settings import COMMAND_USER
 from raftmft.node.host.systemd import STOP_EXTRA_S
+from raftmft.wire import gateway_token
 
 UNIT = Path(__file__).parents[2] / "deploy" / "raftmft.service"
 
@@ -105,3 +107,14 @@ def test_only_an_empty_or_a_members_directory_changes_its_owner(tmp_path: Path, 
     (data / content).touch()
     install(data)
     assert (("chown", "-R", "root:", str(data)) in single_file) == is_handed_over
+
+
+def test_the_unit_of_a_gateway_has_its_options_but_not_its_token(single_file: list, tmp_path: Path) -> None:
+    token = gateway_token.encode(gateway_token.GatewayToken("dmz", bytes(32), new_identity("member")[0]))
+    words = ["gateway", "install", "--data-dir", str(tmp_path / "data"), "--sftp-port", "22", "--drain-timeout", "100"]
+    CliRunner().invoke(main.cli, [*words, "--token", token], catch_exceptions=False)
+    enrolled = (tmp_path / "data/gateway.json").read_bytes()
+    CliRunner().invoke(main.cli, [*words, "--https-port", "443"], catch_exceptions=False)
+    unit = (tmp_path / "units/raftmft-gateway.service").read_text()
+    assert " --sftp-port=22 --https-port=443 " in unit and "TimeoutStopSec=110\n" in unit and token not in unit
+    assert (tmp_path / "data/gateway.json").read_bytes() == enrolled

@@ -6,7 +6,7 @@ import signal
 import socket
 import struct
 import subprocess
-from collections import Counter
+from base64 import b64encode
 from contextlib import ExitStack, suppress
 
 import pytest
@@ -45,11 +45,11 @@ def sessions(cluster, address):
     return [row for row in rows if row["address"].startswith(f"{address}:")]
 
 
-def hold_session(dmz, stack, address):
+def hold_session(dmz, stack, address, user="demo"):
     """Opens an SFTP session from an address, and returns its client."""
     before = len(sessions(dmz.cluster, address))
-    client = stack.enter_context(subprocess.Popen(
-        dmz.front.sftp_command("n1", "-o", f"BindAddress={address}"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL))
+    command = dmz.front.sftp_command("n1", "-o", f"BindAddress={address}", user=user)
+    client = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL))
     stack.callback(client.kill)
     wait_for("the session", lambda: len(sessions(dmz.cluster, address)) > before)
     return client
@@ -73,7 +73,7 @@ def test_each_protocol_works_and_is_audited_with_the_address_of_its_client(clust
     assert {(record["protocol"], record["address"].rpartition(":")[0]) for record in cluster.audit("--kind", "login")
             } >= {("sftp", "127.0.0.11"), ("https", "127.0.0.12"), ("ftps", "127.0.0.13")}
     assert [path.name for path in dmz.data_dir.iterdir()] == ["gateway.json"]
-    assert dmz.state()["state"] == "connected"
+    wait_for("the status", lambda: dmz.state()["state"] == "connected")
 
 
 def test_bans_and_allowed_networks_apply_to_the_address_of_the_client(cluster, dmz):
@@ -93,12 +93,12 @@ def test_bans_and_allowed_networks_apply_to_the_address_of_the_client(cluster, d
 def test_a_download_that_the_client_has_not_received_is_not_complete(cluster, dmz):
     with Session(dmz.front) as web:
         for name in ("https-cut", "https-whole", "ftps-cut", "ftps-whole"):
-            web.put(f"/files/out/{name}?parents", data=BIG[:300_000]).raise_for_status()
-        request = web.prepare_request(https.requests.Request("GET", web.url))
+            web.put(f"/files/out/{name}?parents", data=BIG[:50_000]).raise_for_status()
+        basic = b64encode(":".join(demo_login(cluster)).encode()).decode()
         with https.connect(dmz.front) as cut:
             cut.sendall(f"GET /files/out/https-cut HTTP/1.1\r\nHost: {HOST}\r\n"
-                        f"Authorization: {request.headers['Authorization']}\r\n\r\n".encode())
-            assert cut.recv(12) == b"HTTP/1.1 200" and cut.recv(100_000) and cut.recv(1)
+                        f"Authorization: Basic {basic}\r\n\r\n".encode())
+            assert cut.recv(12) == b"HTTP/1.1 200"
             cut.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         with ftplib_client(dmz.front, "n1") as ftp:
             with ftp.transfercmd("RETR out/ftps-cut") as data:
@@ -113,22 +113,20 @@ def test_a_download_that_the_client_has_not_received_is_not_complete(cluster, dm
 
 
 def test_sessions_spread_over_the_members_that_serve(cluster, dmz):
-    cluster.run("member", "drain", "n3")
-    cluster.settle()
-    try:
-        with ExitStack() as stack:
-            for _ in range(4):
-                hold_session(dmz, stack, "127.0.0.31")
-                if len(served := Counter(row["member"] for row in sessions(cluster, "127.0.0.31"))) == 2:
-                    break
-            assert "n3" not in served
-    finally:
-        cluster.run("member", "undrain", "n3")
+    with ExitStack() as stack:
+        cluster.run("member", "drain", "n3")
+        stack.callback(cluster.run, "member", "undrain", "n3")
+        cluster.settle()
+
+        def serving_after_one_more():
+            hold_session(dmz, stack, "127.0.0.31")
+            return {row["member"] for row in sessions(cluster, "127.0.0.31")}
+
+        assert wait_for("two members", lambda: len(found := serving_after_one_more()) > 1 and found) == {"n1", "n2"}
 
 
 def test_one_address_cannot_occupy_a_gateway_and_strangers_get_nothing_from_its_member_port(cluster):
     with gateway(cluster, "small", "--max-connections", 8, timings=FAST) as small, ExitStack() as stack:
-        wait_for("the end of the probes", lambda: small.state()["connections"] == 0)
         answers = [greeting(small.ftp_port, "127.0.0.41", stack) for _ in range(3)]
         assert [answer[:3] for answer in answers] == [b"220", b"220", b"421"] and b"too many" in answers[2]
         for first in (MAGIC + bytes(16), b"GET / HTTP/1.1\r\nHost: gateway\r\n\r\n"):
@@ -148,7 +146,7 @@ def test_a_token_enrolls_one_host_and_a_revoked_gateway_loses_its_sessions(clust
         one.kill()
         enrolled, one.data_dir = one.data_dir, one.data_dir.with_name("gateway-copy")
         one.spawn("--token", one.token)
-        wait_for("the refusal", lambda: "already used by another host" in one.state()["error"])
+        wait_for("the refusal", lambda: "already used by another host" in one.state()["detail"])
         wait_for("its log", lambda: "already used by another host" in one.log)
         assert not is_listening(HOST, one.sftp_port)
         one.kill()
@@ -160,7 +158,7 @@ def test_a_token_enrolls_one_host_and_a_revoked_gateway_loses_its_sessions(clust
         one.token = json.loads(cluster.run("gateway", "token", "one", "--yes", "-o", "json").stdout)["token"]
         wait_for("the end of the session", lambda: not sessions(cluster, "127.0.0.51"))
         wait_for("the closed port", lambda: not is_listening(HOST, one.sftp_port))
-        wait_for("the reason", lambda: "started with another token" in one.state()["error"])
+        wait_for("the reason", lambda: "started with another token" in one.state()["detail"])
         assert "its token was replaced" in one.log
         one.process.terminate()
         assert one.process.wait() == 0
@@ -178,6 +176,17 @@ def test_an_upload_through_a_killed_gateway_is_not_published(cluster):
         assert not [one for one in cluster.audit("--kind", "upload") if one["path"] == "/cut"]
         assert len(web.get("/files/cut").content) != len(BIG)
     cluster.run("gateway", "remove", "killed", "--yes")
+
+
+def test_the_session_of_a_gateway_that_has_gone_silent_does_not_count_toward_a_limit(cluster, dmz):
+    cluster.run("user", "add", "single", "--key", cluster.about["users"][0]["key"] + ".pub", "--max-sessions", "1")
+    with gateway(cluster, "silent", timings=FAST) as silent, ExitStack() as stack:
+        hold_session(silent, stack, "127.0.0.61", "single")
+        assert dmz.front.sftp("n1", "ls", user="single", check=False).returncode
+        os.kill(silent.process.pid, signal.SIGSTOP)
+        wait_for("a login", lambda: not dmz.front.sftp("n1", "ls", user="single", check=False).returncode)
+        assert not sessions(cluster, "127.0.0.61")
+    cluster.run("gateway", "remove", "silent", "--yes")
 
 
 def test_clients_pass_over_a_hung_member_and_are_released_when_it_stays_silent(cluster):

@@ -12,7 +12,6 @@ from typing import Any
 
 from raftmft.cli.common.client import Client
 from raftmft.cli.server.dev import free_ports
-from tests.support.clients.network import is_listening
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import Timings, prelude
 from tests.support.suite import forked
@@ -53,9 +52,12 @@ class Gateway:
 
     def start(self, *options: object) -> None:
         """Returns when all running members are connected, and the ports are open."""
+        self.data_dir.with_suffix(".log").touch()
+        before = len(self.log)
         self.spawn("--token", self.token, *options)
-        wait_for("the members at the gateway", lambda: self._is_alive() and len(self.state()["members"]) == len(
-            self.cluster.running()) and is_listening(HOST, self.sftp_port) and is_listening(HOST, self.ftp_port))
+        wait_for("the ports", lambda: self._is_alive() and all(
+            f" on port {port}\n" in self.log[before:] for port in (self.sftp_port, self.https_port, self.ftp_port)))
+        wait_for("the members", lambda: len(self.state()["members"]) == len(self.cluster.running()))
 
     def _is_alive(self) -> bool:
         assert self.process is not None and self.process.poll() is None, self.log
