@@ -80,6 +80,7 @@ nav:
       - operations/members.md
       - operations/autoscaling.md
       - operations/availability.md
+      - operations/gateway.md
       - operations/storage.md
       - operations/monitoring.md
       - operations/runbook.md
