@@ -25,6 +25,8 @@ from raftmft.core.gateways.commands import *
 from raftmft.core.identity.admins.commands import *
 from raftmft.core.identity.commands import *
 from raftmft.core.identity.credentials.commands import *
+from raftmft.core.imports.commands import *
+from raftmft.core.imports.commands import ImportEntry as ImportEntry
 from raftmft.core.inspection.commands import *
 from raftmft.core.links.commands import *
 from raftmft.core.machine.commands import *
@@ -40,5 +42,6 @@ from raftmft.core.web_accounts.commands import *
 
 COMMANDS: dict[int, type[Command]] = by_wire_number(globals().values())
 """All commands by their wire numbers."""
-FILE_COMMANDS = frozenset(kind for kind in COMMANDS.values() if kind.__module__ == _file_commands.__name__)
-"""The commands with which sessions read and change files. They are by far the most frequent ones."""
+FILE_COMMANDS = frozenset(kind for kind in COMMANDS.values()
+                          if kind.__module__ == _file_commands.__name__ or kind is ImportEntry)
+"""The commands with which sessions and imports read and change files. They are by far the most frequent ones."""

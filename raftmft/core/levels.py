@@ -42,6 +42,7 @@ from raftmft.core.expectations import tables as expectations
 from raftmft.core.fs import tables as fs
 from raftmft.core.gateways import tables as gateways
 from raftmft.core.identity import tables as identity
+from raftmft.core.imports import tables as imports
 from raftmft.core.inspection import tables as inspection
 from raftmft.core.links import tables as links
 from raftmft.core.machine import tables as machine
@@ -99,7 +100,7 @@ class Features:
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
     domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
-               web_accounts, connections, pulls, gateways, mail)
+               web_accounts, connections, pulls, imports, gateways, mail)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     if number >= CONFINED_LINKS:

@@ -23,6 +23,7 @@ from functools import partial
 from random import Random
 
 from raftmft.core.commands import ClusterResume, EventRetry, ExpireMember, MemberBoot, OpenRead, PlanStep, PutFile
+from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import PromisesLost
@@ -67,7 +68,7 @@ MAX_UNCOMMITTED_BYTES = 32 << 20
 APPLY_SLICE_S = 0.005
 MIN_APPLY, MAX_APPLY = 16, 1024
 """The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
-MIN_LIGHT_APPLY, _LIGHT = 64, stamped.prefixes([PutFile, OpenRead])
+MIN_LIGHT_APPLY, _LIGHT = 64, stamped.prefixes([PutFile, OpenRead, ImportEntry])
 """A batch may always be filled up to this size with these commands, which are cheap and cheaper together."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""

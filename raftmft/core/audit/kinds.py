@@ -15,6 +15,7 @@ are part of the hash chain, so they must not change.
 | `locations`        | the user    | the source location  | the target location  | ok                        |
 | `protocol`         | the user    |                      | the protocol         | ok                        |
 | `pull`             | the user    | as the user sees it  | a `PullOrigin`       | ok, held or refused       |
+| `import`           | the admin   | the entry's location | a link's target      | "file created" and others |
 
 A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path. The record of a client's
 rename or link has two paths as the user sees them. If either is in a shared folder, `locations` precedes it.
@@ -34,10 +35,12 @@ SHARE_LINK = "share_link"
 """The creation, use or end of a share link; see links/records.py."""
 PULL = "pull"
 """Says where a pull job has fetched a file. It follows the record of the publication or inspection in its entry."""
+IMPORT = "import"
+"""An entry that an administrator has imported. It is no transfer, and no rule or expectation sees it."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
 KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
          "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-         "admin", *FAILURE_KINDS, CLIENT, ACTION, EXPECTATION, LOCATIONS, PROTOCOL, SHARE_LINK, PULL)
+         "admin", *FAILURE_KINDS, CLIENT, ACTION, EXPECTATION, LOCATIONS, PROTOCOL, SHARE_LINK, PULL, IMPORT)
 
 REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
            "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")

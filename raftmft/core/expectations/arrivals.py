@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from itertools import islice, product
 
+from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.deadlines import Deadlines
 from raftmft.core.expectations.records import Arrival, name_of
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.identity.access.views import View
+from raftmft.core.imports.records import ImportRecords
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.registry import Facts
 from raftmft.core.rules.wiring import RulesDomain
@@ -92,8 +94,12 @@ class Arrivals:
                 if (watch.terms.user in ("", user) and watch.patterns.fits_renamed(name, sent)
                         and not any(map(self._fresh.is_temporary, sent or [name]))):
                     location = prefix + self._namespace.place(View(tree, root), parent, name).text
-                    if self._store.selects(watch, location, user):
+                    if self._store.selects(watch, location, user) and not self._is_imported(tree, inode):
                         self._deadlines.arrive(watch, Arrival(location, user, size, digest, inode, time_ms))
+
+    def _is_imported(self, tree: int, file: int) -> bool:
+        return self._namespace.profiles.catalog.level >= CONFINED_LINKS and ImportRecords(self._state).is_imported(
+            tree, self._namespace.gate.path_of(file), file)
 
     def _trees(self, watch: Watch) -> list[tuple[int, int, str]]:
         """Returns (tree, root, location) of each home or folder in which the expectation can select files."""

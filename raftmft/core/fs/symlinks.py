@@ -128,10 +128,10 @@ class Symlinks:
         if self._options.get(SYMLINKS_KEY) == OFF:
             raise Refuse(Code.PERMISSION, f"creating symbolic links is disabled ({SYMLINKS_KEY}); copy the file")
 
-    def add(self, link: int) -> None:
-        """Records a link that was just created or restored, and has a name."""
+    def add(self, link: int, *, is_old: bool = False) -> None:
+        """Records a link that was just created or restored, and has a name. An imported link counts as old."""
         if self.are_confined:
-            self._record(link, self._gate.path_of(link), is_old=False)
+            self._record(link, self._gate.path_of(link), is_old=is_old)
 
     def tree_of(self, link: int) -> Mount:
         """Returns the home or folder that contains a link, mounted whole at the root."""

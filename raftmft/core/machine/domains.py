@@ -24,6 +24,7 @@ from raftmft.core.gateways.registry import Gateways
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.imports.handlers import Imports
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.levels import Features
@@ -90,9 +91,10 @@ class Domains:
         self.logo = Logo(context)
         handlers |= combine(self.backups, self.pause, self.restore, self.logo)
         self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
+        self.imports = Imports(context, fs, self.retention.trash_store, rules.registry)
         self.expectations = Expectations(context, fs.namespace, rules)
         self.resumable = ResumableUploads(context, fs)
-        handlers |= combine(self.file_restore, self.expectations, self.resumable)
+        handlers |= combine(self.file_restore, self.imports, self.expectations, self.resumable)
         self.connections = Connections(context)
         self.gateways = Gateways(context)
         handlers |= combine(self.connections, self.gateways)
@@ -200,6 +202,7 @@ class Domains:
         if self.settings.level >= levels.CONFINED_LINKS:
             more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep(),
                      self.sessions.end_revoked()]
+            more.append(self.imports.records.sweep())
         more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
         more.append(self.namespace.sent_names.sweep())
         if self.triggers.observer:

@@ -53,7 +53,7 @@ class Contents:
 
         The replicated state must keep referencing the content while it is read.
         """
-        keys, left = self._keys(), manifest.size - skip * CHUNK_SIZE
+        keys, left = self.keys(), manifest.size - skip * CHUNK_SIZE
         for index_id in [*manifest.index_ids(), None]:
             ids = manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id))
             ids, skip = ids[skip:], max(0, skip - len(ids))
@@ -79,7 +79,7 @@ class Contents:
             await self._epoch.value(MemberWrites(self._me))
         with self._in_use.making() as used:
             placement = self._coverage.epoch()
-            manifest, digest = await self._put_all(content, used, self._keys() if encrypts else ContentKeys())
+            manifest, digest = await self._put_all(content, used, self.keys() if encrypts else ContentKeys())
             for _ in range(MAX_PLACEMENTS):
                 if placement != self._coverage.epoch():
                     placement = await self._coverage.ensure(manifest)
@@ -129,7 +129,8 @@ class Contents:
             return bytes(await self._fetcher.read(chunk_id))
         raise RaftmftError(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
 
-    def _keys(self) -> ContentKeys:
+    def keys(self) -> ContentKeys:
+        """Returns the current keys, which encrypt only if the cluster does."""
         keys = ContentKeys()
         keys.go_by(self._secrets(), encrypts=self._machine.options.get(ENCRYPTION_KEY) == ON)
         return keys

@@ -21,6 +21,7 @@ from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks, Place, Storage
 from raftmft.core.fs.commands import PutFile, ResumablePut
+from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
@@ -37,7 +38,7 @@ MAX_UNCONFIRMED = 50_000
 """Limits the list of unconfirmed chunks. Further ones are found by reading the journal when the list has shrunk."""
 RECALL_ENTRIES = 256
 """The number of entries that `recall` reads at a time."""
-_WITH_CHUNK = (PutFile, ResumablePut)
+_WITH_CHUNK = (PutFile, ResumablePut, ImportEntry)
 
 
 class LoggedChunks:
@@ -135,6 +136,8 @@ class LoggedChunks:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             assert isinstance(command, _WITH_CHUNK)
+            if command.manifest.size and not command.stored:  # an imported file whose chunks were sent separately
+                self.last_gap = entry.index
             if outcome.rejection is not None or not _is_intact(command):
                 continue
             chunk_id = command.manifest.ids
@@ -156,6 +159,6 @@ class LoggedChunks:
         self.recall_from, self.last_gap = None, self._state.applied
 
 
-def _is_intact(command: PutFile | ResumablePut) -> bool:
+def _is_intact(command: PutFile | ResumablePut | ImportEntry) -> bool:
     """Returns whether the command has a chunk that matches its id. An empty file has none."""
     return blake3(command.stored).digest() == command.manifest.ids

@@ -1,0 +1,1 @@
+"""Imports of existing directory trees (`raftmft file import`). Requires feature level 13."""

@@ -1,0 +1,290 @@
+"""Decides what an import does with one entry, and applies it.
+
+An import replaces only the very version that an import has put at the same path (records.py), and does not bring back
+what was deleted in the cluster unless the source has changed since. It follows no symbolic link, needs no rights and
+triggers no rules. Quotas, legal holds, write-once periods and inspection apply. A directory keeps its mtime when the
+import adds to it, so the entries of a tree can arrive in any order.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Any, NamedTuple
+
+from raftmft.core.audit.kinds import IMPORT
+from raftmft.core.command import Handlers
+from raftmft.core.fs.attributes import MAX_TIME_S
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS
+from raftmft.core.fs.publish import MAX_DIGEST_CHARS
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.access.permissions import Quota, charge
+from raftmft.core.identity.access.views import View
+from raftmft.core.imports.commands import ImportEntry, ImportStart
+from raftmft.core.imports.records import ImportRecords, Record
+from raftmft.core.inspection.scope import Case
+from raftmft.core.inspection.verdicts import uninspected
+from raftmft.core.manifest import ENCRYPTION_BYTES, MAX_FILE_SIZE, Manifest
+from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import RestorePut
+from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
+from raftmft.core.retention.restore.handlers import BUSY, MAX_TEXT_CHARS, is_busy, quota_of
+from raftmft.core.retention.restore.screening import NO_LINK, Screening
+from raftmft.core.retention.trash import TrashStore
+from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+NEW, CHANGED, UNCHANGED, SUPERSEDED, NEEDS_DIGEST = "new", "changed", "unchanged", "superseded", "needs_digest"
+"""The results. SUPERSEDED means that the entry was imported before, and then deleted or replaced in the cluster."""
+MAX_STAMP_CHARS = 64
+CONFLICT = "the cluster has another {} here, which an import does not replace; to import this one, remove that first"
+_WORDS = {DIRECTORY: "directory", FILE: "file", LINK: "link"}
+
+
+class Plan(NamedTuple):
+    """What an entry needs. `is_written` is true if its content must be created or replaced.
+
+    `parent` is the deepest directory of the path that exists, and `missing` the number of directories below that which
+    do not. `inode` is what the import may change, or 0.
+    """
+
+    result: str
+    tree_name: str
+    root: int
+    parent: int
+    missing: int
+    record: Record | None
+    inode: int = 0
+    is_written: bool = False
+    replaced_bytes: int = 0
+
+
+class Imports:
+    """Applies ImportStart and ImportEntry. The node uses the other public methods, which change nothing."""
+
+    def __init__(self, context: Context, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry) -> None:
+        self._state, self._settings, _, self._audit = context
+        self._fs, self._namespace, self._gate = fs, fs.namespace, fs.namespace.gate
+        self._trash_store, self._registry = trash_store, registry
+        self._screening = Screening(self._state, registry)
+        self.records = ImportRecords(self._state)
+        self.handlers: Handlers = {ImportStart: self._start, ImportEntry: self._import}
+
+    # --- decisions -----------------------------------------------------------------------------------------------
+    def preview(self, entry: ImportEntry) -> Plan:
+        """Returns what the entry would do now. Raises Refuse if it would be refused, except by an inspector."""
+        plan = self._plan(entry)
+        if plan.inode and plan.result == CHANGED and entry.kind != DIRECTORY:
+            self._predict_protection(entry.tree, plan.inode)
+        if plan.is_written:
+            self._check_writable(entry, plan)
+        return plan
+
+    def case_of(self, entry: ImportEntry) -> Case | None:
+        """Returns the inspection rules that must accept the entry, or None. It counts as an upload by a home's user."""
+        if not self._registry.has(INSPECT):
+            return None
+        location = self._tree(entry.tree)[0] + path_text(entry.path)
+        return self._screening.case_of(RestorePut(
+            entry.tree, location, location, entry.kind, entry.mode, entry.mtime, max(entry.tree, 0),
+            entry.manifest if entry.has_content else Manifest(entry.size), entry.digest))
+
+    def quota(self, tree: int) -> Quota:
+        """Returns the limits and usage of a home or folder. Raises Refuse if it does not exist."""
+        return quota_of(self._namespace, self._tree(tree)[0], tree)
+
+    def _tree(self, tree: int) -> tuple[str, int]:
+        """Returns the name and the root of a home or folder."""
+        row: tuple[str, int] | None = self._state.db.execute(
+            "SELECT '/' || name, home FROM users WHERE uid = ?" if tree > 0 else
+            "SELECT '/:' || name, id FROM folders WHERE id = ?", (tree,)).fetchone()
+        if row is None:
+            raise Refuse(Code.NO_USER, "the user or folder was removed during the import")
+        return row
+
+    def _plan(self, entry: ImportEntry) -> Plan:
+        _check_shape(entry)
+        tree_name, root = self._tree(entry.tree)
+        parent, inode, kind, missing = root, root, DIRECTORY, 0
+        for depth, name in enumerate(entry.path):
+            if kind != DIRECTORY:
+                raise Refuse(Code.NOT_A_DIRECTORY,
+                             f"{text_of(entry.path[depth - 1])} is not a directory in the cluster")
+            parent, (inode, kind) = inode, self._namespace.lookup(inode, name) or (0, DIRECTORY)
+            if not inode:
+                missing = len(entry.path) - depth - 1
+                break
+        record = self.records.get(entry.tree, entry.path)
+        place = (tree_name, root, parent, missing, record)
+        lacks_digest = entry.kind == FILE and not entry.digest
+        was_imported = record is not None and (record.stamp == entry.stamp or record.identity == _identity(entry))
+        if not inode:
+            if record is None or entry.restores or not (was_imported or lacks_digest):
+                return Plan(NEW, *place, is_written=True)
+            return Plan(SUPERSEDED if was_imported else NEEDS_DIGEST, *place)
+
+        version, size, digest, target, mode, mtime, names = self._state.db.execute(
+            "SELECT version, size, digest, target, mode, mtime, nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
+        has_attributes = (mode, mtime) == (entry.mode, entry.mtime)
+        if kind == entry.kind == DIRECTORY:
+            return Plan(NEW if record is None else UNCHANGED if has_attributes else CHANGED, *place, inode)
+        is_own = record is not None and (record.inode, record.version) == (inode, version) and names == 1
+        if was_imported and not is_own:
+            return Plan(SUPERSEDED, *place)
+        if lacks_digest and ((kind == FILE and size == entry.size) or (record is not None and not is_own)):
+            return Plan(NEEDS_DIGEST, *place)
+        is_same = kind == entry.kind and (target == entry.target if kind == LINK else
+                                          not lacks_digest and digest == entry.digest)
+        if is_own and is_same:
+            return Plan(UNCHANGED if has_attributes else CHANGED, *place, inode)
+        if is_own and kind == entry.kind:
+            return Plan(CHANGED, *place, inode, is_written=True, replaced_bytes=size)
+        if is_same:
+            return Plan(SUPERSEDED, *place)
+        raise Refuse(Code.CONFLICT, CONFLICT.format(_WORDS[kind]))
+
+    def _predict_protection(self, tree: int, inode: int) -> None:
+        """Like `RetentionGate.check`, which advances the retention clock and so must be called only by handlers."""
+        if (policy := self._gate.policies.get(tree)) is None:
+            return
+        if policy.holds and self._gate.latest_hold(inode):
+            raise Refuse(Code.PERMISSION, HELD)
+        if policy.write_once_s and not self._state.db.execute(
+                "SELECT 1 FROM ages, retention WHERE file = ? AND clock_ms - since_ms >= ?",
+                (inode, 1000 * policy.write_once_s)).fetchone():
+            raise Refuse(Code.PERMISSION, WRITTEN)
+
+    def _check_writable(self, entry: ImportEntry, plan: Plan) -> None:
+        state, name = self._state, entry.path[-1]
+        if not plan.missing:
+            if is_busy(state, plan.parent, name, plan.inode):
+                raise Refuse(Code.CONFLICT, BUSY)
+            if state.cache.may_have_rows["partials"] and state.db.execute(
+                    "SELECT 1 FROM partials WHERE parent = ? AND name = ?", (plan.parent, name)).fetchone():
+                raise Refuse(Code.CONFLICT, "an interrupted upload has this name; see raftmft file unfinished")
+        self._namespace.directories.check(entry.tree, plan.missing + (entry.kind != FILE and not plan.inode))
+        if entry.kind == FILE:
+            quota_of(self._namespace, plan.tree_name, entry.tree).check(
+                entry.size, not plan.inode, replaced=plan.replaced_bytes)
+        elif entry.kind == LINK:
+            self._namespace.symlinks.check_creation()
+            if self.case_of(entry) is not None:
+                raise Refuse(Code.CONFLICT, NO_LINK)
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def _start(self, command: ImportStart) -> dict[str, Any]:
+        _, view, _ = self._fs.browser.locate(command.path)
+        self.records.keep(view.uid)
+        self._audit.admin(clipped(f"file import {command.source} {command.path}", MAX_TEXT_CHARS), actor=command.actor)
+        return {}
+
+    def _import(self, entry: ImportEntry) -> dict[str, Any]:
+        plan, outcome = self._plan(entry), ""
+        if plan.result == NEEDS_DIGEST or (plan.is_written and entry.kind == FILE and not entry.has_content):
+            raise Refuse(Code.CONFLICT, "it has changed in the cluster during the import; run the command again")
+        inode, version = plan.record[:2] if plan.record else (0, 0)
+        if plan.is_written:
+            self._check_writable(entry, plan)
+            is_accepted, outcome = self._screen(entry)
+            if not is_accepted:
+                self._record(entry, plan, outcome)
+                return {"refused": outcome}
+            inode, version = self._write(entry, plan), self._state.index if entry.kind == FILE else 0
+        elif plan.inode:
+            inode, version = plan.inode, version if entry.kind == FILE else 0
+            if plan.result != UNCHANGED:
+                self._set_attributes(entry, inode)
+        self.records.put(entry.tree, entry.path, Record(inode, version, entry.stamp, _identity(entry)))
+        if plan.result in (NEW, CHANGED):
+            verb = "updated" if not plan.is_written else "replaced" if plan.inode else "created"
+            self._record(entry, plan, f"{_WORDS[entry.kind]} {verb}{outcome and ', '}{outcome}")
+        return {"result": plan.result}
+
+    def _screen(self, entry: ImportEntry) -> tuple[bool, str]:
+        """Returns whether inspection accepts the entry, and the verdict as text. Raises Refuse if one is missing."""
+        if (case := self.case_of(entry)) is None:
+            return True, ""
+        if entry.verdict.rule:
+            word = "not inspected" if entry.verdict.is_doubt else "refused"
+            return False, clipped(f"{word} by {entry.verdict.text}", 512)
+        if case.without(entry.verdict.passed).rules:
+            raise uninspected()
+        return True, f"accepted by {', '.join(rule.name for rule in case.rules)}"
+
+    def _write(self, entry: ImportEntry, plan: Plan) -> int:
+        """Creates the entry or replaces its content, and returns its inode."""
+        state, namespace, manifest, name = self._state, self._namespace, entry.manifest, entry.path[-1]
+        maker, size = max(entry.tree, 0), len(entry.target) or entry.size
+        if entry.kind == FILE:
+            self._fs.uploads.check_content(
+                manifest, self._settings.placement if entry.placement is None else entry.placement)
+            charge(state, entry.tree, files=int(not plan.inode), file_bytes=size - plan.replaced_bytes)
+            if plan.inode:
+                self._gate.replacing(plan.inode, author=maker)
+                state.db.execute(
+                    "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
+                    "WHERE id=?", (entry.mode, entry.atime, entry.mtime, state.now_s, size, manifest.depth,
+                                   manifest.ids, entry.digest, state.index, plan.inode))
+                namespace.releases += 1
+                return plan.inode
+        elif plan.inode:
+            namespace.unlink(plan.parent, name, plan.inode)
+        parent = self._make_parents(entry, plan) if plan.missing else plan.parent
+        state.db.execute("INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,?)", (
+            state.index, entry.kind, entry.mode, entry.tree, maker, entry.atime, entry.mtime, state.now_s, size,
+            manifest.depth, manifest.ids, entry.digest, state.index if entry.kind == FILE else 0, entry.target))
+        namespace.add_name(parent, name, state.index, entry.kind)
+        if entry.kind == LINK:
+            namespace.symlinks.add(state.index, is_old=True)
+        return int(state.index)
+
+    def _make_parents(self, entry: ImportEntry, plan: Plan) -> int:
+        db = self._state.db
+        self._check_writable(
+            ImportEntry(entry.tree, entry.path[: -plan.missing], DIRECTORY, 0, 0, 0, ""), plan._replace(missing=0))
+        (mtime,) = db.execute("SELECT mtime FROM inodes WHERE id = ?", (plan.parent,)).fetchone()
+        parent = self._trash_store.make_directories(View(entry.tree, plan.root), entry.path[:-1], max(entry.tree, 0))
+        db.execute("UPDATE inodes SET mtime = ? WHERE id = ?", (mtime, plan.parent))
+        return parent
+
+    def _set_attributes(self, entry: ImportEntry, inode: int) -> None:
+        if entry.kind != DIRECTORY:
+            self._gate.check(inode)
+        self._gate.history.changing(inode)
+        self._state.db.execute("UPDATE inodes SET mode = ?, atime = ?, mtime = ?, ctime = ? WHERE id = ?",
+                               (entry.mode, entry.atime, entry.mtime, self._state.now_s, inode))
+
+    def _record(self, entry: ImportEntry, plan: Plan, outcome: str) -> None:
+        self._audit.record(IMPORT, user=clipped(entry.actor) or None, path=plan.tree_name + path_text(entry.path),
+                           target=text_of(entry.target) or None, size=entry.size if entry.kind == FILE else None,
+                           digest=entry.digest, outcome=outcome)
+
+
+def _identity(entry: ImportEntry) -> bytes:
+    return hashlib.sha256(b"%d %d %b %b" % (entry.kind, entry.mtime, entry.digest.encode(), entry.target)).digest()[:12]
+
+
+def _check_shape(entry: ImportEntry) -> None:
+    """Raises Refuse for an entry that no client could have created."""
+    check_path(entry.path)
+    if entry.size > MAX_FILE_SIZE:
+        raise Refuse(Code.INVALID, f"a file has at most {MAX_FILE_SIZE} bytes")
+    size, target, manifest = entry.size, entry.target, entry.manifest
+    if not entry.has_content:
+        has_its_content = manifest == Manifest(0) and not entry.stored
+    elif entry.placement is None:
+        has_its_content = manifest.size == size <= MAX_INLINE_BYTES and len(entry.stored) in (
+            size, size + ENCRYPTION_BYTES)
+    else:
+        has_its_content = manifest.size == size and manifest.depth <= 1 and not entry.stored
+    is_sound = (entry.kind in _WORDS and has_its_content and 0 <= entry.mode <= PERMISSION_BITS and size >= 0
+                and (entry.kind == FILE or not (size or entry.digest or entry.has_content))
+                and bool(target) == (entry.kind == LINK) and b"\0" not in target and len(target) <= MAX_PATH_BYTES
+                and 0 <= entry.atime < MAX_TIME_S and 0 <= entry.mtime < MAX_TIME_S
+                and len(entry.digest) <= MAX_DIGEST_CHARS and len(entry.stamp) <= MAX_STAMP_CHARS)
+    if not is_sound:
+        raise Refuse(Code.INVALID, "the entry to import is malformed")

@@ -1,0 +1,111 @@
+"""Records what was imported to each path, so that a repeated import can tell its own files from everybody else's.
+
+Times cannot tell them apart, because clients set the times of their uploads. A record names the inode and the version
+that the import has created, and stays when that file is replaced, moved or deleted. The records of a tree are deleted
+KEPT_DAYS after its last import. Without them, an import replaces nothing.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from raftmft.core.command import Path
+from raftmft.core.state import State
+
+KEPT_DAYS = 90
+ROWS_AT_ONCE = 2000
+_BELOW = "tree = :tree AND path >= :top AND path < :end AND (path = :top OR path >= :first)"
+
+
+class Record(NamedTuple):
+    """`inode` is 0 if the import found the same content there. `identity` is a hash of the source's content and mtime.
+    """
+
+    inode: int
+    version: int
+    stamp: str
+    identity: bytes
+
+
+class Comparison(NamedTuple):
+    """`pending` has the positions of the paths that are new or have changed at the source. Of all the paths, `known`
+    have a record. Of those that are not pending, `superseded` were deleted or replaced in the cluster.
+    """
+
+    pending: list[int]
+    known: int
+    superseded: int
+
+
+class ImportRecords:
+    """Reads and writes the records. The key of a path is its names joined by slashes."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    def get(self, tree: int, path: Path) -> Record | None:
+        """Returns the record of a path, or None."""
+        row = self._state.db.execute("SELECT inode, version, stamp, identity FROM imported WHERE tree = ? AND path = ?",
+                                     (tree, b"/".join(path))).fetchone()
+        return None if row is None else Record(*row)
+
+    def put(self, tree: int, path: Path, record: Record) -> None:
+        """Adds or replaces the record of a path."""
+        self._state.db.execute("INSERT OR REPLACE INTO imported VALUES (?,?,?,?,?,?)", (tree, b"/".join(path), *record))
+
+    def is_imported(self, tree: int, path: Path, inode: int) -> bool:
+        """Returns whether the file at this path has the content that an import put there."""
+        return self._state.db.execute(
+            "SELECT 1 FROM imported r JOIN inodes i ON i.id = r.inode AND i.version = r.version "
+            "WHERE tree = ? AND path = ? AND r.inode = ?", (tree, b"/".join(path), inode)).fetchone() is not None
+
+    def compare(self, tree: int, keys: Sequence[bytes], stamps: Sequence[str], *, restores: bool) -> Comparison:
+        """Compares the stamps of at most 500 paths with the records. With `restores`, superseded paths are pending."""
+        found = {path: (stamp, is_intact) for path, stamp, is_intact in self._state.db.execute(
+            "SELECT path, stamp, i.nlink > 0 AND i.version = r.version FROM imported r LEFT JOIN inodes i ON "
+            f"i.id = r.inode WHERE tree = ? AND path IN ({','.join('?' * len(keys))})", (tree, *keys))}
+        pending, superseded = [], 0
+        for position, key in enumerate(keys):
+            stamp, is_intact = found.get(key, (None, False))
+            if stamp != stamps[position] or (restores and not is_intact):
+                pending.append(position)
+            elif not is_intact:
+                superseded += 1
+        return Comparison(pending, len(found), superseded)
+
+    def page(self, tree: int, top: Path, after: bytes, limit: int) -> list[tuple[bytes, int]]:
+        """Returns the next keys at or below `top`, each with whether the cluster still has what was imported there."""
+        return self._state.db.execute(
+            "SELECT path, coalesce(i.nlink > 0 AND i.version = r.version, 0) FROM imported r LEFT JOIN inodes i ON "
+            "i.id = r.inode WHERE tree = :tree AND path > max(:after, :first) AND path < :end ORDER BY path "
+            "LIMIT :limit", {**_range(tree, top), "after": after, "limit": limit}).fetchall()
+
+    def keep(self, tree: int) -> None:
+        """Keeps the records of a tree for KEPT_DAYS from now."""
+        self._state.db.execute("INSERT OR REPLACE INTO imports VALUES (?,?)",
+                               (tree, self._state.now_ms + KEPT_DAYS * 86_400_000))
+
+    def sweep(self) -> bool:
+        """Deletes a bounded number of expired records. Returns whether there may be more."""
+        db = self._state.db
+        row = db.execute("SELECT tree FROM imports WHERE until_ms <= ? ORDER BY until_ms, tree LIMIT 1",
+                         (self._state.now_ms,)).fetchone()
+        if row is None:
+            return False
+        if db.execute("DELETE FROM imported WHERE tree = ?1 AND path IN (SELECT path FROM imported WHERE tree = ?1 "
+                      "ORDER BY path LIMIT ?2)", (row[0], ROWS_AT_ONCE)).rowcount < ROWS_AT_ONCE:
+            db.execute("DELETE FROM imports WHERE tree = ?", row)
+        return True
+
+
+def count_records(reader: sqlite3.Connection, tree: int, top: Path) -> int:
+    """Returns the number of records at and below `top`. It reads them all, so call it in a thread."""
+    return int(reader.execute(f"SELECT count(*) FROM imported WHERE {_BELOW}", _range(tree, top)).fetchone()[0])
+
+
+def _range(tree: int, top: Path) -> dict[str, Any]:
+    key = b"/".join(top)
+    # "0" follows "/", and no name has more than 255 bytes.
+    return {"tree": tree, "top": key, "first": key and key + b"/", "end": key + b"0" if key else b"\xff" * 256}
