@@ -9,6 +9,7 @@ from raftmft.features.base import FeatureKinds
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.expectations.feature import ExpectationsFeature
 from raftmft.features.gateways.feature import GatewaysFeature
+from raftmft.features.imports.feature import ImportsFeature
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.pulls.feature import PullsFeature
 from raftmft.features.retention.feature import RetentionFeature
@@ -24,6 +25,7 @@ FEATURES: FeatureKinds = (
     ExpectationsFeature,
     PullsFeature,
     RetentionFeature,
+    ImportsFeature,
     SignInFeature,
     ShareLinksFeature,
     GatewaysFeature,

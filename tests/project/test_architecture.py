@@ -47,7 +47,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
     "cli": (STORAGE | {"raft", "cluster", "node", "features", "server", "files", "protocols", "bench", "drill",
                        "outbound", "repository", "gateway"},
-            {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
+            {"click", "rich", "trio", "cryptography", "argon2", "blake3", "msgpack", "yaml"}),
 }
 FEATURE_USES = {
     "accounts": {"audit", "mail"}, "transfers": {"audit"}, "retention": {"audit"},

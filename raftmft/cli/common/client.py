@@ -8,6 +8,7 @@ import json
 import re
 import socket
 import ssl
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -70,13 +71,19 @@ class Client:
         given = {key: value for key, value in query.items() if value is not None}
         return self.call("GET", path + (f"?{urlencode(given)}" if given else ""), timeout_s=timeout_s)
 
-    def call(self, method: str, path: str, body: dict[str, Any] | None = None, *, timeout_s: float = TIMEOUT_S) -> Any:
-        """Sends one request, and returns the decoded response."""
+    def call(self, method: str, path: str, body: dict[str, Any] | None = None, *, timeout_s: float = TIMEOUT_S,
+             content: tuple[int, Iterable[bytes]] | None = None) -> Any:
+        """Sends one request, and returns the decoded response. `content` is the size and pieces of a binary body."""
         connection, is_sent = self._connect(timeout_s), False
         try:
             connection.connect()
             is_sent = True
-            connection.request(method, path, json.dumps(body) if body is not None else None, self._headers)
+            if content is None:
+                connection.request(method, path, json.dumps(body) if body is not None else None, self._headers)
+            else:
+                with suppress(BrokenPipeError, ConnectionResetError):  # the node may have answered with an error
+                    connection.request(method, path, content[1], self._headers | {
+                        "content-type": "application/octet-stream", "content-length": str(content[0])})
             response = connection.getresponse()
             data = response.read()
         except (OSError, http.client.HTTPException) as error:

@@ -14,6 +14,7 @@ from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Moment, as_text
 from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, say, size_text
+from raftmft.cli.files.importing import import_files
 from raftmft.cli.retention.file_restore import restore_as_of
 from raftmft.text.display import counted
 
@@ -22,10 +23,13 @@ _KEPT_COLUMNS = ("version", "state", "since", "size", "path")
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft file show /acme/reports/may.csv")
 def file() -> None:
-    """List files, and restore versions and deleted files.
+    """List and import files, and restore versions and deleted files.
 
     Paths are written as /USER/path for a user's home and /:FOLDER/path for a shared folder.
     """
+
+
+file.add_command(import_files)
 
 
 @file.command(epilog="Example: raftmft file show /acme/reports/may.csv --limit 20")

@@ -1,0 +1,264 @@
+"""Copies a local tree into the cluster, in batches (features/imports/api.py).
+
+The main thread walks the tree. A few threads each compare one batch with the cluster's records, and send what is
+pending. Nothing is kept about a batch that has ended, and the cluster's records are all that a later run needs.
+"""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import stat
+import tempfile
+import threading
+import time
+from base64 import b64encode
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from itertools import islice
+from typing import Any
+from urllib.parse import urlencode
+
+from blake3 import blake3
+
+from raftmft.cli.common.client import Client
+from raftmft.cli.files.source import Found, Source, Unreadable
+from raftmft.core.names import MAX_PATH_BYTES, bytes_of, text_of
+from raftmft.errors import NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+
+ROUTE = "/api/v1/file/import"
+THREADS = 3
+COMPARED_AT_ONCE, SENT_AT_ONCE = 500, 250
+MAX_BATCH_BYTES, MAX_SMALL_BYTES = 2 << 20, 1 << 20
+"""A batch ends once it has this many bytes of content or paths. A larger file has a request of its own."""
+ESCAPED_FACTOR = 7
+"""A path in a request is at most this many times as long as its bytes."""
+REQUEST_LIMIT_S = 3600.0
+"""A request includes the inspection of its files."""
+RETRY_FOR_S, RETRY_PAUSE_S = 60.0, 1.0
+MAX_TIME_S = (1 << 32) - 1
+"""The latest time that SFTP can express."""
+_KINDS = {stat.S_IFDIR: "dir", stat.S_IFREG: "file", stat.S_IFLNK: "link"}
+
+
+class Notes:
+    """A list of paths with remarks, which is kept in a temporary file because it can be as long as the tree."""
+
+    def __init__(self) -> None:
+        self._file, self._lock, self.count = tempfile.SpooledTemporaryFile(1 << 20, "w+"), threading.Lock(), 0
+
+    def add(self, path: bytes, reason: str) -> None:
+        """Appends a remark."""
+        with self._lock:
+            self._file.write(json.dumps({"path": text_of(path) or ".", "reason": reason}) + "\n")
+            self.count += 1
+
+    def drain(self) -> Iterator[dict[str, str]]:
+        """Yields all remarks, and closes the list."""
+        with self._file:
+            self._file.seek(0)
+            yield from map(json.loads, self._file)
+
+
+class Importer:
+    """One run of an import. `counts` has the number of entries with each result, and of `files` and `bytes` copied."""
+
+    def __init__(self, client: Client, source: Source, path: str, left_out: Notes, *, is_dry: bool,
+                 restores: bool) -> None:
+        self._client, self._source, self._path, self._is_dry = client, source, path, is_dry
+        self._options: dict[str, Any] = {"restore_deleted": restores}
+        self._top, self._records, self._has_retried = b"", 0, False
+        self._lock, self._stopped = threading.Lock(), threading.Event()
+        self.counts: Counter[str] = Counter()
+        self.left_out, self.noted = left_out, Notes()
+
+    def start(self, directory: str) -> dict[str, Any]:
+        """Starts the import, and returns the node's answer."""
+        answer: dict[str, Any] = self._client.call(
+            "POST", ROUTE, {"path": self._path, "source": directory, "dry_run": self._is_dry})
+        self._options["tree"], self._top, self._records = answer["tree"], bytes_of(answer["path"]), answer["records"]
+        return answer
+
+    def run(self, show: Callable[[], None]) -> None:
+        """Imports the tree, and calls `show` from time to time. Raises RaftmftError if the cluster fails."""
+        running: set[Future[None]] = set()
+
+        def finish(most: int) -> None:
+            while len(running) > most:
+                for ended in wait(running, 0.5, FIRST_COMPLETED).done:
+                    running.remove(ended)
+                    ended.result()
+                show()
+
+        pool = ThreadPoolExecutor(THREADS)
+        try:
+            for batch in self._batches():
+                finish(THREADS)
+                running.add(pool.submit(self._import, batch))
+            finish(0)
+        finally:
+            self._stopped.set()
+            pool.shutdown(cancel_futures=True)
+        if self._records and (self._has_retried or self.counts["known"] != self._records):
+            self._note_vanished()
+
+    def _batches(self) -> Iterator[list[Found]]:
+        batch: list[Found] = []
+        size = 0
+        for found in self._source.walk():
+            if len(self._top) + len(found.path) + 1 + bool(self._top) > MAX_PATH_BYTES:
+                self.left_out.add(found.path, f"its path would have more than {MAX_PATH_BYTES} bytes")
+                continue
+            batch.append(found)
+            size += ESCAPED_FACTOR * (len(self._top) + len(found.path))
+            if found.status.st_size > MAX_SMALL_BYTES:  # so that large files are spread over the threads
+                size += min(found.status.st_size // 32, MAX_BATCH_BYTES)
+            if len(batch) == COMPARED_AT_ONCE or size >= MAX_BATCH_BYTES:
+                yield batch
+                batch, size = [], 0
+        if batch:
+            yield batch
+
+    def _import(self, batch: Sequence[Found]) -> None:
+        compared = self._retried(lambda: self._post("compare", paths=[self._key(found) for found in batch],
+                                                    stamps=[found.stamp for found in batch]))
+        pending = [batch[position] for position in compared["pending"]]
+        self._count(known=compared["known"], superseded=compared["superseded"],
+                    unchanged=len(batch) - len(pending) - compared["superseded"])
+        described = self._described(pending)
+        while some := _take(described):
+            self._send(some)
+
+    def _described(self, pending: Sequence[Found]) -> Iterator[tuple[Found, dict[str, Any]]]:
+        for found in pending:
+            status = found.status
+            entry = {"kind": _KINDS[stat.S_IFMT(status.st_mode)], **self._attributes(found)}
+            if found.target:
+                entry["target"] = text_of(found.target)
+            elif entry["kind"] == "file":
+                entry["size"] = status.st_size
+                try:
+                    if self._is_dry:
+                        next(self._source.read(found, most_bytes=1))
+                    elif status.st_size <= MAX_SMALL_BYTES:
+                        entry["content"] = b64encode(b"".join(self._source.read(found))).decode()
+                except Unreadable as error:
+                    self.left_out.add(found.path, str(error))
+                    continue
+            yield found, entry
+
+    def _attributes(self, found: Found) -> dict[str, Any]:
+        status = found.status
+        return {"path": self._key(found), "stamp": found.stamp, "mode": stat.S_IMODE(status.st_mode),
+                "atime": _seconds(status.st_atime_ns), "mtime": _seconds(status.st_mtime_ns)}
+
+    def _send(self, entries: Sequence[tuple[Found, dict[str, Any]]]) -> None:
+        results = self._retried(lambda: self._post("entries", entries=[entry for _, entry in entries],
+                                                   dry_run=self._is_dry))["results"]
+        with_digests = []
+        for (found, entry), result in zip(entries, results, strict=True):
+            try:
+                if result["result"] == "needs_digest":
+                    digest = blake3()
+                    for piece in self._pieces(found):
+                        digest.update(piece)
+                    with_digests.append((found, {**entry, "digest": digest.hexdigest()}))
+                else:
+                    self._ended(found, self._upload(found) if result["result"] == "needs_content" else result)
+            except Unreadable as error:
+                self.left_out.add(found.path, str(error))
+        if with_digests:
+            self._send(with_digests)
+
+    def _upload(self, found: Found) -> Any:
+        size = found.status.st_size
+        query = urlencode({**self._attributes(found), "size": size, "tree": self._options["tree"],
+                           "restore_deleted": json.dumps(self._options["restore_deleted"])})
+        return self._retried(lambda: self._client.call(
+            "PUT", f"{ROUTE}/content?{query}", content=(size, self._pieces(found)), timeout_s=REQUEST_LIMIT_S))
+
+    def _pieces(self, found: Found) -> Iterator[bytes]:
+        for piece in self._source.read(found):
+            self._check_running()
+            self._count(read_bytes=len(piece))
+            yield piece
+
+    def _ended(self, found: Found, result: dict[str, str]) -> None:
+        word, status = result["result"], found.status
+        if word == "left_out":
+            self.left_out.add(found.path, result["reason"])
+            return
+        is_copied = word in ("new", "changed")
+        with self._lock:
+            self.counts[word] += 1
+            if is_copied and stat.S_ISREG(status.st_mode):
+                self.counts["files"] += 1
+                self.counts["bytes"] += status.st_size
+                self.counts["read_bytes"] += status.st_size * (status.st_size <= MAX_SMALL_BYTES)
+                if word == "new":
+                    self.counts["new_files"] += 1
+                    self.counts["new_bytes"] += status.st_size
+        if is_copied and not 0 <= status.st_mtime_ns // 10**9 <= MAX_TIME_S:
+            self.noted.add(found.path, "its time is not between 1970 and 2106, and is set to the nearer of the two")
+        if is_copied and found.target.startswith(b"/"):
+            self.noted.add(found.path, f"its target {text_of(found.target)} now begins at the user's root")
+        elif is_copied and found.target and _leaves(self._top, found):
+            self.noted.add(found.path, f"its target {text_of(found.target)} is outside the home or folder")
+
+    def _note_vanished(self) -> None:
+        after = ""
+        while after is not None:
+            page = self._client.get(f"{ROUTE}/paths", path=self._path, after=after)
+            for key in page["paths"]:
+                if self._source.lacks(path := bytes_of(key)[len(self._top):].lstrip(b"/")):
+                    self.noted.add(path, "it is no longer in the source, but stays in the cluster")
+            after = page["next"]
+
+    def _key(self, found: Found) -> str:
+        return text_of(self._top + b"/" + found.path if self._top and found.path else self._top or found.path)
+
+    def _count(self, **amounts: int) -> None:
+        with self._lock:
+            self.counts.update(amounts)
+
+    def _post(self, route: str, **body: Any) -> Any:
+        return self._client.call("POST", f"{ROUTE}/{route}", self._options | body, timeout_s=REQUEST_LIMIT_S)
+
+    def _retried(self, request: Callable[[], Any]) -> Any:
+        """Repeats a request while the node restarts or the cluster has no leader."""
+        deadline_s = None
+        while True:
+            self._check_running()
+            try:
+                return request()
+            except (NodeUnreachable, NoQuorum, OutcomeUnknown):
+                self._has_retried = True
+                deadline_s = deadline_s or time.monotonic() + RETRY_FOR_S
+                if time.monotonic() > deadline_s:
+                    raise
+            self._stopped.wait(RETRY_PAUSE_S)
+
+    def _check_running(self) -> None:
+        if self._stopped.is_set():
+            raise RaftmftError("the import was stopped")
+
+
+def _take(entries: Iterator[tuple[Found, dict[str, Any]]]) -> list[tuple[Found, dict[str, Any]]]:
+    """Returns the entries for one request."""
+    taken, size = [], 0
+    for found, entry in islice(entries, SENT_AT_ONCE):
+        taken.append((found, entry))
+        size += len(entry.get("content", "")) + ESCAPED_FACTOR * (len(entry["path"]) + len(found.target))
+        if size >= MAX_BATCH_BYTES:
+            break
+    return taken
+
+
+def _seconds(time_ns: int) -> int:
+    return min(max(time_ns // 10**9, 0), MAX_TIME_S)
+
+
+def _leaves(top: bytes, link: Found) -> bool:
+    destination = posixpath.normpath(posixpath.join(top, posixpath.dirname(link.path), link.target))
+    return destination.partition(b"/")[0] == b".."

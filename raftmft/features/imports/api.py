@@ -1,0 +1,206 @@
+"""Admin API operations with which `raftmft file import` copies a tree. Each request can safely be repeated.
+
+The command starts an import, which gives it the id of the home or folder. It compares batches of paths with the
+records, and sends the entries that are pending. A large file is sent by itself, once the node has asked for it.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+
+import trio
+from blake3 import blake3
+
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core import levels
+from raftmft.core.command import Path
+from raftmft.core.fs.attributes import MAX_TIME_S
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS
+from raftmft.core.imports.commands import ImportEntry, ImportStart
+from raftmft.core.imports.handlers import MAX_STAMP_CHARS
+from raftmft.core.imports.records import count_records
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import Policy, period_text
+from raftmft.core.state import Refuse
+from raftmft.features.imports.writer import Writer
+from raftmft.node.api.fields import Field, from_body, validating
+from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+
+MAX_PATHS, PAGE = 500, 1000
+MAX_REQUEST_BYTES = 8 << 20
+STALL_LIMIT_S = 120.0
+_MAX_PATH_CHARS = 8 * MAX_PATH_BYTES
+_KINDS = {"dir": DIRECTORY, "file": FILE, "link": LINK}
+_TREE_ID = re.compile("-?[0-9]{1,18}")
+_TREE = Field("tree", "text", "the id that the start of the import has returned", required=True)
+_RESTORES = Field("restore_deleted", "flag", "also import what was imported before and then deleted in the cluster")
+_DRY = Field("dry_run", "flag", "change nothing")
+_FILE = (
+    Field("path", "text", "the path in the home or folder, escaped as in the audit log", required=True,
+          most=_MAX_PATH_CHARS),
+    Field("stamp", "text", "a text that changes whenever the source does", required=True, most=MAX_STAMP_CHARS),
+    Field("mode", "whole", "the permission bits", required=True, high=PERMISSION_BITS),
+    Field("atime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
+    Field("mtime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
+    Field("size", "whole", "the size of a file in bytes"))
+_ENTRY = (*_FILE, Field("kind", "text", "", required=True, choices=tuple(_KINDS)),
+          Field("target", "text", "", most=_MAX_PATH_CHARS), Field("digest", "text", "", most=64),
+          Field("content", "text", "", most=MAX_REQUEST_BYTES))
+RESULT = {"result": str, "reason?": str}
+
+
+class ImportsApi:
+    """The operations. All of them need the role admin."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, writer: Writer) -> None:
+        self._machine, self._epoch, self._writer = machine, epoch, writer
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        top = f"{V1}/file/import"
+        where = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
+        return [
+            Operation("POST", top, "Start an import of files", self._start,
+                      {"tree": str, "path": str, "records": int, "free_bytes": (int, None), "free_files": (int, None),
+                       "warnings": [str]},
+                      body=(where, Field("source", "text", "the imported directory, for the audit log"), _DRY)),
+            Operation("POST", f"{top}/compare", "Find the paths that are new or have changed since their import",
+                      self._compare, {"pending": [int], "known": int, "superseded": int}, body=(
+                          _TREE, _RESTORES,
+                          Field("paths", "texts", f"up to {MAX_PATHS} paths in the home or folder", required=True,
+                                most=_MAX_PATH_CHARS),
+                          Field("stamps", "texts", "the stamp of each path", required=True)),
+                      most_bytes=MAX_REQUEST_BYTES),
+            Operation("POST", f"{top}/entries", "Import directories, links and small files", self._entries,
+                      {"results": [RESULT]}, body=(
+                          _TREE, _RESTORES, _DRY,
+                          Field("entries", "objects", "each with `kind` (dir, file or link) and the parameters of a "
+                                "large file. A link has `target`. A file may have `content` in Base64, or its BLAKE3 "
+                                "`digest`; the result `needs_content` or `needs_digest` asks for one", required=True)),
+                      most_bytes=MAX_REQUEST_BYTES),
+            Operation("PUT", f"{top}/content", "Import a large file, whose content is the request's body",
+                      self._content, RESULT, query=(_TREE, _RESTORES, *_FILE)),
+            Operation("GET", f"{top}/paths", "List the imported entries that are unchanged in the cluster",
+                      self._paths, {"paths": [str], "next": (str, None)}, ADMIN, query=(
+                          where, Field("after", "text", "the `next` of the previous page", most=_MAX_PATH_CHARS))),
+        ]
+
+    async def _start(self, call: Call) -> Any:
+        await self._barrier()
+        machine, path = self._machine, call.body["path"]
+        with _refusals():
+            name, view, names = machine.browser.locate(path)
+            check_path(names)
+            quota = machine.imports.quota(view.uid)
+        warnings = _warnings(name, machine.namespace.gate.policies.get(view.uid))
+        if not call.body.get("dry_run"):
+            await self._epoch.value(ImportStart(path, call.body.get("source", ""), call.actor))
+
+        def count() -> int:
+            with closing(open_reader(machine.path)) as reader:
+                return count_records(reader, view.uid, names)
+
+        return {"tree": str(view.uid), "path": text_of(b"/".join(names)),
+                "records": await trio.to_thread.run_sync(count),
+                "free_bytes": quota.largest_size() if quota.quota_bytes else None,
+                "free_files": max(0, quota.max_files - quota.files) if quota.max_files else None, "warnings": warnings}
+
+    async def _compare(self, call: Call) -> Any:
+        body = call.body
+        if not len(body["paths"]) == len(body["stamps"]) <= MAX_PATHS:
+            raise BadRequest(f"give at most {MAX_PATHS} paths, and one stamp for each")
+        with validating():
+            keys = [bytes_of(path) for path in body["paths"]]
+        await self._barrier()
+        return self._machine.imports.records.compare(
+            _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False))._asdict()
+
+    async def _entries(self, call: Call) -> Any:
+        body, walk = call.body, Walk()
+        entries = [_entry(from_body(_ENTRY, given), body, call.actor)
+                   async for given in walk.over(body["entries"], QUERY_COST // 4)]
+        await self._barrier()
+        if body.get("dry_run"):
+            return {"results": [self._writer.foresee(entry, is_dry=True)
+                                async for entry, _ in walk.over(entries, QUERY_COST)]}
+        return {"results": await self._writer.write(entries)}
+
+    async def _content(self, call: Call) -> Any:
+        entry, _ = _entry({**call.query, "kind": "file"}, call.query, call.actor)
+
+        async def received() -> AsyncIterator[bytes]:
+            stream = call.request.stream()
+            while True:
+                with trio.move_on_after(STALL_LIMIT_S) as limit:
+                    piece = await anext(stream, None)
+                if limit.cancelled_caught:
+                    raise BadRequest(f"no content was received for {STALL_LIMIT_S:.0f} s")
+                if piece is None:
+                    return
+                yield piece
+
+        await self._barrier()
+        with _refusals():
+            self._machine.imports.quota(entry.tree)  # nothing is stored for a tree that does not exist
+            return await self._writer.store(entry, received())
+
+    async def _paths(self, call: Call) -> Any:
+        await self._barrier()
+        with _refusals(), validating():
+            _, view, names = self._machine.browser.locate(call.query["path"])
+            rows = self._machine.imports.records.page(view.uid, names, bytes_of(call.query.get("after", "")), PAGE)
+        return {"paths": [text_of(key) for key, is_intact in rows if is_intact],
+                "next": text_of(rows[-1][0]) if len(rows) == PAGE else None}
+
+    async def _barrier(self) -> None:
+        await self._epoch.barrier()
+        if (level := self._machine.settings.level) < levels.CONFINED_LINKS:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, level))
+
+
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except Refuse as refusal:
+        raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
+
+
+def _tree(request: dict[str, Any]) -> int:
+    if not _TREE_ID.fullmatch(request["tree"]):
+        raise BadRequest(f"tree must be {_TREE.help}")
+    return int(request["tree"])
+
+
+def _entry(given: dict[str, Any], request: dict[str, Any], actor: str) -> tuple[ImportEntry, bytes | None]:
+    with validating():
+        path: Path = tuple(bytes_of(given["path"]).split(b"/")) if given["path"] else ()
+        target = bytes_of(given["target"]) if "target" in given else b""
+        content = b64decode(given["content"], validate=True) if "content" in given else None
+    if content is not None and given["kind"] != "file":
+        raise BadRequest("only a file has content")
+    size = given.get("size", 0) if content is None else len(content)
+    digest = given.get("digest", "") if content is None else blake3(content).hexdigest()
+    return ImportEntry(_tree(request), path, _KINDS[given["kind"]], given["mode"], given["atime"], given["mtime"],
+                       given["stamp"], size, digest, target, request.get("restore_deleted", False), actor), content
+
+
+def _warnings(name: str, policy: Policy | None) -> list[str]:
+    warnings = []
+    if policy is not None and policy.life_ms:
+        fate = f"moves them to {policy.archive}" if policy.archive else "deletes them"
+        warnings.append(f"the retention policy of {name} expires the files {period_text(policy.life_ms // 1000)} after "
+                        f"their import and {fate}, whatever their times; see raftmft retention list")
+    if policy is not None and (policy.write_once_s or policy.holds):
+        warnings.append(f"{name} {'is write-once' if policy.write_once_s else 'has a legal hold'}, so a later import "
+                        "cannot update the files that this protects")
+    return warnings

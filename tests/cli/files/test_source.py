@@ -1,0 +1,47 @@
+"""How an import reads a tree that is still in use."""
+
+import os
+from contextlib import closing
+
+import pytest
+
+from raftmft.cli.files.source import Source, Unreadable
+
+
+@pytest.fixture
+def source(tmp_path):
+    (tmp_path / "tree/d").mkdir(parents=True)
+    (tmp_path / "tree/d/x").write_bytes(b"old!")
+    with closing(Source(str(tmp_path / "tree"), (), lambda *_: None)) as opened:
+        yield opened
+
+
+def test_the_last_piece_is_withheld_if_the_file_was_rewritten_with_its_size_and_mtime(source, tmp_path):
+    *_, found = source.walk()
+    pieces = source.read(found, most_bytes=2)
+    assert next(pieces) == b"ol"
+    (tmp_path / "tree/d/x").write_bytes(b"new!")
+    os.utime(tmp_path / "tree/d/x", ns=(0, found.status.st_mtime_ns))
+    with pytest.raises(Unreadable, match="changed while it was read"):
+        next(pieces)
+    assert [*source.walk()][-1].stamp != found.stamp
+
+
+def test_a_pattern_with_a_slash_matches_the_path_and_another_the_name(source, tmp_path):
+    for pattern, expected in (("x", [b"", b"d"]), ("/x", [b"", b"d", b"d/x"]), ("d/*", [b"", b"d"]), ("/d/", [b""])):
+        with closing(Source(str(tmp_path / "tree"), [pattern], lambda *_: None)) as some:
+            assert [found.path for found in some.walk()] == expected, pattern
+            assert some.lacks(b"d/gone/y") == ("d" not in pattern)
+
+
+def test_a_directory_that_becomes_a_link_is_not_followed(source, tmp_path):
+    *_, found = source.walk()
+    walk = source.walk()
+    assert [next(walk).path, next(walk).path] == [b"", b"d"]
+    (tmp_path / "other").mkdir()
+    (tmp_path / "other/x").write_bytes(b"mine")
+    (tmp_path / "tree/d").rename(tmp_path / "moved")
+    (tmp_path / "tree/d").symlink_to(tmp_path / "other")
+    assert b"d/x" not in [one.path for one in walk]
+    with pytest.raises(Unreadable):
+        next(source.read(found))
