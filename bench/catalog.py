@@ -14,6 +14,7 @@ BENCHMARKS = {
         "file-search": "Time to find a name among 100,000, compared with find, and the delay of other requests",
         "small-files": "Rate, latency, CPU time, commits and syncs for 4 KiB files, compared with sshd",
         "file-cost": "Python calls, Raft entries, messages, thread sleeps and CPU time per small file, by process",
+        "file-import": "Rate and memory of `file import` and of its repeat, compared with `sftp put -r`",
         "encryption": "Throughput with and without encryption at rest",
         "deduplication": "Bytes written and CPU time when the same content is uploaded again",
         "memory": "Peak memory of a node and its workers during large transfers",

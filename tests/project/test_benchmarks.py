@@ -231,6 +231,12 @@ def test_backup(target: str, parts: list[str], tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_file_import() -> None:
+    (line,) = run("file-import", "--files", "20", "--nodes", "1")
+    assert json.loads(line)["imported_files"] == 20
+
+
+@pytest.mark.soak
 def test_user_import() -> None:
     (line,) = run("user-import", "--users", "2", "--rounds", "1", "--nodes", "1")
     assert [row["kind"] for row in json.loads(line)["rows"]] == ["passwd", "sftpgo", "csv"]
