@@ -31,6 +31,7 @@ nav:
       - Overview: index.md
       - getting-started/install.md
       - getting-started/tutorial.md
+      - getting-started/migrate.md
       - getting-started/containers.md
       - getting-started/sizing.md
   - For partners:

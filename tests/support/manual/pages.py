@@ -38,6 +38,8 @@ ELSEWHERE = {
     "docs/recovery/restore-files.md":
         "its snapshots are examples; tests/e2e/backup/test_file_restore.py makes real ones",
     "docs/accounts/directories.md": "its servers are examples; tests/e2e/accounts/test_ldap.py uses a real one",
+    "docs/getting-started/migrate.md":
+        "it reads the keys and users of an old server; tests/e2e/admin/test_file_import.py imports files",
     "docs/getting-started/install.md": "tests/e2e/deployment/test_installation.py runs it",
     "docs/getting-started/containers.md":
         "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py",
