@@ -48,7 +48,7 @@ def import_files(client: Client, output: str, directory: str, path: str, exclude
     try:
         source = Source(directory, exclude, left_out.add)
     except OSError as error:
-        raise RaftmftError(f"cannot read {directory}: {error.strerror}") from None
+        raise click.UsageError(f"cannot read the directory {as_text(directory)}: {error.strerror}.") from None
     with closing(source):
         importer = Importer(client, source, as_text(path), left_out, is_dry=dry_run, restores=restore_deleted)
         try:
