@@ -4,7 +4,7 @@ import json
 import os
 import signal
 import socket
-import struct
+import ssl
 import subprocess
 from base64 import b64encode
 from contextlib import ExitStack, suppress
@@ -95,11 +95,15 @@ def test_a_download_that_the_client_has_not_received_is_not_complete(cluster, dm
         for name in ("https-cut", "https-whole", "ftps-cut", "ftps-whole"):
             web.put(f"/files/out/{name}?parents", data=BIG[:50_000]).raise_for_status()
         basic = b64encode(":".join(demo_login(cluster)).encode()).decode()
-        with https.connect(dmz.front) as cut:
+        with ssl.create_default_context(cafile=cluster.ca).wrap_socket(socket.socket(), server_hostname=HOST) as cut:
+            cut.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # so that the gateway holds most of the file
+            cut.bind(("127.0.0.14", 0))
+            cut.connect((HOST, dmz.https_port))
             cut.sendall(f"GET /files/out/https-cut HTTP/1.1\r\nHost: {HOST}\r\n"
                         f"Authorization: Basic {basic}\r\n\r\n".encode())
             assert cut.recv(12) == b"HTTP/1.1 200"
-            cut.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            cut.shutdown(socket.SHUT_WR)
+            web.get("/files/out/").raise_for_status()  # the gateway has seen the FIN by now
         with ftplib_client(dmz.front, "n1") as ftp:
             with ftp.transfercmd("RETR out/ftps-cut") as data:
                 assert data.recv(1) and ftp.reply().startswith("226")
