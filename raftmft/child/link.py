@@ -25,8 +25,12 @@ from typing import Any, NoReturn
 
 import msgpack
 
+from raftmft.errors import RaftmftError
+
 LENGTH = struct.Struct(">I")
 TETHER_VARIABLE = "RAFTMFT_TETHER_FD"
+ASK = "ask"
+_own: Link | None = None
 
 
 def encode(message: Any) -> bytes:
@@ -74,6 +78,16 @@ class Link:
             os._exit(0)
 
 
+def ask(question: str, *values: Any) -> Any:
+    """Returns the node's answer to one of `Child.answers`. No other thread may be receiving. Raises RaftmftError."""
+    assert _own is not None, "this is not a child process"
+    _own.send(ASK, question, *values)
+    answer, error = _own.receive()
+    if error:
+        raise RaftmftError(error)
+    return answer
+
+
 def ignore_terminal_signals() -> None:
     """Ctrl-C and a hangup reach the node's whole process group, and the node handles them."""
     for number in (signal.SIGINT, signal.SIGHUP):
@@ -95,13 +109,14 @@ def run(main: Callable[[Link], object], descriptors: Sequence[int] = ()) -> NoRe
 
     The `descriptors` of a fork are its tether, its link and its other sockets.
     """
+    global _own
     status = 1
     try:
         ignore_terminal_signals()
         tether, *sockets = descriptors or (int(os.environ[TETHER_VARIABLE]), 0)
         _die_with(tether)
         node, *others = (socket.socket(fileno=descriptor) for descriptor in sockets)
-        main(Link(node, others))
+        main(_own := Link(node, others))
         status = 0
     except BaseException:
         traceback.print_exc()

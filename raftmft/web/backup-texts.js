@@ -109,6 +109,7 @@ export const backups = {
 export const labels = {
   access_key: "Access key", addressing: "Addressing", all: "Restore a whole directory, home or folder",
   append_only: "Append-only", as_of: "As of", backup_target: "From backup target", bandwidth: "Bandwidth limit",
+  credential_process: "Credential process",
   began: "Started", delete_newer: "Permanently delete newer files if there is no trash",
   drop_events: "Drop the events that were waiting in the backup", enable: "Enable the user afterward",
   endpoint: "Endpoint", file_bytes: "Size", forget: "Also delete these snapshots", host_key: "Server's host key",
@@ -128,6 +129,8 @@ export const hints = {
   addressing: "path or virtual. Default: virtual at AWS, otherwise path.",
   append_only: "Nothing is ever deleted there, as Object Lock requires. This cannot be turned off.",
   bandwidth: "Bytes per second for the whole cluster. Example: 20MiB. Enter 0 for no limit.",
+  credential_process: "Instead of keys: a program that prints expiring ones, and that the setting commands allows "
+    + "on every host. Example: /usr/local/bin/s3-keys backups.",
   endpoint: "Example: https://s3.example.com. Leave empty for AWS.",
   forget: "One snapshot ID per line, for example of a damaged snapshot.",
   forget_diverged: "They are newer than a restored state, or from another cluster, and may have unique files.",

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from email.message import Message
 
 from raftmft.outbound.ftps import formats, parsing
 from raftmft.outbound.network import PermanentError, TransientError
-from raftmft.outbound.s3 import responses
+from raftmft.outbound.proxy import Proxy, ProxyError
+from raftmft.outbound.s3 import credentials, responses
 from raftmft.outbound.s3.bucket import Bucket
 from raftmft.outbound.s3.http_client import Response
 from tests.fuzz.target import Target, refused
@@ -63,5 +65,24 @@ def s3_seeds() -> Sequence[bytes]:
             b'  <?xml version="1.0"?><Error><Code>AccessDenied</Code><Message>No\nway</Message></Error>']
 
 
+def run_proxy(data: bytes) -> None:
+    refused(lambda: credentials.parse(data), ValueError)
+    for is_socks in (False, True):
+        handshake, rest = Proxy("proxy.test", 1, is_socks, b"user").handshake("partner.test", 22), data
+        with suppress(StopIteration, ProxyError):
+            _, size = next(handshake)
+            while size <= len(rest):
+                reply, rest = rest[:size], rest[size:]
+                _, size = handshake.send(reply)
+
+
+def proxy_seeds() -> Sequence[bytes]:
+    return [b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 407 No\r\nRetry-After: 9\r\n\r\n",
+            b"\x05\x02\x01\x00\x05\x00\x00\x03\x02ab\x00\x00",
+            b'{"Version": 1, "AccessKeyId": "a", "SecretAccessKey": "b", "Expiration": "2033-05-18T03:33:20+02:00"}']
+
+
 TARGETS = (Target("ftp-client", "the replies and listings of a partner's FTP server", run_ftp, ftp_seeds),
-           Target("s3-client", "the listings and errors of an S3 service", run_s3, s3_seeds))
+           Target("s3-client", "the listings and errors of an S3 service", run_s3, s3_seeds),
+           Target("proxy-client", "the replies of a proxy, and what a credential process prints", run_proxy,
+                  proxy_seeds))

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftmft.cli.backup.credentials import s3_credentials, secret_line, secret_text
+from raftmft.cli.backup.credentials import require_private, s3_credentials, secret_line, secret_text
 from raftmft.cli.common.inputs import passphrase, read_text, variable
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
@@ -38,6 +38,9 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_credentials_file": {"metavar": "FILE",
                             "help": "File (mode 0600) with the access key and the secret key.  [default: "
                                     "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"},
+    "s3_credential_process": {"metavar": "COMMAND",
+                              "help": "Instead of keys: a program that prints them like AWS's credential_process, with "
+                                      "its arguments."},
     "sftp_host_key": {"metavar": "KEY",
                       "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it."},
     "sftp_key_file": {"metavar": "FILE", "help": "File (mode 0600) with the private key to log in with."},
@@ -45,32 +48,54 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "sftp_password_file": {"metavar": "FILE", "help": "File (mode 0600) with the password to log in with."},
     "sftp_ssh_rsa": {"is_flag": True, "help": "Accept RSA signatures with SHA-1, for an old SFTP server."},
 }
+_PROXY_OPTIONS: dict[str, dict[str, Any]] = {
+    "proxy": {"metavar": "URL", "help": "Reach the location through http://[USER@]HOST:PORT or "
+                                        "socks5://[USER@]HOST:PORT."},
+    "proxy_password_file": {"metavar": "FILE", "help": "File (mode 0600) with the password of the proxy's user."},
+}
 
 
-def location_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def target_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the --s3-* and --sftp-* options to a command, which gets `locate`.
 
     `locate(text)` returns the checked Location, or raises ConfigError. Files and variables are read only then.
     """
+    return _with_options(command, _OPTIONS, _locate)
+
+
+def location_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Like `target_options`, and with the proxy's options, for a command that reads the location itself."""
+    return _with_options(command, _OPTIONS | _PROXY_OPTIONS, _locate_here)
+
+
+def proxy_of(values: Mapping[str, Any]) -> dict[str, str]:
+    """Returns `proxy` and `password_file` from a command's values. Raises ConfigError."""
+    if file := values.get("proxy_password_file"):
+        require_private(file)
+    return {"proxy": values.get("proxy") or "", "password_file": os.path.abspath(file) if file else ""}
+
+
+def _with_options(command: Callable[..., Any], options: Mapping[str, dict[str, Any]],
+                  locate: Callable[[dict[str, Any], str], Location]) -> Callable[..., Any]:
     @functools.wraps(command)
     def with_locate(*args: Any, **values: Any) -> Any:
-        given = {name: value for name in _OPTIONS if (value := values.pop(name))}
-        return command(*args, locate=functools.partial(_locate, given), **values)
+        given = {name: value for name in options if (value := values.pop(name))}
+        return command(*args, locate=functools.partial(locate, given), **values)
 
-    for name, settings in reversed(_OPTIONS.items()):
+    for name, settings in reversed(list(options.items())):
         click.option(_flag(name), **settings)(with_locate)
     return with_locate
 
 
 def location_words(values: Mapping[str, Any]) -> list[str]:
-    """Returns the --s3-* and --sftp-* options among a command's values, for a command that runs in any directory."""
+    """Returns the options of `location_options` among a command's values, for a command that runs in any directory."""
     def word(name: str, value: str | bool) -> str:
         if isinstance(value, bool):
             return _flag(name)
         is_file = name.endswith("_file") or (name == "sftp_host_key" and os.path.exists(value))
         return f"{_flag(name)}={os.path.abspath(value) if is_file else value}"
 
-    return [word(name, values[name]) for name in _OPTIONS if values.get(name)]
+    return [word(name, values[name]) for name in _OPTIONS | _PROXY_OPTIONS if values.get(name)]
 
 
 @contextmanager
@@ -88,6 +113,15 @@ def opened(location: Location, passphrase_file: str | Path, cache: Path | None =
 
 def _flag(name: str) -> str:
     return "--" + name.replace("_", "-")
+
+
+def _locate_here(given: dict[str, Any], text: str) -> Location:
+    location, proxy = _locate({name: given[name] for name in given if name in _OPTIONS}, text), proxy_of(given)
+    if not any(proxy.values()) and "credential_process" not in location.options:
+        return location
+    from raftmft.cli.backup.local_access import for_this_user
+
+    return for_this_user(location, **proxy)
 
 
 def _locate(given: dict[str, Any], text: str) -> Location:
@@ -118,8 +152,11 @@ def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]
             options["ca"] = certificates_in(read_text(file, "the CA file", other="cp1252"))
         except ValueError as error:
             raise ConfigError(f"the CA file {file}: {error}") from None
+    options["credential_process"] = given.get("s3_credential_process", "")
     if file := given.get("s3_credentials_file"):
         return options, s3_credentials(file, variable("AWS_PROFILE"))
+    if options["credential_process"]:
+        return options, {}
     return options, {"access_key": variable("AWS_ACCESS_KEY_ID"), "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
                      "session_token": variable("AWS_SESSION_TOKEN")}
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftmft.cli.backup.location import location_options
+from raftmft.cli.backup.location import location_options, proxy_of
 from raftmft.cli.backup.restore_review import Review, describe, difference_lines, time_text
 from raftmft.cli.backup.restore_target import restore_from
 from raftmft.cli.common.container import container_of
@@ -70,13 +70,16 @@ if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see 
 @click.option("--replace", is_flag=True,
               help="Replace the stopped member in the data directory. Its content is kept, and its state and keys are "
                    "moved to former-TIME/.")
+@click.option("--command-user", metavar="USER", default="",
+              help="The user that runs --s3-credential-process, also for the node.  [default: raftmft-command]")
 @location_options
 @host_options
 @output_option
 def restore(file: str | None, source: str | None, locate: Callable[[str], Location], data_dir: Path,
             settings: Settings, passphrase_file: str | None, as_of: str | None, snapshot: str | None, incomplete: bool,
             quick: bool, apply_revocations: bool | None, revocations_from: str | None, dry_run: bool, on_demand: bool,
-            key_export: str | None, new_host_key: bool, incomplete_audit: bool, replace: bool, output: str) -> None:
+            key_export: str | None, new_host_key: bool, incomplete_audit: bool, replace: bool,
+            command_user: str, output: str) -> None:
     """Create a new single-member cluster from a backup.
 
     With --from, a snapshot of a backup target is restored, including the content of files. The target's passphrase is
@@ -96,17 +99,20 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
     progress are not. Other hosts can join as usual. The new cluster is paused until you run 'raftmft resume'.
 
+    The proxy and the program of --s3-credential-process are written to the node's raftmft.toml.
+
     In a container of 'raftmft node --auto', the name, address and settings come from the environment.
     """
     require_sqlite()
     container = container_of(data_dir)
+    proxy = proxy_of(click.get_current_context().params)
     made = _directory(DataDir(data_dir), settings, container, replace=replace, dry_run=dry_run)
     supersede = _prepare_record(None if dry_run else container, data_dir)
     if file is not None and source is None:
         _refuse("applies only with --from",
                 {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand,
                  "--quick": quick, "--apply-revocations": apply_revocations, "--revocations-from": revocations_from,
-                 "--dry-run": dry_run})
+                 "--dry-run": dry_run, "--proxy": proxy["proxy"] or None, "--command-user": command_user or None})
         restored, differences = _from_file(file, made, settings, key_export, passphrase_file, new_host_key,
                                            incomplete_audit)
         supersede()
@@ -123,6 +129,11 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     if passphrase_file is None:
         raise click.UsageError("--from needs --passphrase-file, with the passphrase of the backup target.")
     location, phrase = locate(source), passphrase(passphrase_file)
+    if location.resolve or location.issue or settings.proxy or command_user:
+        from raftmft.cli.backup.local_access import for_restore
+
+        location, settings = for_restore(location, settings, is_container=container is not None,
+                                         command_user=command_user, **proxy)
     check_host(settings, made)
     as_of_ms = None if as_of is None else round(datetime.fromisoformat(as_of).timestamp() * 1000)
     review = Review(output, apply_revocations, dry_run)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
-from raftmft.cli.backup.location import location_options
+from raftmft.cli.backup.location import target_options
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.inputs import Period, Size, combined, passphrase
 from raftmft.cli.common.output import exit_if_json, print_table, progress, say
@@ -80,7 +80,7 @@ def target() -> None:
 @click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), required=True,
               help="File (mode 0600) with the passphrase, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]")
 @settings_options
-@location_options
+@target_options
 def add(client: Client, output: str, name: str, location: str, passphrase_file: str,
         locate: Callable[[str], Location], **settings: Any) -> None:
     """Add a backup target.
@@ -111,7 +111,7 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
 @click.option("--location", help="Where the same repository is reached. Give it with all of its --s3-* or --sftp-* "
                                  "options, for example to change the credentials.")
 @settings_options
-@location_options
+@target_options
 def set_(client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location],
          **settings: Any) -> None:
     """Change the backup target NAME. Settings that are not given stay as they are."""

@@ -112,6 +112,7 @@ def show(client: Client, output: str, name: str) -> None:
         "legacy_algorithms": one.get("legacy_algorithms") and "allowed",
         "client_certificate": one["client_certificate"] and counted(one["client_certificate"].count("-----BEGIN"),
                                                                     "certificate"),
+        "credential_process": one.get("s3_credential_process"),
         "secrets": ", ".join(one["secrets"]).replace("_", " "), "note": one["note"],
         "used_by": _used_by(one) or "nothing",
         "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",

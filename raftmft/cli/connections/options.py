@@ -48,6 +48,9 @@ connection_options = combined(
     click.option("--s3-credentials-file", "--credentials-file", "credentials", metavar="FILE",
                  help="S3: file (mode 0600) with the access key and the secret key.  [default for a new connection: "
                       "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"),
+    click.option("--s3-credential-process", metavar="COMMAND",
+                 help="S3: instead of keys, an allowed program that prints them like AWS's credential_process, with "
+                      "its arguments."),
     click.option("--s3-endpoint", metavar="URL",
                  help="S3: the service.  [default for a new connection: AWS_ENDPOINT_URL, or AWS]"),
     click.option("--s3-region", metavar="NAME",
@@ -91,7 +94,7 @@ def s3_defaults(url: str, body: dict[str, Any]) -> dict[str, str]:
 
     found = {name: variable(*variables) for name, variables in _S3_VARIABLES.items()
              if name not in body and not (name == "s3_endpoint" and names_host(url))}
-    if "access_key" not in body:
+    if "access_key" not in body and not body.get("s3_credential_process"):
         found |= _permanent({"access_key": variable("AWS_ACCESS_KEY_ID"),
                              "secret_key": variable("AWS_SECRET_ACCESS_KEY"),
                              "session_token": variable("AWS_SESSION_TOKEN")})
@@ -106,7 +109,7 @@ def prompted(label: str) -> str:
 def _permanent(credentials: dict[str, str]) -> dict[str, str]:
     if credentials.pop("session_token", ""):
         raise ConfigError("these S3 credentials have a session token, so they expire; give a permanent access key "
-                          "with --s3-credentials-file")
+                          "with --s3-credentials-file, or a program that renews them with --s3-credential-process")
     return credentials
 
 

@@ -6,6 +6,7 @@ It needs no running cluster, and only reads from the target.
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import tempfile
 import time
@@ -68,7 +69,8 @@ class TargetDrill:
     def _restore_and_read(self, folder: Path, report: dict[str, Any], tell: Callable[[str], None]) -> None:
         tell("checking the packs and restoring the state")
         now_s, began = time.time(), time.monotonic()
-        with scratch_node(folder, [*self._reaching(), "--on-demand", "--incomplete"]) as node:
+        as_this_user = [f"--command-user={os.geteuid()}"] if self.location.issue else []
+        with scratch_node(folder, [*self._reaching(), *as_this_user, "--on-demand", "--incomplete"]) as node:
             restored = node.restored
             report |= {"serving_after_s": round(time.monotonic() - began, 1), "snapshot_time": restored["time"],
                        "age_s": max(0, int(now_s - datetime.fromisoformat(restored["time"]).timestamp())),

@@ -21,7 +21,7 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent, Callbacks, started
 from raftmft.features.backup.caches import cache_of, caches_in
 from raftmft.features.backup.tasks.messages import RESOLVE
-from raftmft.node.egress import proxies
+from raftmft.node.egress import credential_programs, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -91,7 +91,8 @@ class TargetAccess:
         self._in_use += (scratch, cache)
         try:
             self._make(scratch, cache)
-            async with started(setup, {RESOLVE: self.route, **(callbacks or {})}, variables) as agent:
+            answers = {RESOLVE: self.route, **credential_programs.answers(self._settings), **(callbacks or {})}
+            async with started(setup, answers, variables) as agent:
                 yield agent
         finally:
             self._in_use.remove(scratch)

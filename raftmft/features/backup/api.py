@@ -77,8 +77,8 @@ SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": 
 
 _LOCATION = Field("location", "text", "a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH", most=1024)
 _SETTINGS = (
-    Field("options", "object", "the options of the location: endpoint, region, addressing, sse, sse_kms_key_id and ca "
-                               "for S3; host_key and ssh_rsa for SFTP"),
+    Field("options", "object", "the options of the location: endpoint, region, addressing, sse, sse_kms_key_id, ca and "
+                               "credential_process for S3; host_key and ssh_rsa for SFTP"),
     Field("credentials", "object", "access_key, secret_key and session_token for S3; key, key_passphrase and password "
                                    "for SFTP"),
     Field("schedule", "text", f"when to run: {FORMS}; empty for never", most=schedules.MAX_SCHEDULE_CHARS),
@@ -257,8 +257,9 @@ class BackupTargetsApi:
         if len(json.dumps([options, credentials])) > MAX_SETTINGS_BYTES:
             raise BadRequest(f"the options and credentials are larger than {MAX_SETTINGS_BYTES >> 10} KiB")
         level = self._machine.settings.level
-        if level < levels.CONFINED_LINKS and options.keys() & {"sse", "sse_kms_key_id"}:  # older members refuse them
-            raise BadRequest(f"sse: {levels.not_yet(levels.CONFINED_LINKS, level)}")
+        for name in ("sse", "sse_kms_key_id", "credential_process"):  # older members refuse them
+            if level < levels.CONFINED_LINKS and name in options:
+                raise BadRequest(f"{name}: {levels.not_yet(levels.CONFINED_LINKS, level)}")
         location = Location(body["location"], options, credentials)
         try:
             location.check()

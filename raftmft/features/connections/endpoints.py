@@ -46,6 +46,7 @@ def assembled(spec: Fields, secrets: Mapping[str, str]) -> Endpoint:
     return replace(
         server, user=secrets.get("access_key", "") if is_s3 else server.user,
         password=secrets.get("secret_key" if is_s3 else "password", ""), key=secrets.get("key", ""),
+        credential_process=spec.get("s3_credential_process", ""),
         passphrase=secrets.get("key_passphrase", ""), host_keys=spec["host_key"].splitlines(),
         allows_ssh_rsa=spec["ssh_rsa"], ca=spec["ca"], fingerprints=list(filter(None, spec["fingerprint"].split(","))),
         client_certificate=spec["client_certificate"], allows_legacy_algorithms=spec.get("legacy_algorithms", False))

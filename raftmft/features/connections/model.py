@@ -19,6 +19,7 @@ from raftmft.node.config.common.values import Flag, Line, Secret
 from raftmft.outbound import tls
 from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, S3, SFTP
 from raftmft.outbound.s3.bucket import SSE_METHODS, uses_kms
+from raftmft.outbound.s3.credentials import words_of
 
 MAX_PEM_CHARS = 64 << 10
 MAX_KEY_CHARS = 16 << 10
@@ -26,11 +27,12 @@ KIND_NAMES = {SFTP: "an SFTP", FTPS: "an FTPS", S3: "an S3", DIRECTORY: "a direc
 APPLIES_TO = {
     "host_key": (SFTP,), "ssh_rsa": (SFTP,), "implicit_tls": (FTPS,), "client_certificate": (FTPS,),
     "ca": (FTPS, S3), "fingerprint": (FTPS, S3), "s3_endpoint": (S3,), "s3_region": (S3,), "s3_addressing": (S3,),
+    "s3_credential_process": (S3,),
     "password": (SFTP, FTPS), "key": (SFTP, FTPS), "key_passphrase": (SFTP, FTPS), "access_key": (S3,),
     "secret_key": (S3,), "s3_sse": (S3,), "s3_sse_kms_key_id": (S3,),
     "legacy_algorithms": (SFTP, FTPS, S3), "file_mode": (DIRECTORY,)}
 """The fields and secrets that only some kinds of connection have."""
-LEVEL_13_FIELDS = ("file_mode", "legacy_algorithms", "s3_sse", "s3_sse_kms_key_id")
+LEVEL_13_FIELDS = ("file_mode", "legacy_algorithms", "s3_sse", "s3_sse_kms_key_id", "s3_credential_process")
 """They are stored only if they are set, so a connection without them is the same as at level 12."""
 SECRETS = {"password": "the password", "key": "the private key, for SFTP or for the client certificate of FTPS",
            "key_passphrase": "the passphrase of the private key", "access_key": "the access key ID of S3",
@@ -62,6 +64,7 @@ def _file_mode(text: str) -> str:
 
 
 _Word = Annotated[values.Text, _unless_none(str)]
+_Command = Annotated[str, _unless_none(lambda text: text if words_of(text) else "")]
 _Certificates = Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(_certificates)]
 
 
@@ -87,6 +90,8 @@ class Connection(Resource):
     s3_addressing: Annotated[Literal["", "path", "virtual"], _unless_none(str)] = Field(
         "", description="S3: whether the bucket's name is sent in the path or in the host name; default: virtual at "
                         "AWS, otherwise path")
+    s3_credential_process: _Command = Field(
+        "", description="S3: instead of keys, an allowed program that prints them like AWS's credential_process")
     s3_sse: _Word = Field("", description=f"S3: the server-side encryption of new objects: {', '.join(SSE_METHODS)}")
     s3_sse_kms_key_id: _Word = Field("", description="S3: the ID, ARN or alias of the KMS key for aws:kms")
     file_mode: Annotated[values.Text, _unless_none(_file_mode)] = Field(
@@ -157,8 +162,13 @@ def check_login(spec: Fields, secrets: Collection[str]) -> None:
     """Raises ValueError unless the secrets with these names are what the connection needs to log in."""
     kind = urls.kind_of(spec["url"])
     _check_kind(secrets, kind)
+    if spec.get("s3_credential_process"):
+        if secrets:
+            raise ValueError("give either keys or a credential process, not both")
+        return
     if kind == S3 and len(secrets) < 2:
-        raise ValueError("an S3 connection needs an access key and a secret key (--s3-credentials-file)")
+        raise ValueError("an S3 connection needs an access key and a secret key (--s3-credentials-file), or a program "
+                         "that prints them (--s3-credential-process)")
     if "key_passphrase" in secrets and "key" not in secrets:
         raise ValueError("a passphrase is given without a private key; give the key (--key-file), or omit it")
     if kind == FTPS and ("key" in secrets) != bool(spec["client_certificate"]):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, field, replace
 
 from raftmft.features.connections import mounts
+from raftmft.node.egress import credential_programs
 from raftmft.node.egress.answers import without_secrets
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
@@ -32,10 +33,14 @@ class Findings:
     is_applicable: bool = True
 
 
-async def probe(endpoint: Endpoint) -> Findings:
-    """Logs in and lists the endpoint's directory. The caller limits the time. Raises Failed if the process fails."""
+async def probe(endpoint: Endpoint, settings: Settings | None = None) -> Findings:
+    """Logs in and lists the endpoint's directory. The caller limits the time. Raises Failed if the process fails.
+
+    An endpoint with a credential process needs the `settings`.
+    """
     try:
         async with await children.fork("test", _PROBE, endpoint.client_modules, mount=endpoint.root) as child:
+            child.answers = credential_programs.answers(settings) if settings else {}
             (result,) = await child.ask(asdict(endpoint))
     except children.ChildFailed as error:
         raise Failed(str(error)) from None

@@ -100,11 +100,15 @@ def from_request(before: Connection | None, stored: Mapping[str, str] | None, bo
 def fields_from(before: Connection | None, body: Fields) -> Fields:
     """Returns the fields of `before`, changed by the body of a request. Raises ValueError."""
     fields = model.Connection.read({name: value for name, value in body.items() if name not in model.SECRETS})
+    if body.get("access_key"):  # keys replace a credential process, and the reverse
+        fields.setdefault("s3_credential_process", "")
     return model.changed(before.spec if before else {}, fields)
 
 
 def kept_secrets(before: Connection | None, spec: Fields) -> dict[str, str | None]:
     """Returns the secrets of `before` that apply to a connection with these fields, each as None."""
+    if spec.get("s3_credential_process"):
+        return {}
     kind = urls.kind_of(spec["url"])
     return {name: None for name in (before.spec.get("secrets", ()) if before else ()) if model.applies(name, kind)}
 

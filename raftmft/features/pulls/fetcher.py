@@ -7,7 +7,7 @@ starts another one. A lost connection, a hung server, a crashed worker and an en
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -53,11 +53,14 @@ class Progress:
 class Fetcher:
     """Methods raise RemoteError. `close` must follow, even after a cancellation.
 
-    The process holds one of the `slots` while it is in use. `endpoint` raises Failed or RaftmftError.
+    The process holds one of the `slots` while it is in use. `endpoint` raises Failed or RaftmftError. For
+    `answers`, see `children.Child`.
     """
 
     def __init__(self, endpoint: Callable[[], Awaitable[Endpoint]], slots: trio.Semaphore, progress: Progress,
-                 idle: IdleProcesses | None = None) -> None:
+                 idle: IdleProcesses | None = None,
+                 answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None) -> None:
+        self._answers = answers or {}
         self._endpoint, self._slots, self._progress, self._idle = endpoint, slots, progress, idle
         self._process: FetchProcess | None = None
         self._address = ""
@@ -127,6 +130,7 @@ class Fetcher:
                 endpoint = await self._resolved()
                 reused = None if self._idle is None else await self._idle.take(endpoint)
                 self._process = reused or await _start(endpoint)
+                self._process.child.answers = self._answers
             except BaseException:
                 self._slots.release()
                 raise

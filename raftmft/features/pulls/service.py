@@ -33,6 +33,7 @@ from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.pulls.selection import Selection
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.revocations import revoked_among
+from raftmft.node.egress import credential_programs
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.jobs import Assignment, JobKind, JobRunner
 from raftmft.node.runtime.tasks import Task
@@ -102,7 +103,7 @@ class PullService:
 
     def _fetcher(self, job: Job, slots: trio.Semaphore, progress: Progress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
-        return Fetcher(endpoint, slots, progress, self._idle)
+        return Fetcher(endpoint, slots, progress, self._idle, credential_programs.answers(self._node.settings))
 
     def _begin(self, one: Assignment, progress: Progress) -> _AssignedRun | None:
         try:

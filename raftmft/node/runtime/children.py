@@ -56,6 +56,8 @@ class Child(trio.abc.AsyncResource):
                  max_message_bytes: int) -> None:
         self._name, self._kill, self._max_message_bytes = name, kill, max_message_bytes
         self._stream, self._tether = trio.SocketStream(trio.socket.from_stdlib_socket(stream)), tether
+        self.answers: Mapping[str, Callable[..., Awaitable[Any]]] = {}
+        """They answer the child's `link.ask` during `receive`, and may raise RaftmftError."""
 
     async def send(self, *message: Any) -> None:
         """Sends a message. If the child has ended, `receive` reports that after its last messages."""
@@ -64,6 +66,14 @@ class Child(trio.abc.AsyncResource):
 
     async def receive(self) -> list[Any]:
         """Returns the child's next message. Raises ChildFailed."""
+        while (message := await self._receive())[:1] == [link.ASK]:
+            try:
+                await self.send(await self.answers[message[1]](*message[2:]), "")
+            except RaftmftError as error:
+                await self.send(None, str(error))
+        return message
+
+    async def _receive(self) -> list[Any]:
         try:
             (length,) = link.LENGTH.unpack(await self._exactly(link.LENGTH.size))
             if length <= self._max_message_bytes and isinstance(message := link.decode(await self._exactly(length)),

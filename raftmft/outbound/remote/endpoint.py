@@ -57,6 +57,8 @@ class Endpoint:
     sse: str = ""
     """S3: the server-side encryption of new objects (see `outbound.s3.bucket`)."""
     sse_kms_key_id: str = ""
+    credential_process: str = ""
+    """S3: instead of `user` and `password`, the command whose credentials the client requests from its node."""
 
     root: str = ""
     """A mounted directory: the entry of the setting `directories` that contains it. The node has checked it."""

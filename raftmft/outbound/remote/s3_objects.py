@@ -12,15 +12,17 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from xml.sax.saxutils import escape
 
+from raftmft.child import link
 from raftmft.outbound.network import PIECE_BYTES, Buffer, Retrier, TransientError
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import CannotResume, FileError, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import DEFAULT_REGION, Bucket
+from raftmft.outbound.s3.credentials import QUESTION, Credentials, Renewing
 from raftmft.outbound.s3.http_client import Limits, Response, ResponseTooLarge
 from raftmft.outbound.s3.responses import Part
-from raftmft.outbound.s3.service import SLOW_LIMITS, USUAL_LIMITS, Credentials, Service, Unanswered
+from raftmft.outbound.s3.service import SLOW_LIMITS, USUAL_LIMITS, Service, Unanswered
 
 RANGE_BYTES = 8 << 20
 MAX_PARTS = 10_000
@@ -55,7 +57,9 @@ class Objects:
         if not (endpoint.user.isascii() and endpoint.user.isprintable()):
             raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
         retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
-        self._service = Service(bucket, Credentials(endpoint.user, endpoint.password), self._dial, retrier, _ADVICE,
+        credentials = (Renewing(endpoint.credential_process, _from_node) if endpoint.credential_process else
+                       Credentials(endpoint.user, endpoint.password))
+        self._service = Service(bucket, credentials, self._dial, retrier, _ADVICE,
                                 stall_limit_s=endpoint.stall_limit_s, not_http=self._other_protocol)
         self._service.needs_md5 = True  # a refusal could look like a request that got no answer
 
@@ -201,6 +205,10 @@ def if_match(etag: str) -> dict[str, str]:
 def is_condition_false(response: Response) -> bool:
     """Whether a request was refused because of a conditional header. That can also be reported after a 200."""
     return response.status == 412 or responses.code_of(response) == "PreconditionFailed"
+
+
+def _from_node(command: str, refused: str) -> Credentials:
+    return Credentials(*link.ask(QUESTION, command, refused))
 
 
 def _path_of(key: str) -> bytes:

@@ -33,6 +33,8 @@ _ETAG = re.compile(r"[!#-~]{0,200}")
 _CONTENT_RANGE = re.compile(r"bytes ([0-9]{1,18})-[0-9]+/([0-9]{1,18}|\*)")
 _MALFORMED = "the listing is incomplete or malformed"
 _TOKEN = "the session token is invalid or has expired; give new credentials"
+_STALE_CREDENTIALS = ("ExpiredToken", "InvalidToken", "InvalidTokenId", "TokenRefreshRequired", "InvalidAccessKeyId",
+                      "SignatureDoesNotMatch")
 _EXPLANATIONS = {
     "InvalidAccessKeyId": "the service does not know the access key; check the credentials",
     "SignatureDoesNotMatch": "the secret key does not match the access key; check the credentials",
@@ -145,6 +147,12 @@ def is_result(response: Response) -> bool:
 def code_of(response: Response) -> str:
     """Returns the S3 error code, like "NoSuchKey", or ""."""
     return field_of(response, "Code")
+
+
+def refuses_credentials(response: Response, method: str) -> bool:
+    """Whether newer credentials may be accepted. The answer to HEAD has no body that would give the reason."""
+    return (response.status, method) == (400, "HEAD") or (
+        response.status in (400, 403) and code_of(response) in _STALE_CREDENTIALS)
 
 
 def is_about_encryption(response: Response) -> bool:

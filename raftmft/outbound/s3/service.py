@@ -10,8 +10,8 @@ import base64
 import hashlib
 import logging
 import socket
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import TypeVar
 from urllib.parse import quote, urlencode
 
@@ -22,6 +22,7 @@ from raftmft import __version__
 from raftmft.outbound.network import STALL_LIMIT_S, Buffer, Pace, PermanentError, Retrier, TransientError, unpaced
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import Bucket
+from raftmft.outbound.s3.credentials import Credentials, Renewing
 from raftmft.outbound.s3.http_client import HttpClient, Limits, NotHttp, Response
 from raftmft.text.addresses import address_text
 
@@ -29,6 +30,8 @@ logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines conta
 
 T = TypeVar("T")
 MAX_PAGES = 100_000
+MAX_HIDDEN_CREDENTIALS = 4
+"""An answer may repeat the credentials of its request, which may have been replaced since."""
 USUAL_LIMITS = Limits(8 << 20)
 SLOW_LIMITS = Limits(1 << 20, stall_s=900.0)
 """For copies and completions, during which the service sends at most a few spaces."""
@@ -36,15 +39,6 @@ SLOW_LIMITS = Limits(1 << 20, stall_s=900.0)
 
 class Unanswered(Exception):
     """A request that must not be repeated blindly got no answer, so it may or may not have been carried out."""
-
-
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """The keys of a bucket, under the names that botocore reads."""
-
-    access_key: str = field(repr=False)
-    secret_key: str = field(repr=False)
-    token: str = field(default="", repr=False)
 
 
 class Service:
@@ -56,15 +50,15 @@ class Service:
     That costs three times the CPU of SHA-256, so it is added only after a refusal, unless `needs_md5` is set.
     """
 
-    def __init__(self, bucket: Bucket, credentials: Credentials, dial: Callable[[], socket.socket], retrier: Retrier,
-                 advice: responses.Advice, *, pace: Pace = unpaced, stall_limit_s: float = STALL_LIMIT_S,
-                 not_http: Callable[[], Exception] | None = None) -> None:
+    def __init__(self, bucket: Bucket, credentials: Credentials | Renewing, dial: Callable[[], socket.socket],
+                 retrier: Retrier, advice: responses.Advice, *, pace: Pace = unpaced,
+                 stall_limit_s: float = STALL_LIMIT_S, not_http: Callable[[], Exception] | None = None) -> None:
         self.needs_md5 = False
         self._retrier, self._not_http = retrier, not_http
         self._bucket = bucket
         self._advice = advice
-        self._secrets = (credentials.token, credentials.secret_key, credentials.access_key)
-        self._signer = S3SigV4Auth(credentials, "s3", bucket.region)
+        self._credentials = credentials
+        self._used: deque[Credentials] = deque(maxlen=MAX_HIDDEN_CREDENTIALS)
         self._http = HttpClient(bucket.host, bucket.port, dial, pace, stall_limit_s)
 
     def request(self, action: str, method: str, key: str, read: Callable[[Response], T], *,
@@ -86,11 +80,17 @@ class Service:
                 may_be_done = True
 
         def send(has_md5: bool) -> Response:
+            response = send_with(keys := self._keys(), has_md5)
+            if responses.refuses_credentials(response, method) and (renewed := self._keys(refused=keys)) != keys:
+                response = send_with(renewed, has_md5)
+            return response
+
+        def send_with(keys: Credentials, has_md5: bool) -> Response:
             nonlocal may_be_done
             may_be_done = False
             all_headers = {**(headers or {}), **encryption, **_headers_of(body, method, has_md5)}
             try:
-                response = self._send(method, key, query or {}, all_headers, body, limits, last_chance)
+                response = self._send(keys, method, key, query or {}, all_headers, body, limits, last_chance)
             except TransientError as error:
                 if may_be_done:
                     raise Unanswered(error) from None
@@ -155,14 +155,21 @@ class Service:
 
     def error_of(self, response: Response, method: str) -> Exception:
         """Returns the TransientError or PermanentError for a failed request. Its text contains no secret."""
-        return responses.error_of(response, method, self._bucket, self._secrets, self._advice)
+        secrets = [secret for one in self._used.copy() for secret in (one.token, one.secret_key, one.access_key)]
+        return responses.error_of(response, method, self._bucket, secrets, self._advice)
 
     def close(self) -> None:
         """Closes the connections."""
         self._http.close()
 
-    def _send(self, method: str, key: str, query: Mapping[str, str], headers: Mapping[str, str], body: Buffer,
-              limits: Limits, before_last_piece: Callable[[], None]) -> Response:
+    def _keys(self, refused: Credentials | None = None) -> Credentials:
+        keys = self._credentials if isinstance(self._credentials, Credentials) else self._credentials.get(refused)
+        if keys not in self._used.copy():
+            self._used.append(keys)
+        return keys
+
+    def _send(self, keys: Credentials, method: str, key: str, query: Mapping[str, str], headers: Mapping[str, str],
+              body: Buffer, limits: Limits, before_last_piece: Callable[[], None]) -> Response:
         bucket = self._bucket
         path = f"/{key}" if bucket.is_virtual else f"/{bucket.name}/{key}" if key else f"/{bucket.name}"
         target = quote(path, errors="surrogateescape")
@@ -171,7 +178,7 @@ class Service:
         host = address_text(bucket.host, bucket.port).removesuffix(":443" if bucket.is_tls else ":80")
         request = AWSRequest(method, f"{'https' if bucket.is_tls else 'http'}://{host}{target}",
                              {"Host": host, **headers}, body or b"")
-        self._signer.add_auth(request)
+        S3SigV4Auth(keys, "s3", bucket.region).add_auth(request)
         # Proxies may change these two, so they are not signed.
         signed = {**dict(request.headers.items()), "User-Agent": f"raftmft/{__version__}",
                   "Accept-Encoding": "identity"}

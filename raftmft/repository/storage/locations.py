@@ -11,12 +11,13 @@ from raftmft.errors import ConfigError
 from raftmft.outbound.dialer import Resolve
 from raftmft.outbound.network import Pace, unpaced
 from raftmft.outbound.s3.bucket import Bucket
+from raftmft.outbound.s3.credentials import Credentials, Issue, Renewing, words_of
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
 from raftmft.repository.storage.base import Storage
 from raftmft.text.display import clipped
 
-OPTIONS = {"directory": (), "s3": (*urls.BUCKET_OPTIONS, "ca"), "sftp": ("host_key", "ssh_rsa")}
+OPTIONS = {"directory": (), "s3": (*urls.BUCKET_OPTIONS, "ca", "credential_process"), "sftp": ("host_key", "ssh_rsa")}
 SECRETS = {"directory": (), "s3": ("access_key", "secret_key", "session_token"),
            "sftp": ("key", "key_passphrase", "password")}
 MAX_VALUE_CHARS = 512 << 10
@@ -25,11 +26,16 @@ _KIND_NAMES = {"directory": "a directory", "s3": "an S3 bucket", "sftp": "an SFT
 
 @dataclass(frozen=True)
 class Location:
-    """A URL with the OPTIONS and SECRETS of its kind. `str()` is the URL, and `repr()` omits the secrets."""
+    """A URL with the OPTIONS and SECRETS of its kind. `str()` is the URL, and `repr()` omits the secrets.
+
+    `resolve` and `issue` are the defaults of `open_storage` in this process, and are never stored.
+    """
 
     url: str
     options: Mapping[str, str] = field(default_factory=dict)
     secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    resolve: Resolve | None = field(default=None, repr=False, compare=False)
+    issue: Issue | None = field(default=None, repr=False, compare=False)
 
     def __str__(self) -> str:
         return self.url
@@ -69,9 +75,16 @@ class Location:
 
     def _check_s3(self) -> None:
         bucket = self.bucket()
-        if not self.secrets.get("access_key") or not self.secrets.get("secret_key"):
+        if command := self.options.get("credential_process"):
+            if any(self.secrets.values()):
+                raise ConfigError("give either keys or a credential process, not both")
+            try:
+                words_of(command)
+            except ValueError as error:
+                raise ConfigError(str(error)) from None
+        elif not self.secrets.get("access_key") or not self.secrets.get("secret_key"):
             raise ConfigError(f"{self} needs an access key and a secret key; give --s3-credentials-file, or set "
-                              "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+                              "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --s3-credential-process")
         for name, value in self.secrets.items():
             if not re.fullmatch(r"[ -~]*" if name == "secret_key" else r"[!-~]*", value):
                 raise ConfigError(f"the {name.replace('_', ' ')} contains an invalid character; copy it again")
@@ -101,25 +114,32 @@ class Location:
                               ".pub")
 
 
-def open_storage(location: Location, *, resolve: Resolve | None = None, pace: Pace | None = None) -> Storage:
+def open_storage(location: Location, *, resolve: Resolve | None = None, pace: Pace | None = None,
+                 issue: Issue | None = None) -> Storage:
     """Returns the backend of a location, which connects on first use. Raises ConfigError.
 
     It dials only the addresses that `resolve` returns; without it, DNS decides. `pace` is called in the thread that
-    called `put` or `get`. Backends are imported here, because their libraries are slow to import.
+    called `put` or `get`. Backends are imported here, because their libraries are slow to import. A location
+    with a credential process needs `issue`.
     """
     location.check()
     if location.kind == "directory":
         from raftmft.repository.storage.directory import DirectoryStorage
 
         return DirectoryStorage(urls.directory_of(location.url), pace or unpaced)
-    return (_open_s3 if location.kind == "s3" else _open_sftp)(location, resolve, pace or unpaced)
+    if location.kind == "s3":
+        return _open_s3(location, resolve or location.resolve, pace or unpaced, issue or location.issue)
+    return _open_sftp(location, resolve or location.resolve, pace or unpaced)
 
 
-def _open_s3(location: Location, resolve: Resolve | None, pace: Pace) -> Storage:
-    from raftmft.outbound.s3.service import Credentials
+def _open_s3(location: Location, resolve: Resolve | None, pace: Pace, issue: Issue | None) -> Storage:
     from raftmft.repository.storage.s3 import S3Storage
 
-    credentials = Credentials(*(location.secrets.get(name, "") for name in SECRETS["s3"]))
+    access_key, secret_key, token = (location.secrets.get(name, "") for name in SECRETS["s3"])
+    credentials: Credentials | Renewing = Credentials(access_key, secret_key, token)
+    if command := location.options.get("credential_process"):
+        assert issue is not None
+        credentials = Renewing(command, issue)
     return S3Storage(location.url, location.bucket(), credentials, ca=location.options.get("ca") or None,
                      resolve=resolve, pace=pace)
 

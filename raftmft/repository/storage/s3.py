@@ -14,8 +14,9 @@ from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier, Tran
 from raftmft.outbound.proxy import ProxyError
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import Bucket
+from raftmft.outbound.s3.credentials import Credentials, Renewing
 from raftmft.outbound.s3.http_client import Limits, Response, ResponseTooLarge
-from raftmft.outbound.s3.service import Credentials, Service
+from raftmft.outbound.s3.service import Service
 from raftmft.repository.storage import base
 from raftmft.text.addresses import address_text
 
@@ -32,7 +33,7 @@ _REFUSALS = ("AccessDenied", "InvalidObjectState", "KMS.DisabledException", "KMS
 class S3Storage:
     """A Storage below a prefix of a bucket. `url` names it in errors. Without `ca`, the system's CAs are trusted."""
 
-    def __init__(self, url: str, bucket: Bucket, credentials: Credentials, *, ca: str | None = None,
+    def __init__(self, url: str, bucket: Bucket, credentials: Credentials | Renewing, *, ca: str | None = None,
                  resolve: Resolve | None = None, pace: Pace = network.unpaced,
                  stall_limit_s: float = network.STALL_LIMIT_S) -> None:
         self._url = url

@@ -12,8 +12,8 @@ const LOCATIONS = {
   directory: [],
   s3: [
     ofLocation("endpoint", "--s3-endpoint {}"), ofLocation("region", "--s3-region {}"),
-    credential("access_key", "--s3-credentials-file FILE", { required: true }),
-    credential("secret_key", "", { ...secret, required: true }),
+    credential("access_key", "--s3-credentials-file FILE"), credential("secret_key", "", secret),
+    ofLocation("credential_process", "--s3-credential-process {}"),
     ...folded(credential("session_token", "", secret), ofLocation("addressing", "--s3-addressing {}"),
       ofLocation("sse", "--s3-sse {}"), ofLocation("sse_kms_key_id", "--s3-sse-kms-key-id {}"),
       field("ca_certificate", "--s3-ca-file FILE", { ...file, sentAs: "options.ca" }))],

@@ -231,9 +231,26 @@ async def test_options_that_older_members_would_ignore_need_level_13(tmp_path: P
     assert "legacy_algorithms" not in endpoints.known("bank", old.machine).spec
     for line in (await refusal(old, "PATCH", "/connections/bank", **S3, legacy_algorithms=True),
                  await refusal(old, "PATCH", "/connections/bank", s3_sse="AES256"),
+                 await refusal(old, "PATCH", "/connections/bank", s3_credential_process="/opt/keys"),
                  await old.refusal("connections: {new: {url: 'ftps://acme@h', legacy_algorithms: true}}")):
         assert "needs feature level 13" in line
     old.machine.close()
+
+
+async def test_a_credential_process_and_keys_replace_each_other(cluster: Cluster) -> None:
+    command, keys = "/opt/keys --role 'a b'", {name: S3[name] for name in ("access_key", "secret_key")}
+    await add(cluster, S3)
+    assert "not both" in await refusal(cluster, "PATCH", "/connections/bank", s3_credential_process=command, **keys)
+    assert "absolute path" in await refusal(cluster, "PATCH", "/connections/bank", s3_credential_process="aws x")
+    shown = await cluster.do("PATCH", "/connections/bank", s3_credential_process=command)
+    assert (shown["secrets"], shown["problems"], endpoint(cluster).password) == ([], [], "")
+    assert "needs an access key" in await refusal(cluster, "PATCH", "/connections/bank", s3_credential_process="none")
+    await cluster.do("PATCH", "/connections/bank", **keys)
+    assert (endpoint(cluster).credential_process, endpoint(cluster).password) == ("", PASSWORD)
+    entry = {"url": S3["url"], "s3_credential_process": command}
+    await cluster.apply_file(json.dumps({"connections": {"bank": entry}}))
+    assert (endpoint(cluster).credential_process, endpoint(cluster).password) == (command, "")
+    assert "/opt/keys" in str(await cluster.export())
 
 
 async def test_the_kms_key_is_kept_only_while_the_encryption_uses_one(cluster: Cluster) -> None:

@@ -19,7 +19,7 @@ import trustme
 
 from raftmft.outbound import network
 from raftmft.outbound.dialer import Route
-from raftmft.outbound.s3.service import Credentials
+from raftmft.outbound.s3.credentials import Credentials
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import Storage
 from raftmft.repository.storage.locations import Location, open_storage

@@ -76,6 +76,7 @@ EVERY_SETTING = {
     "https_certificate": "/tls/https.crt", "https_key": "/tls/https.key", "ftp_port": 21, "ftp_implicit_port": 990,
     "https_rsa_certificate": "/tls/rsa.crt", "https_rsa_key": "/tls/rsa.key",
     "ftp_passive_ports": "30000-30099", "ftp_advertise": "203.0.113.7, 10.0.0.0/8=auto",
+    "proxy": "socks5://me@proxy.example:1080", "proxy_password_file": "/run/proxy", "proxy_bypass": ("lan", "::1"),
     "certificate_names": ("{member}.example", "2001:db8::7"), "enforce_zone": True}
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from raftmft.features.backup.tasks.messages import RESOLVE
 from raftmft.outbound.dialer import Route
+from raftmft.outbound.s3.credentials import QUESTION, Credentials
 from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.repository import Repository
 from raftmft.repository.storage.base import Storage
@@ -54,7 +55,8 @@ class Workspace:
         with self._lock:
             if self._storage is None:
                 self._storage = open_storage(Location(*self.setup["location"]), pace=self.pacer,
-                                             resolve=lambda host, port: Route(*self.ask(0, RESOLVE, host, port)))
+                                             resolve=lambda host, port: Route(*self.ask(0, RESOLVE, host, port)),
+                                             issue=lambda *values: Credentials(*self.ask(0, QUESTION, *values)))
             return self._storage
 
     def repository(self) -> Repository:

@@ -20,7 +20,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
 from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
-from raftmft.node.egress import allowed_addresses, proxies
+from raftmft.node.egress import allowed_addresses, credential_programs, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
 from raftmft.outbound.remote.endpoint import DIRECTORY, S3, SFTP, Endpoint
@@ -185,6 +185,7 @@ async def _perform(options: Options, job: Job) -> str:
     try:
         order = _connection_order(options, job, endpoint) if endpoint else await _order(options, job)
         async with await _start(endpoint) as child:
+            child.answers = credential_programs.answers(job.settings)
             await child.send(order)
             reason, is_final = await link.serve(child)
     except children.ChildFailed as error:
@@ -210,7 +211,7 @@ def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
 
 async def _test_connection(options: Options, job: Job) -> str:
     endpoint = await job.endpoint(options["connection"])
-    subject, findings = f"connection {options['connection']}", await probe(endpoint)
+    subject, findings = f"connection {options['connection']}", await probe(endpoint, job.settings)
     if findings.failed:
         raise Failed(f"{subject} fails at the step {findings.failed}: {findings.error}")
     if endpoint.kind == DIRECTORY:

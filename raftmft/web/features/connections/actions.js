@@ -26,7 +26,8 @@ const FIELDS = {
   s3: [
     clearable("endpoint", "--s3-endpoint {}", { sentAs: "s3_endpoint" }),
     clearable("region", "--s3-region {}", { sentAs: "s3_region" }),
-    needed("access_key", "--s3-credentials-file FILE", secret), needed("secret_key", "", secret),
+    field("access_key", "--s3-credentials-file FILE", secret), field("secret_key", "", secret),
+    clearable("credential_process", "--s3-credential-process {}", { sentAs: "s3_credential_process" }),
     ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }),
       clearable("sse", "--s3-sse {}", { sentAs: "s3_sse" }),
       clearable("sse_kms_key_id", "--s3-sse-kms-key-id {}", { sentAs: "s3_sse_kms_key_id" }), ...trust, legacy)],

@@ -18,6 +18,7 @@ const subjectOf = (one) => ({
   endpoint: one.s3_endpoint, region: one.s3_region, addressing: one.s3_addressing, note: one.note,
   legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse, sse_kms_key_id: one.s3_sse_kms_key_id,
   file_mode: one.file_mode,
+  credential_process: one.s3_credential_process,
   ...Object.fromEntries(one.secrets.map((secret) => [`has_${secret === "key" ? "private_key" : secret}`, true])),
 });
 
@@ -56,6 +57,7 @@ function Connection({ query: { name = "?" } }) {
       ssh_rsa: one.ssh_rsa, legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse,
       sse_kms_key_id: one.s3_sse_kms_key_id,
       file_mode: one.file_mode,
+      credential_process: one.s3_credential_process && code(one.s3_credential_process),
       stored_secrets: one.secrets.map((secret) => WORDS.secret[secret]).join(", "),
       used_by: one.used_by.length ? usedBy(one.used_by) : WORDS.unused, last_use: lastUse(one.last_use),
       note: one.note,

@@ -1,0 +1,70 @@
+"""Lets a command that needs no cluster use a proxy and a credential process, with the code of a node."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from typing import TypeVar
+
+import trio
+
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.egress import credential_programs, proxies, running
+from raftmft.node.egress.errors import Failed
+from raftmft.node.host.settings import Settings, parse, render
+from raftmft.outbound.s3.credentials import words_of
+from raftmft.repository.storage.locations import Location
+
+T = TypeVar("T")
+_ONE_LOOP = threading.Lock()
+
+
+def with_settings(settings: Settings, **changes: object) -> Settings:
+    """Returns the settings with the changes that are not empty. Raises ConfigError."""
+    given = {name: value for name, value in changes.items() if value}
+    if "proxy" in given:
+        given.setdefault("proxy_password_file", "")
+    return parse(render(replace(settings, **given)), "these options")  # type: ignore[arg-type]
+
+
+def for_this_user(location: Location, proxy: str, password_file: str) -> Location:
+    """The program runs as the user of this command, and with its environment. Raises ConfigError."""
+    settings = with_settings(Settings("this host", "localhost"), proxy=proxy, proxy_password_file=password_file)
+    return _reached(location, settings, partial(running.run, env=dict(os.environ)))
+
+
+def for_restore(location: Location, settings: Settings, *, is_container: bool, proxy: str, password_file: str,
+                command_user: str) -> tuple[Location, Settings]:
+    """Returns the settings with which the restored node can go on reading the location. Raises ConfigError.
+
+    The location is reached with those settings, so that an error that the node would get appears here.
+    """
+    if is_container and (proxy or password_file or command_user):
+        raise ConfigError("a container takes its settings from the environment; omit --proxy, --proxy-password-file "
+                          "and --command-user, and set them there")
+    command = location.options.get("credential_process")
+    programs = words_of(command)[:1] if command and not is_container else []
+    settings = with_settings(settings, proxy=proxy, proxy_password_file=password_file, command_user=command_user,
+                             commands=tuple(dict.fromkeys([*settings.commands, *programs])))
+    return _reached(location, settings, partial(running.run_allowed, settings)), settings
+
+
+def _reached(location: Location, settings: Settings, run: Callable[..., Awaitable[running.Ran]]) -> Location:
+    if settings.proxy and location.endpoint:
+        route = _blocking(proxies.route, None, settings, *location.endpoint)
+        location = replace(location, resolve=lambda host, port: route)
+    if command := location.options.get("credential_process"):
+        program = credential_programs.Program(command, run)
+        location = replace(location, issue=lambda _, refused: _blocking(program.get, refused))
+    return location
+
+
+def _blocking(function: Callable[..., Awaitable[T]], *arguments: object) -> T:
+    try:
+        with _ONE_LOOP:
+            return trio.run(function, *arguments)
+    except Failed as failure:
+        raise RaftmftError(str(failure)) from None
