@@ -87,12 +87,13 @@ def header_text(text: str) -> str:
 
 async def request(machine: Machine, settings: Settings, method: str, url: str, headers: Mapping[str, str],
                   body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES,
-                  proxy: Proxy | None = None) -> Answer:
+                  proxy: Proxy | None = None, may_forward: bool = False) -> Answer:
     """Sends the request and returns the answer, whatever its status, with up to `most_bytes` of its body.
 
     A body in pieces is sent chunked unless `headers` has a Content-Length. Raises Failed, also if the proxy refuses the
     tunnel or the credentials; its message never contains the path or query. The caller limits the time by cancelling.
-    `proxy` replaces the host's proxy and its exceptions.
+    `proxy` replaces the host's proxy and its exceptions. The request is tunneled, so that a proxy's page is never taken
+    for the answer. With `may_forward`, an HTTP proxy forwards a request without TLS instead, which more of them allow.
     """
     parts = check_url(url)
     host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
@@ -100,7 +101,7 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     route = await (proxies.route_through(proxy, machine, settings, host, port) if proxy else
                    proxies.route(machine, settings, host, port))
     proxy = parse(route.proxy)
-    forwarder = proxy if proxy and not proxy.is_socks and not has_tls else None
+    forwarder = proxy if may_forward and proxy and not proxy.is_socks and not has_tls else None
     peer = f"{parts.netloc} (through {proxy})" if proxy else parts.netloc
     sent = {"host": parts.netloc, "user-agent": "raftmft", "connection": "close"}
     sent |= {name.lower(): value for name, value in headers.items()}

@@ -154,6 +154,13 @@ async def test_requests_use_the_hosts_proxy_unless_a_webhook_has_its_own(nursery
         await do("webhook", work, url="https://hook.test/")
 
 
+async def test_a_page_of_the_proxy_is_never_taken_for_a_scanners_answer(nursery: trio.Nursery) -> None:
+    address, heads = await proxy(nursery, refusal="403 No")
+    with pytest.raises(Failed, match=f"the proxy {address} answered 403"):
+        await http.request(job().machine, host_with(f"http://{address}"), "POST", "http://scanner.test/", {}, b"")
+    assert heads[0][0] == "CONNECT scanner.test:80 HTTP/1.1"
+
+
 @pytest.mark.parametrize(("host", "entry", "is_direct"), [
     ("inside.test", "test", True), ("inside.test", "*.Test.", True), ("inside.test", ".inside.test", True),
     ("inside.test", "side.test", False), ("inside.test", "127.0.0.0/8", True), ("127.0.0.1", "127.0.0.1", True),

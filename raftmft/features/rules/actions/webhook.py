@@ -103,7 +103,7 @@ async def _perform(options: Options, job: Job) -> str:
         headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
     # The response body is not read, so that a rule cannot be used to view pages in a private network.
     answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
-                                proxy=proxy.parse(options["proxy"]))
+                                proxy=proxy.parse(options["proxy"]), may_forward=True)
     if answer.status // 100 != 2:
         raise Failed(_error_message(url, answer.status, answer.forwarder), final=answer.status == 410,
                      retry_after_s=answer.retry_after_s, answer=answer.status_text)
