@@ -78,6 +78,7 @@ nav:
       - operations/https.md
       - operations/ftps.md
       - operations/mail.md
+      - operations/outbound.md
       - operations/members.md
       - operations/autoscaling.md
       - operations/availability.md
