@@ -106,7 +106,8 @@ def connect(addresses: Sequence[str], port: int,
 
 
 def reach(route: Route, host: str, port: int,
-          finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock) -> socket.socket:
+          finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock, *,
+          tunnel_limit_s: float = MAX_HANDSHAKE_S) -> socket.socket:
     """Like `connect`, for a route. With a proxy, `finish` gets `host`, and a failure before that is a ProxyError."""
     if (proxy := parse(route.proxy)) is None:
         return connect(route.addresses, port, finish)
@@ -115,15 +116,15 @@ def reach(route: Route, host: str, port: int,
     except OSError as error:
         raise ProxyError(why_unreachable(str(proxy), error)) from None
     with ExitStack() as on_failure:
-        _open_tunnel(on_failure.enter_context(sock), proxy, host, port)
+        _open_tunnel(on_failure.enter_context(sock), proxy, host, port, tunnel_limit_s)
         sock.settimeout(LIMITS_S[1])
         finished = finish(sock, host)
         on_failure.pop_all()
     return finished
 
 
-def _open_tunnel(sock: socket.socket, proxy: Proxy, host: str, port: int) -> None:
-    handshake, deadline_s = proxy.handshake(host, port), time.monotonic() + MAX_HANDSHAKE_S
+def _open_tunnel(sock: socket.socket, proxy: Proxy, host: str, port: int, limit_s: float) -> None:
+    handshake, deadline_s = proxy.handshake(host, port), time.monotonic() + limit_s
 
     def exchange(request: bytes, size: int) -> bytes:
         reply = b""

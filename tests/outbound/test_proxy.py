@@ -68,15 +68,15 @@ def scripted(reply: bytes, *, hangs: bool = False) -> Iterator[int]:
             thread.join(60)
 
 
-async def blocking(url: str, host: str, port: int) -> bytes:
-    with dialer.reach(Route([HOST], url), host, port) as sock:
+async def blocking(url: str, host: str, port: int, limit_s: float = 60) -> bytes:
+    with dialer.reach(Route([HOST], url), host, port, tunnel_limit_s=limit_s) as sock:
         return sock.recv(100)
 
 
-async def in_the_node(url: str, host: str, port: int) -> bytes:
+async def in_the_node(url: str, host: str, port: int, limit_s: float = 60) -> bytes:
     parsed: Any = parse(url)
     async with await allowed_addresses.dial(HOST, parsed.port, [HOST]) as stream:
-        await proxies.open_tunnel(stream, parsed, host, port)
+        await proxies.open_tunnel(stream, parsed, host, port, limit_s=limit_s)
         return bytes(await stream.receive_some())
 
 
@@ -104,11 +104,9 @@ async def test_any_other_reply_names_the_proxy_and_the_cause(dial: Any, scheme: 
 
 
 @pytest.mark.parametrize("dial", [blocking, in_the_node])
-async def test_a_silent_proxy_is_given_up(dial: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (dialer, proxies):
-        monkeypatch.setattr(module, "MAX_HANDSHAKE_S", 0.01)
+async def test_a_silent_proxy_is_given_up(dial: Any) -> None:
     with scripted(b"HTTP/", hangs=True) as port, pytest.raises(ProxyError, match="did not open a tunnel .* in time"):
-        await dial(f"http://{HOST}:{port}", "partner.test", 22)
+        await dial(f"http://{HOST}:{port}", "partner.test", 22, 0.01)
 
 
 def test_the_url_for_a_child_process_keeps_any_password_and_no_text_shows_it() -> None:

@@ -39,8 +39,10 @@ RETRY_S = 60.0
 class Program:
     """One command, and its latest result. `run` raises Failed."""
 
-    def __init__(self, command: str, run: Callable[[Sequence[str]], Awaitable[running.Ran]]) -> None:
+    def __init__(self, command: str, run: Callable[[Sequence[str]], Awaitable[running.Ran]], *,
+                 limit_s: float = MAX_RUN_S) -> None:
         self._words, self._run = credentials.words_of(command), run
+        self._limit_s = limit_s
         self._lock = trio.Lock()
         self._issued = Credentials("", "", until_s=0)
         self._renew_s, self._ran_s, self._error = 0.0, 0.0, ""
@@ -73,11 +75,11 @@ class Program:
     async def _fetch(self) -> Credentials:
         name = f"the credential process {self._words[0]}"
         try:
-            with trio.fail_after(MAX_RUN_S):
+            with trio.fail_after(self._limit_s):
                 ran = await self._run(self._words)
         except trio.TooSlowError:
-            raise Failed(f"{name} did not finish within {MAX_RUN_S:g} s and was killed; check that it asks for no "
-                         "input and can reach its service") from None
+            raise Failed(f"{name} did not finish within {self._limit_s:g} s and was killed; check that it asks for "
+                         "no input and can reach its service") from None
         except Failed as failure:
             raise Failed(f"the credential process failed: {failure}") from None
         if ran.status:

@@ -89,10 +89,11 @@ async def check_target(machine: Machine | None, settings: Settings, host: str, p
     return []
 
 
-async def open_tunnel(stream: trio.SocketStream, proxy: Proxy, host: str, port: int) -> None:
-    """Does in the event loop what `dialer.connect` does after it has reached a proxy. Raises ProxyError."""
+async def open_tunnel(stream: trio.SocketStream, proxy: Proxy, host: str, port: int, *,
+                      limit_s: float = MAX_HANDSHAKE_S) -> None:
+    """Does in the event loop what `dialer.reach` does after it has reached a proxy. Raises ProxyError."""
     handshake, target = proxy.handshake(host, port), address_text(host, port)
-    with trio.move_on_after(MAX_HANDSHAKE_S):
+    with trio.move_on_after(limit_s):
         request, size = next(handshake)
         while True:
             reply = b""

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import astuple, dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -21,7 +22,7 @@ from raftmft.child import link
 from raftmft.cli.backup.local_access import for_this_user
 from raftmft.errors import RaftmftError
 from raftmft.node.egress import credential_programs
-from raftmft.node.egress.running import Ran
+from raftmft.node.egress.running import Ran, run_allowed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound.push import s3
 from raftmft.outbound.s3 import credentials
@@ -124,13 +125,11 @@ async def test_wrong_output_is_described_but_not_repeated(output: Any, message: 
 @pytest.mark.parametrize(("script", "message"), [
     ("echo sesame; echo sesame >&2; exit 3", "exited with status 3"), ("yes sesame", "wrote more than 1 MiB"),
     ("sleep 600", "did not finish within"), ("", "does not allow this program; add commands =")])
-async def test_a_program_that_misbehaves_gets_one_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str,
-                                                       message: str) -> None:
+async def test_a_program_that_misbehaves_gets_one_line(tmp_path: Path, script: str, message: str) -> None:
     (program := KeyProgram(tmp_path)).does(script)
-    monkeypatch.setattr(credential_programs, "MAX_RUN_S", 0.05 if "sleep" in script else 60)
-    settings = Settings("a", "a", **(program.settings if script else {}))
+    run = partial(run_allowed, Settings("a", "a", **(program.settings if script else {})))
     with pytest.raises(RaftmftError, match=f"^the credential process .*{message}") as error:
-        await credential_programs.allowed(settings, program.command).get()
+        await credential_programs.Program(program.command, run, limit_s=0.05 if "sleep" in script else 60).get()
     assert "sesame" not in str(error.value) and (script or not program.runs)
 
 
