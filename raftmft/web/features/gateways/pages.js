@@ -1,32 +1,34 @@
 // The page of the gateways. It shows the live status, as this node sees it.
 
 import { html, Panel, useContext } from "../../preact.js";
-import { number } from "../../shared/format.js";
 import { sentence, T } from "../../texts.js";
 import { badge, buttons, command, emptyState, href, pageActions, Table, text, tonedBadge } from "../../widgets.js";
 
 const TONES = { connected: "good", unreachable: "bad" };
+const NOTICES = { unreachable: "bad", degraded: "warn", expired: "warn" };
+const UNKNOWN = { state: "unknown", detail: "" };
 const ROW_ACTIONS = ["gatewaySet", "gatewayToken", "gatewayRemove"];
+
+const wrapped = (items) => html`<span class="gateway-items">${items.map(text)}</span>`;
 
 function Gateways() {
   const { live } = useContext(Panel);
   if (!live.status) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
-  const isKnown = ({ state }) => !live.blindSince && ["connected", "degraded"].includes(state);
-  const known = (show) => (value, one) => (isKnown(one) ? show(value) : "");
-  const stateOf = (state, { detail }) => (live.blindSince ? badge("unknown") : html`
-    ${TONES[state] ? tonedBadge(TONES[state], state, state) : badge(state)}
-    ${detail && html`<p class="gateway-detail">${text(sentence(detail))}</p>`}`);
+  const rows = (live.status.gateways ?? []).map((one) => (live.blindSince ? { ...one, ...UNKNOWN } : one));
+  const ifConnected = (show) => (_, one) => (["connected", "degraded"].includes(one.state) ? show(one) : "");
   return html`
     ${pageActions(buttons(["gatewayAdd"]))}
-    <${Table} label=${T.pages.gateways} rows=${live.status.gateways ?? []}
+    ${rows.filter(({ detail }) => detail).map(({ name, state, detail }) => html`
+      <p class="notice ${NOTICES[state] ?? ""}">${text(`${name}: ${sentence(detail)}`)}</p>`)}
+    <${Table} label=${T.pages.gateways} rows=${rows}
       empty=${emptyState(...T.gateways.none, buttons(["gatewayAdd"]))} columns=${{
         name: null,
-        state: stateOf,
+        state: (state) => (TONES[state] ? tonedBadge(TONES[state], state, state) : badge(state)),
         address: null,
-        gateway_connections: (_, one) => known(number)(one.connections, one),
-        gateway_members: (_, one) => known((names) => names.join(", "))(one.members, one),
-        ports: known((ports) => ports.map(({ protocol, port }) => `${protocol}:${port}`).join(", ")),
-        version: known(String),
+        gateway_connections: ifConnected(({ connections }) => connections),
+        gateway_members: ifConnected(({ members }) => wrapped(members)),
+        ports: ifConnected(({ ports }) => wrapped(ports.map(({ protocol, port }) => `${protocol}:${port}`))),
+        version: ifConnected(({ version }) => version),
         actions: (_, { name, address }) => buttons(ROW_ACTIONS, { name, gateway_address: address }, name),
       }} />
     ${command("gateway list")}`;
