@@ -86,7 +86,7 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 
 
 def _path_of(name: str) -> str:
-    return f"{_PATH}/{quote(name, safe='')}"
+    return f"{_PATH}/{quote(name or ' ', safe='')}"
 
 
 def _row(one: dict[str, Any]) -> list[Any]:

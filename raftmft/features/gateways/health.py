@@ -79,19 +79,19 @@ class GatewayHealth:
     def of(self, gateway: Gateway, now_ms: int) -> Condition:
         """Returns the condition of one gateway."""
         link = self._states().get(gateway.name)
-        error = link.error if link and not link.is_connected else ""
+        cause = f" (last attempt: {link.error})" if link and link.error else ""
         if self._machine.settings.is_paused:
             state, detail = PAUSED, "a restored cluster does not connect until you run raftmft resume"
         elif not gateway.certificate and now_ms >= gateway.token_expires_ms:
             state, detail = EXPIRED, "its token expired before it was enrolled"
         elif not gateway.certificate:
             left = age_text((gateway.token_expires_ms - now_ms) // 1000)
-            state, detail = PENDING, f"not enrolled yet, and its token expires in {left}" + (error and f"; {error}")
+            state, detail = PENDING, f"not enrolled yet, and its token expires in {left}{cause}"
         elif link is None:
             state, detail = UNKNOWN, "this member does not connect to it; ask a member that serves clients"
         elif not link.is_connected:
             age = age_text(max(0, now_ms - link.since_ms) // 1000)
-            state, detail = UNREACHABLE, f"this member has had no connection for {age}" + (error and f": {error}")
+            state, detail = UNREACHABLE, f"this member has had no connection for {age}{cause}"
         elif link.report is None:
             state, detail = CONNECTED, ""
         else:

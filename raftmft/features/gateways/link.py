@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 
 import trio
 
+from raftmft.cluster.certificates import SealBroken
 from raftmft.cluster.gateway_tls import member_context
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.relay import connect
@@ -259,6 +260,8 @@ def _description(error: BaseException) -> str:
         return f"it did not answer in {wire.SILENCE_S:g} s"
     if isinstance(error, OSError) and error.__cause__ is not None:  # trio's "all attempts to connect failed"
         return _description(error.__cause__)
+    if isinstance(error, SealBroken):
+        return "the members' key was lost in a restore without a key export; run raftmft gateway token NAME"
     if isinstance(error, ConnectionRefusedError):
         return "the connection was refused; check that raftmft gateway run is running there"
     return clipped(one_line(str(getattr(error, "strerror", None) or error)), MAX_ERROR_CHARS)

@@ -39,7 +39,7 @@ async def test_a_lost_link_needs_attention_after_a_moment_and_keeps_the_counter(
     assert dict(w.feature.measure_labeled()) == {
         "dmz1": {"gateway_connected": 0, "gateway_members": 0, "gateway_connections": 0, "gateway_refused": 2}}
     w.trouble = NoQuorum("no quorum")
-    assert (await w.api.get(GATEWAYS))["gateways"][0]["detail"].endswith(": connection refused")
+    assert (await w.api.get(GATEWAYS))["gateways"][0]["detail"].endswith("(last attempt: connection refused)")
 
 
 async def test_only_live_members_that_serve_clients_are_missed(w):
