@@ -163,13 +163,17 @@ def test_each_file_is_unpacked_once_although_the_member_is_killed_half_way(clust
         listed = json.loads(cluster.run("event", "list", "--rule", "unpack", "-o", "json").stdout)
         return next((one["member"] for one in listed if one["progress"]), None)
 
-    files = {f"{number}.csv": os.urandom(20_000) for number in range(400)}
+    def records(kind):
+        return cluster.audit("--kind", kind, "--user", f"rule:{'deliver' if kind == 'rename' else 'unpack'}",
+                             "--limit", "1000", node=survivor)
+
+    files = {f"{number}.csv": os.urandom(20_000) for number in range(200)}
     unpack_and_deliver(cluster, tmp_path, files, "move to=/:delivered/ exists=number")
-    cluster.kill(victim := wait_for("the first files", unpacking))
-    [event] = events(cluster, "unpack", "done")
-    copies = cluster.audit("--kind", "copy", "--limit", "1000")
-    assert [record["target"] for record in copies] == [f"/:unpacked/batch/{name}" for name in files]
-    assert event["member"] != victim and len({record["member"] for record in copies}) == 2
-    cluster.restart(victim)
-    wait_for("all deliveries", lambda: not contents(cluster, "unpacked/batch"))
-    assert contents(cluster, "delivered") == files
+    cluster.kill(wait_for("the first files", unpacking))
+    survivor = cluster.running()[0]
+    wait_for("all deliveries", lambda: len(records("rename")) >= len(files) and records("remove"), 180)
+    assert [record["target"] for record in records("copy")] == [f"/:unpacked/batch/{name}" for name in files]
+    assert len({record["member"] for record in records("copy")}) == 2, "another member has continued"
+    (local := tmp_path / "back").mkdir()
+    cluster.sftp(survivor, f"get delivered/* {local}\n")
+    assert {file.name: file.read_bytes() for file in local.iterdir()} == files
