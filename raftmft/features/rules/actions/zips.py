@@ -87,7 +87,8 @@ _UNZIP_FORM = Form("Unpack a zip archive", "Checks the whole archive, and then s
                    "upload for other rules.", {
     **RESULT_INPUTS,
     "to": replace(RESULT_INPUTS["to"], label="Target directory", example="/:work/{{stem}}/",
-                  help="/:FOLDER/path, /USER/path, or a path relative to the archive's directory, which is a dot."),
+                  help="/:FOLDER/path, /USER/path, or a path relative to the archive's directory. Enter a single dot "
+                       "for that directory itself."),
     "limit": replace(RESULT_INPUTS["limit"], help="The action fails if the unpacked files are larger in total."),
     "entries": Input("Maximum entries", "The action fails if the archive has more files and directories.",
                      is_advanced=True),
