@@ -56,6 +56,7 @@ nav:
       - automation/rules.md
       - automation/actions.md
       - automation/inspection.md
+      - automation/transform.md
       - automation/connections.md
       - automation/pull-jobs.md
       - automation/schedules.md
