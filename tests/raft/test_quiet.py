@@ -18,6 +18,8 @@ from tests.support.tiers import scaled
 pytestmark = pytest.mark.slow
 
 WRITE_PAUSE_S = 3.0
+WATCHED_MINUTES = scaled(0.25, 1.0)
+"""How long a lasting fault is watched. In the suite, that is at least 15 election timeouts."""
 
 
 @pytest.fixture(params=scaled([(3, 1)], [(3, 1), (5, 2)]), ids=lambda p: f"{p[0]}-{p[1]}")
@@ -59,8 +61,8 @@ def test_a_follower_that_cannot_hear_its_leader(world: Virtual) -> None:
     leader = world.settle()
     deaf, *rest = others(world, leader)
     world.cut = {(leader.name, deaf)}
-    quiet(world, 0.5, 0, [])  # nothing is written yet: its log is as good as any
-    quiet(world, 1, 0, [leader.name, *rest])
+    quiet(world, scaled(0.25, 0.5), 0, [])  # nothing is written yet: its log is as good as any
+    quiet(world, WATCHED_MINUTES, 0, [leader.name, *rest])
     assert leader.leads
     heals(world)
 
@@ -69,7 +71,7 @@ def test_a_follower_whose_answers_do_not_arrive(world: Virtual) -> None:
     leader = world.settle()
     mute, *rest = others(world, leader)
     world.cut = {(mute, leader.name)}
-    quiet(world, 1, 0, [leader.name, *rest])
+    quiet(world, WATCHED_MINUTES, 0, [leader.name, *rest])
     assert leader.leads
     heals(world)
 
@@ -78,7 +80,7 @@ def test_a_leader_that_can_send_but_not_hear(world: Virtual) -> None:
     leader = world.settle()
     rest = others(world, leader)
     world.cut = {(name, leader.name) for name in rest}
-    quiet(world, 1, 1, rest)
+    quiet(world, WATCHED_MINUTES, 1, rest)
     assert not leader.leads
     heals(world)
 
@@ -87,7 +89,7 @@ def test_a_leader_that_can_hear_but_not_send(world: Virtual) -> None:
     leader = world.settle()
     rest = others(world, leader)
     world.cut = {(leader.name, name) for name in rest}
-    quiet(world, 1, 1, rest)
+    quiet(world, WATCHED_MINUTES, 1, rest)
     assert not leader.leads
     heals(world)
 
@@ -98,7 +100,7 @@ def test_a_ring_of_one_way_links_elects_nobody_and_raises_no_term(world: Virtual
     ring = {(name, names[(at + 1) % len(names)]) for at, name in enumerate(names)}
     world.cut = {(a, b) for a in names for b in names if a != b and (a, b) not in ring}
     world.writers = set()
-    quiet(world, 1, 0, [])
+    quiet(world, WATCHED_MINUTES, 0, [])
     heals(world)
 
 
@@ -110,7 +112,7 @@ def test_two_of_three_that_see_only_the_third(world: Virtual, at: int) -> None:
     middle = world.names[at]
     world.cut_both(*(name for name in world.names if name != middle))
     writers = {leader.name, middle} if leader.name != middle else set(world.names)
-    quiet(world, 1, 0, sorted(writers))
+    quiet(world, WATCHED_MINUTES, 0, sorted(writers))
     assert leader.leads
     heals(world)
 
@@ -121,7 +123,7 @@ def test_two_and_two_that_see_only_the_fifth(world: Virtual) -> None:
     for one in "ab":
         for other in "de":
             world.cut_both(one, other)
-    quiet(world, 1, 1, ["c"])
+    quiet(world, WATCHED_MINUTES, 1, ["c"])
     heals(world)
 
 
@@ -131,13 +133,13 @@ def test_a_chain_of_five(world: Virtual) -> None:
     for at, one in enumerate(world.names):
         for other in world.names[at + 2 :]:
             world.cut_both(one, other)
-    quiet(world, 1, 2, ["c"])
+    quiet(world, WATCHED_MINUTES, 2, ["c"])
     heals(world)
 
 
 @pytest.mark.parametrize("world", fives(scaled(1, 3)), indirect=True)
 def test_any_one_way_cuts_around_a_whole_majority(world: Virtual) -> None:
-    """Every half minute other cuts, of any directions but those among three; the leader is any of five at first."""
+    """The cuts change six times, and spare only the links among three. The first leader is any of the five."""
     world.settle()
     rng = Random(world.rng.random())
     core = rng.sample(world.names, 3)
@@ -146,7 +148,7 @@ def test_any_one_way_cuts_around_a_whole_majority(world: Virtual) -> None:
     world.writers = set(core)
     for _ in range(6):
         world.cut = {edge for edge in free if rng.random() < 0.5}
-        world.run(30)
+        world.run(scaled(10, 30))
         assert max(world.written[name][-1] for name in core) > world.now - WRITE_PAUSE_S
     assert max(world.terms()) - before <= 5 * (world.now - began) / 60
     heals(world)
@@ -159,7 +161,7 @@ def test_a_member_that_was_cut_off_for_minutes_comes_back_unnoticed(world: Virtu
     world.isolate(lost)
     quiet(world, 2, 0, [leader.name, *rest])
     world.cut.clear()
-    quiet(world, 1, 0, world.names)
+    quiet(world, WATCHED_MINUTES, 0, world.names)
     assert leader.leads
 
 
@@ -168,7 +170,7 @@ def test_a_member_that_comes_and_goes_disturbs_nobody(world: Virtual) -> None:
     flapping, *rest = others(world, leader)
     began, before = world.now, max(world.terms())
     world.writers = {leader.name, *rest}
-    for _ in range(30):
+    for _ in range(scaled(10, 30)):
         world.isolate(flapping)
         world.run(1.7)
         world.cut.clear()
@@ -194,9 +196,9 @@ def test_a_stopped_leader_is_replaced_once_and_wakes_as_a_follower(world: Virtua
     leader = world.settle()
     rest = others(world, leader)
     leader.stopped = True
-    quiet(world, 0.5, 1, rest)
+    quiet(world, scaled(0.25, 0.5), 1, rest)
     leader.stopped = False
-    quiet(world, 0.5, 0, world.names)
+    quiet(world, scaled(0.25, 0.5), 0, world.names)
     assert not leader.leads
 
 
