@@ -29,11 +29,11 @@ class Site(World):
     """ann has the password "old" and an address, and newcomer has only an address. Mail can be queued."""
 
     def __init__(self, folder: Path, level: int = CONFINED_LINKS) -> None:
-        self.now_ms = now_ms()
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"n", "1", level))
         self.ok(c.FeatureRaise(level))
+        self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.ConfigSet("login.protocols", "all"))
         self.ok(c.UserAdd("ann", OLD_HASH))
         if level >= CONFINED_LINKS:

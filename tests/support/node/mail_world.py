@@ -35,11 +35,11 @@ class EverythingPresent:
 
 class MailWorld(World):
     def __init__(self, folder, mailbox):
-        self.now_ms = now_ms()
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", CONFINED_LINKS))
         self.ok(c.FeatureRaise(CONFINED_LINKS))
+        self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.UserAdd("ann"))
         for key, value in {HOSTS_KEY: "127.0.0.1", PUBLIC_URL_KEY: "https://files.example.org",
                            SITE_NAME_KEY: "Files"}.items():
