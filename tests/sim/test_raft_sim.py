@@ -178,6 +178,8 @@ def test_the_simulation_catches_a_node_that_answers_before_its_disk() -> None:
             power_cuts(seed, skip_barrier=True)
         except AssertionError:
             caught += 1
+        if caught == 4:
+            break
     assert caught >= 4, "the outbox barrier could be removed and no test would see it"
 
 

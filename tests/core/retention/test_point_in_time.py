@@ -21,6 +21,7 @@ from tests.support.core.machine_world import content, path
 from tests.support.core.retention_world import HOUR
 from tests.support.core.rules_world import Ruled
 from tests.support.core.tenant_world import change
+from tests.support.tiers import scaled
 
 DAY = 24 * HOUR
 
@@ -93,7 +94,7 @@ def act(w, rng):
     w.now_ms += rng.choice([0, 1, 1000])
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(scaled(4, 8)))
 @pytest.mark.slow
 def test_any_history_is_undone_and_the_plan_predicts_every_outcome(seed):
     w, rng, is_all_kept = Ruled(":memory:"), random.Random(seed), seed % 2 == 0
