@@ -58,7 +58,7 @@ def test_a_file_that_was_just_synced_moves_to_a_folder(p):
     assert p.ask("GET", f"folders/{p.name}")["files"] == 1
 
 
-@pytest.mark.parametrize("fault", ["leader", "partition"])
+@pytest.mark.parametrize("fault", [pytest.param("leader", marks=pytest.mark.soak), "partition"])
 def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
     p.set("group", max_sessions=8)
     p.set("folder", quota_bytes=2500, max_files=2)

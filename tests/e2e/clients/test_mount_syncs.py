@@ -20,7 +20,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import tiers
 from tests.support.clients.base import Door, run
 from tests.support.clients.mounts import git, needs_fuse, needs_git, needs_sshfs
 from tests.support.clients.scenarios import doors, judge
@@ -110,7 +109,7 @@ class Broken:
             yield self.folder / "there"
 
 
-def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words: str, least: int = SAID) -> Broken:
+def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words: str) -> Broken:
     """Runs the program on a mount, and kills sshfs (`what`: client) or the member that serves it (node)."""
     all_doors, remote = doors(cluster, folder), f"/synced {folder.name[:60]}"
     judge.make(all_doors[0], remote)
@@ -119,7 +118,7 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
                               stderr=subprocess.DEVNULL, env={**os.environ, "HOME": str(folder)},
                               start_new_session=True) as process:
             assert process.stdout is not None
-            said = [process.stdout.readline() for _ in range(least)]
+            said = [process.stdout.readline() for _ in range(SAID)]
             assert all(said), "the program ended by itself"
             if what == "client":
                 sshfs.kill()
@@ -162,6 +161,7 @@ def test_a_log_has_every_line_that_was_synced(cluster: Cluster, tmp_path: Path, 
     assert len(lines) in (left.said, left.said + 1)
 
 
+@pytest.mark.soak
 def test_a_mail_box_has_every_mail_that_was_delivered(cluster: Cluster, tmp_path: Path) -> None:
     left = break_mount(cluster, tmp_path, "client", MAIL)
     with left.elsewhere() as there:
@@ -175,9 +175,10 @@ def test_a_mail_box_has_every_mail_that_was_delivered(cluster: Cluster, tmp_path
     assert len(mails) in (left.said, left.said + 1)
 
 
+@pytest.mark.soak
 @needs_git
 def test_a_repository_has_every_commit(cluster: Cluster, tmp_path: Path) -> None:
-    left = break_mount(cluster, tmp_path, "node", GIT, least=tiers.scaled(2, SAID))  # a commit is many requests
+    left = break_mount(cluster, tmp_path, "node", GIT)
     with left.elsewhere() as there:
         for lock in (there / ".git").rglob("*.lock"):
             lock.unlink()
