@@ -17,6 +17,7 @@ import pytest
 
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import FILE_NAME
+from raftmft.outbound import push_link
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.remote import directory, mount
 from raftmft.outbound.remote.base import Changed, Entry, Exists, FileError, Remote, RemoteError, Step
@@ -184,6 +185,16 @@ def test_a_push_that_is_killed_at_any_step_is_completed(root: Path, endpoint: En
         event.push()
         assert files(root) == {"a": event.content}
         (root / "a").unlink()
+
+
+def test_a_leftover_is_read_back_completely_before_it_is_continued(root: Path, endpoint: Endpoint,
+                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(push_link, "READ_BACK_SHARE", 0)
+    (event := Event(endpoint, LARGE)).kill_at(2 << 20)
+    with open(root / "in/.1.part", "r+b") as leftover:  # the crashed host had not written these bytes
+        os.pwrite(leftover.fileno(), bytes(4096), 600_000)
+    event.push()
+    assert files(root) == {"in/a.csv": LARGE}
 
 
 def test_the_file_is_synced_before_its_rename_and_the_directories_afterwards(

@@ -130,7 +130,8 @@ class DirectoryDelivery(SequentialDelivery[DirectoryStore]):
         self._remote.sync_name(self._target)
 
     async def _compare(self, path: bytes, entry: Entry, *, is_ours: bool) -> Comparison:
-        if (found := await super()._compare(path, entry, is_ours=is_ours)).complete:
+        """The saved progress is never trusted instead of reading: a host that crashed may have left holes."""
+        if (found := await super()._compare(path, entry, is_ours=False)).complete:
             try:
                 self._remote.sync_file(path)
             except RemoteError:
