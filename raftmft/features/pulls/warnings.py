@@ -18,7 +18,7 @@ from raftmft.core.state import Refuse
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.targets import Target
 from raftmft.node.config.view import StateView, plain_part, read_view
-from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
 MAX_OVERLAPS = 5
 
@@ -95,8 +95,12 @@ def _same_servers(view: StateView, connection: str) -> dict[str, Endpoint]:
     if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", connection)):
         return {}
     own = server_of(json.loads(rows[0][0]))
+    part = json.dumps(own.directory)[1:-1] if own.kind == DIRECTORY else plain_part(own.bucket or own.user)
     rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%') OR name = ?",
-                     plain_part(own.bucket or own.user).lower(), connection)
+                     part.lower(), connection)
+    if own.kind == DIRECTORY:  # the connections to the directories above it
+        rows += view.rows("SELECT name, spec FROM connections WHERE instr(?, json_extract(spec, '$.url')) = 1",
+                          own.directory)
     return {name: server for name, spec in rows if _account(server := server_of(json.loads(spec))) == _account(own)}
 
 

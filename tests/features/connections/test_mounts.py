@@ -62,6 +62,15 @@ async def test_a_directory_needs_no_secrets_and_survives_export_and_apply(cluste
         one.machine.close()
 
 
+async def test_jobs_on_nested_directories_are_warned_about_each_other(cluster: Cluster) -> None:
+    await cluster.do("POST", "/users", name="acme")
+    for name, url, source in (("outer", "/mnt/nas/", "out"), ("inner", "/mnt/nas/out", ".")):
+        await cluster.do("POST", "/connections", name=name, url=url)
+        added = await cluster.do("POST", "/jobs", name=name, connection=name, user="acme", after="delete",
+                                 **{"from": source})
+    assert any("the job outer takes and deletes the same files" in line for line in added["warnings"])
+
+
 async def test_an_event_is_handed_over_only_by_its_owner_and_without_an_attempt(cluster: Cluster) -> None:
     await cluster.do("POST", "/connections", name="nas", url="/mnt/nas")
     await cluster.do("POST", "/rules", name="r", on=["upload"], actions=["push connection=nas"])
@@ -93,9 +102,10 @@ async def test_a_hung_mount_gets_one_process_and_holds_up_no_other(tmp_path: Pat
         with monkeypatch.context() as patch:
             patch.setattr(mounts, "ANSWER_LIMIT_S", 0.3)
             patch.setattr(children, "MAX_EXIT_S", 0.3)
-            async with trio.open_nursery() as nursery:
-                for _ in range(20):
-                    nursery.start_soon(use, "has not answered|cannot be killed")
+            while not children.is_stuck_on(str(point)):  # a request that sshfs has not read yet can be interrupted
+                async with trio.open_nursery() as nursery:
+                    for _ in range(20):
+                        nursery.start_soon(use, "has not answered|cannot be killed")
         await use("cannot be killed")
         assert (forks := children._SERVER.get()) and forks.stuck.total() == 1
         assert not (await probe_directory(replace(endpoint, directory=str(healthy)), settings)).failed
