@@ -8,6 +8,7 @@ from typing import Any
 
 from raftmft.features.audit.feature import AuditFeature
 from raftmft.features.base import Feature, Node
+from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.mail.attention import DELAYED as DELAYED_MAIL
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.rules import attention, document, impact, mail_servers
@@ -74,7 +75,7 @@ class RulesFeature(Feature):
         self._delivery = Delivery(node.me, node.state, Services(
             self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
             lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers,
-            mail.mailer))
+            mail.mailer), hand_over=node.features.get(ConnectionsFeature).mounts.hand_over)
         self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.dead, node.certificate_expiries)
 
     def tasks(self) -> list[Task]:

@@ -1,0 +1,48 @@
+"""Pushes and pull jobs find the one member of a cluster that has a directory mounted."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+from tests.support.cluster.haproxy import add_settings
+from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.pull_jobs import Jobs, digests
+from tests.support.partners.mounts import marked
+
+
+def test_work_moves_to_the_member_that_has_the_mount(cluster: Cluster, tmp_path: Path) -> None:
+    nas, files = marked(tmp_path / "nas"), {f"{number}.csv": bytes([number]) for number in range(3)}
+    (nas / "out").mkdir()
+    for name, content in files.items():
+        (nas / "out" / name).write_bytes(content)
+    follower = max(set(cluster.names) - {cluster.leader(), "n1"})
+    add_settings(cluster, follower, directories=[str(nas)])
+    cluster.kill(follower)
+    cluster.restart(follower)
+    cluster.wait_ready(follower)
+    cluster.settle()
+
+    jobs = Jobs(cluster)
+    jobs.run("connection", "add", "nas", str(nas))
+    report = jobs.run("connection", "test", "nas").decode()
+    assert re.search(rf"n1 +skipped +n1 does not allow .*works from {follower}\.", report, re.DOTALL), report
+    jobs.run("rule", "add", "on", "--on", "upload", "--attempts", "1", "--do", "push connection=nas to=in/")
+    jobs.call("POST", "jobs", {"name": "nas", "connection": "nas", "user": "demo", "from": "out", "to": "/nas",
+                               "stable_for_s": 0, "after": "delete"})
+    jobs.start("nas")
+    assert not jobs.finish("nas")["error"]
+    assert jobs.published("nas") == digests(files) and not list((nas / "out").iterdir())
+
+    def states() -> list[str]:
+        return [one["state"] for one in json.loads(jobs.run("event", "list", "-o", "json"))]
+
+    wait_for("the pushes", lambda: "waiting" not in states())
+    assert states() == ["done"] * len(files)
+    assert {path.name: path.read_bytes() for path in (nas / "in").iterdir()} == files
+
+    (nas / ".raftmft-mount").unlink()
+    assert cluster.run("connection", "test", "nas", check=False).returncode == 1
+    jobs.start("nas")
+    assert f"on {follower}, {nas} has no marker" in jobs.finish("nas")["error"]
