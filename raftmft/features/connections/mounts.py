@@ -58,6 +58,11 @@ async def mounted(endpoint: Endpoint, settings: Settings, *, is_test: bool = Fal
     return endpoint
 
 
+def impatient(endpoint: Endpoint) -> Endpoint:
+    """Returns the endpoint with the time limit of checks and tests."""
+    return replace(endpoint, stall_limit_s=min(endpoint.stall_limit_s, ANSWER_LIMIT_S))
+
+
 async def _error_of(endpoint: Endpoint, is_test: bool) -> str:
     if (states := _STATES.get()) is None:
         _STATES.set(states := {})
@@ -79,7 +84,7 @@ async def _check(endpoint: Endpoint) -> tuple[str, bool]:
     with trio.move_on_after(MAX_CHECK_S):
         try:
             async with await children.fork("mount", _CHECKER, mount=endpoint.root) as child:
-                error, is_hung = await child.ask(asdict(replace(endpoint, stall_limit_s=ANSWER_LIMIT_S)))
+                error, is_hung = await child.ask(asdict(impatient(endpoint)))
             return error, is_hung
         except children.ChildFailed as failure:
             return str(failure), False

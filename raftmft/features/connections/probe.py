@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 
 from raftmft.features.connections import mounts
 from raftmft.node.egress import credential_programs
@@ -53,7 +53,7 @@ async def probe_directory(endpoint: Endpoint, settings: Settings) -> Findings:
     """Tests a mounted directory on this member, within about a minute."""
     try:
         endpoint = await mounts.mounted(endpoint, settings, is_test=True)
-        return await probe(replace(endpoint, stall_limit_s=mounts.ANSWER_LIMIT_S))
+        return await probe(mounts.impatient(endpoint))
     except Failed as error:
         return Findings(failed=Step.MOUNT.value, error=str(error),
                         is_applicable=bool(mounts.root_of(endpoint.directory, settings)))

@@ -87,8 +87,7 @@ async def test_an_event_is_handed_over_only_by_its_owner_and_without_an_attempt(
 @pytest.mark.slow
 @needs_sshfs
 @needs_fuse
-async def test_a_hung_mount_gets_one_process_and_holds_up_no_other(tmp_path: Path,
-                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_hung_mount_gets_one_process_and_holds_up_no_other(tmp_path: Path) -> None:
     point, healthy = tmp_path / "nas", marked(tmp_path / "healthy")
     settings, endpoint = allowing(point, healthy), urls.directory_of(str(point))
     with mounted(marked(tmp_path / "share"), point) as server:
@@ -97,15 +96,12 @@ async def test_a_hung_mount_gets_one_process_and_holds_up_no_other(tmp_path: Pat
 
         async def use(error: str) -> None:
             with pytest.raises(Failed, match=error):
-                await mounts.mounted(endpoint, settings, is_test=True)
+                await mounts.mounted(replace(endpoint, stall_limit_s=0.3), settings, is_test=True)
 
-        with monkeypatch.context() as patch:
-            patch.setattr(mounts, "ANSWER_LIMIT_S", 0.3)
-            patch.setattr(children, "MAX_EXIT_S", 0.3)
-            while not children.is_stuck_on(str(point)):  # a request that sshfs has not read yet can be interrupted
-                async with trio.open_nursery() as nursery:
-                    for _ in range(20):
-                        nursery.start_soon(use, "has not answered|cannot be killed")
+        while not children.is_stuck_on(str(point)):  # a request that sshfs has not read yet can be interrupted
+            async with trio.open_nursery() as nursery:
+                for _ in range(20):
+                    nursery.start_soon(use, "has not answered|cannot be killed")
         await use("cannot be killed")
         assert (forks := children._SERVER.get()) and forks.stuck.total() == 1
         assert not (await probe_directory(replace(endpoint, directory=str(healthy)), settings)).failed
