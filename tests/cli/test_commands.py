@@ -19,7 +19,7 @@ from raftmft.cli.main import COMMANDS, HEADINGS, cli
 from tests.support.command_line import ALL, LEAVES, run
 from tests.support.suite import forked
 
-FOREGROUND = {"dev", "node"}  # they print logs, until they are stopped
+FOREGROUND = {"dev", "node", "gateway run"}  # they print logs, until they are stopped
 TEXT_ONLY = {"completion", "help"}  # they print a shell script or a help page
 
 
@@ -57,7 +57,8 @@ def test_examples_use_options_that_exist(words: tuple[str, ...]) -> None:
     assert set(re.findall(r"(?<!\w)--?[a-z][\w-]*", own)) <= known
 
 
-@pytest.mark.parametrize("words", [w for w in LEAVES if w[0] not in FOREGROUND | TEXT_ONLY], ids=ids)
+@pytest.mark.parametrize("words", [w for w in LEAVES if not {w[0], " ".join(w)} & (FOREGROUND | TEXT_ONLY)],
+                         ids=ids)
 def test_whatever_prints_prints_json_too(words: tuple[str, ...]) -> None:
     (output,) = [param for param in LEAVES[words].params if param.name == "output"]
     assert set(output.opts) == {"-o", "--output"}
