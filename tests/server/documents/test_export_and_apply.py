@@ -363,3 +363,11 @@ async def test_the_condition_protocols_is_stored_only_if_it_is_set_and_never_lim
     assert (await cluster.api.get("/api/v1/rules/r"))["protocols"] == ""
     scan = {"name": "scan", "on": ["inspect"], "actions": ["command run=/bin/true"], "protocols": "https"}
     assert "does not apply to the trigger inspect" in (await cluster.api.refused("POST", "/api/v1/rules", scan))[1]
+
+
+async def test_a_rule_that_transforms_files_is_exported_as_it_was_applied(cluster: Cluster) -> None:
+    actions = ["unzip to=. encoding=cp866", "command run=/bin/gzip to='{{name}}.gz'", "zip limit=1GiB"]
+    await cluster.apply_file(yaml.safe_dump({"rules": {"convert": {"on": ["upload"], "actions": actions}}}))
+    exported = await cluster.export()
+    assert yaml.safe_load(exported)["rules"]["convert"]["actions"] == actions
+    assert (await cluster.apply_file(exported))["changes"] == []
