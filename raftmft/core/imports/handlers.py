@@ -64,7 +64,7 @@ class Plan(NamedTuple):
 
 
 class Imports:
-    """Applies ImportStart and ImportEntry. The node uses the other public methods, which change nothing."""
+    """Applies ImportStart and ImportEntry. The methods for decisions change nothing, so the node can use them."""
 
     def __init__(self, context: Context, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry) -> None:
         self._state, self._settings, _, self._audit = context
@@ -77,7 +77,7 @@ class Imports:
     # --- decisions -----------------------------------------------------------------------------------------------
     def preview(self, entry: ImportEntry) -> Plan:
         """Returns what the entry would do now. Raises Refuse if it would be refused, except by an inspector."""
-        plan = self._plan(entry)
+        plan = self.plan(entry)
         if plan.inode and plan.result == CHANGED and entry.kind != DIRECTORY:
             self._predict_protection(entry.tree, plan.inode)
         if plan.is_written:
@@ -106,7 +106,8 @@ class Imports:
             raise Refuse(Code.NO_USER, "the user or folder was removed during the import")
         return row
 
-    def _plan(self, entry: ImportEntry) -> Plan:
+    def plan(self, entry: ImportEntry) -> Plan:
+        """Compares an entry with its record and with what is at its path. Raises Refuse for a conflict."""
         _check_shape(entry)
         tree_name, root = self._tree(entry.tree)
         parent, inode, kind, missing = root, root, DIRECTORY, 0
@@ -121,7 +122,7 @@ class Imports:
         record = self.records.get(entry.tree, entry.path)
         place = (tree_name, root, parent, missing, record)
         lacks_digest = entry.kind == FILE and not entry.digest
-        was_imported = record is not None and (record.stamp == entry.stamp or record.identity == _identity(entry))
+        was_imported = record is not None and (record.stamp == entry.stamp or record.identity == identity_of(entry))
         if not inode:
             if record is None or entry.restores or not (was_imported or lacks_digest):
                 return Plan(NEW, *place, is_written=True)
@@ -158,14 +159,17 @@ class Imports:
                 (inode, 1000 * policy.write_once_s)).fetchone():
             raise Refuse(Code.PERMISSION, WRITTEN)
 
+    def check_idle(self, plan: Plan, name: bytes) -> None:
+        """Raises Refuse if an unfinished upload has the name of the path's first missing entry, or of its last."""
+        state = self._state
+        if is_busy(state, plan.parent, name, plan.inode):
+            raise Refuse(Code.CONFLICT, BUSY)
+        if state.cache.may_have_rows["partials"] and state.db.execute(
+                "SELECT 1 FROM partials WHERE parent = ? AND name = ?", (plan.parent, name)).fetchone():
+            raise Refuse(Code.CONFLICT, "an interrupted upload has this name; see raftmft file unfinished")
+
     def _check_writable(self, entry: ImportEntry, plan: Plan) -> None:
-        state, name = self._state, entry.path[-1]
-        if not plan.missing:
-            if is_busy(state, plan.parent, name, plan.inode):
-                raise Refuse(Code.CONFLICT, BUSY)
-            if state.cache.may_have_rows["partials"] and state.db.execute(
-                    "SELECT 1 FROM partials WHERE parent = ? AND name = ?", (plan.parent, name)).fetchone():
-                raise Refuse(Code.CONFLICT, "an interrupted upload has this name; see raftmft file unfinished")
+        self.check_idle(plan, entry.path[-1 - plan.missing])
         self._namespace.directories.check(entry.tree, plan.missing + (entry.kind != FILE and not plan.inode))
         if entry.kind == FILE:
             quota_of(self._namespace, plan.tree_name, entry.tree).check(
@@ -183,7 +187,7 @@ class Imports:
         return {}
 
     def _import(self, entry: ImportEntry) -> dict[str, Any]:
-        plan, outcome = self._plan(entry), ""
+        plan, outcome = self.plan(entry), ""
         if plan.result == NEEDS_DIGEST or (plan.is_written and entry.kind == FILE and not entry.has_content):
             raise Refuse(Code.CONFLICT, "it has changed in the cluster during the import; run the command again")
         inode, version = plan.record[:2] if plan.record else (0, 0)
@@ -191,17 +195,17 @@ class Imports:
             self._check_writable(entry, plan)
             is_accepted, outcome = self._screen(entry)
             if not is_accepted:
-                self._record(entry, plan, outcome)
+                self.audit(entry, plan, outcome)
                 return {"refused": outcome}
             inode, version = self._write(entry, plan), self._state.index if entry.kind == FILE else 0
         elif plan.inode:
             inode, version = plan.inode, version if entry.kind == FILE else 0
             if plan.result != UNCHANGED:
                 self._set_attributes(entry, inode)
-        self.records.put(entry.tree, entry.path, Record(inode, version, entry.stamp, _identity(entry)))
+        self.records.put(entry.tree, entry.path, Record(inode, version, entry.stamp, identity_of(entry)))
         if plan.result in (NEW, CHANGED):
             verb = "updated" if not plan.is_written else "replaced" if plan.inode else "created"
-            self._record(entry, plan, f"{_WORDS[entry.kind]} {verb}{outcome and ', '}{outcome}")
+            self.audit(entry, plan, f"{_WORDS[entry.kind]} {verb}{outcome and ', '}{outcome}")
         return {"result": plan.result}
 
     def _screen(self, entry: ImportEntry) -> tuple[bool, str]:
@@ -244,8 +248,6 @@ class Imports:
 
     def _make_parents(self, entry: ImportEntry, plan: Plan) -> int:
         db = self._state.db
-        self._check_writable(
-            ImportEntry(entry.tree, entry.path[: -plan.missing], DIRECTORY, 0, 0, 0, ""), plan._replace(missing=0))
         (mtime,) = db.execute("SELECT mtime FROM inodes WHERE id = ?", (plan.parent,)).fetchone()
         parent = self._trash_store.make_directories(View(entry.tree, plan.root), entry.path[:-1], max(entry.tree, 0))
         db.execute("UPDATE inodes SET mtime = ? WHERE id = ?", (mtime, plan.parent))
@@ -258,13 +260,15 @@ class Imports:
         self._state.db.execute("UPDATE inodes SET mode = ?, atime = ?, mtime = ?, ctime = ? WHERE id = ?",
                                (entry.mode, entry.atime, entry.mtime, self._state.now_s, inode))
 
-    def _record(self, entry: ImportEntry, plan: Plan, outcome: str) -> None:
+    def audit(self, entry: ImportEntry, plan: Plan, outcome: str) -> None:
+        """Writes the audit record of an entry."""
         self._audit.record(IMPORT, user=clipped(entry.actor) or None, path=plan.tree_name + path_text(entry.path),
                            target=text_of(entry.target) or None, size=entry.size if entry.kind == FILE else None,
                            digest=entry.digest, outcome=outcome)
 
 
-def _identity(entry: ImportEntry) -> bytes:
+def identity_of(entry: ImportEntry) -> bytes:
+    """Returns the `identity` for an entry's record."""
     return hashlib.sha256(b"%d %d %b %b" % (entry.kind, entry.mtime, entry.digest.encode(), entry.target)).digest()[:12]
 
 

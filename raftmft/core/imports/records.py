@@ -16,6 +16,7 @@ from raftmft.core.state import State
 
 KEPT_DAYS = 90
 ROWS_AT_ONCE = 2000
+INSERT_RECORD = "INSERT OR REPLACE INTO imported VALUES (?,?,?,?,?,?)"
 _BELOW = "tree = :tree AND path >= :top AND path < :end AND (path = :top OR path >= :first)"
 
 
@@ -53,7 +54,7 @@ class ImportRecords:
 
     def put(self, tree: int, path: Path, record: Record) -> None:
         """Adds or replaces the record of a path."""
-        self._state.db.execute("INSERT OR REPLACE INTO imported VALUES (?,?,?,?,?,?)", (tree, b"/".join(path), *record))
+        self._state.db.execute(INSERT_RECORD, (tree, b"/".join(path), *record))
 
     def is_imported(self, tree: int, path: Path, inode: int) -> bool:
         """Returns whether the file at this path has the content that an import put there."""

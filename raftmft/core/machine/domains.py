@@ -24,7 +24,9 @@ from raftmft.core.gateways.registry import Gateways
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.imports.handlers import Imports
+from raftmft.core.imports.series import ImportedFiles
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.levels import Features
@@ -131,7 +133,7 @@ class Domains:
         # A series bypasses the layers, so it must not admit a command on which one of them would act.
         self._series: dict[type[Command], Series] = {
             PutFile: NewFiles(context, fs, lambda: state.cache.may_have_rows["rules"] or bool(rules.triggers.observer)),
-            OpenRead: NewOpens(state, fs.opens)}
+            OpenRead: NewOpens(state, fs.opens), ImportEntry: ImportedFiles(state, fs, self.imports)}
         self._open_series: Series | None = None
 
         members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,

@@ -51,6 +51,7 @@ def test_entries_keep_their_times_and_modes_in_any_order_and_are_audited_once(r)
     for name in ("a", "a/b", "a/b/c", "a/b/c/x.part", "a/b/l"):
         found = r.stat(f"f/{name}")
         assert (found["mode"] & 0o7777, found["atime"], found["mtime"]) == (0o750, OLD + 1, OLD), name
+    assert r.machine.namespace.stat("bob", path("f/a/b/l"))["size"] == 10
     assert [run(r, command) for command in commands] == ["unchanged"] * 5
     records = r.machine.audit.query(kind="import")
     assert len(records) == 5 and r.events() == []
@@ -125,6 +126,22 @@ def test_quotas_and_the_limit_of_directories_apply(r):
     assert [run(r, file(r, name)) for name in "xyz"] == ["new", "new", Code.QUOTA]
     assert run(r, file(r, "x", 15)) == "changed"
     assert run(r, entry(r, "a/b")) == Code.QUOTA and run(r, entry(r, "a")) == "new"
+
+
+@pytest.mark.parametrize("setup", [
+    lambda r: None, lambda r: r.do("set folder f", quota_bytes=25), lambda r: r.do("set folder f", max_files=2),
+    lambda r: r.policy(versions=1), lambda r: r.rule(on=("inspect",)), lambda r: r.begin(r.ann, "f/x", truncate=True)])
+def test_a_series_of_small_files_has_the_effects_of_the_handler(r, setup):
+    setup(r)
+    other = r.copied(":memory:")
+    other.machine._series.clear()
+    commands = [file(r, name, size, where=where, placement=None, stored=bytes(size)) for where, name, size in (
+        ("/:f", "w", 10), ("/:f", "x", 10), ("/:f", "d/y", 10), ("/:f", "d/y", 5), ("/:f", "z", 1), ("/:f", "z/a", 1),
+        ("/ann", "x", 0), ("/:g", "x", 1), ("/:g", "new/x", 1))]
+    outcomes = [other.apply(command) for command in commands]
+    batch = other.entries[-len(commands):]
+    r.entries += batch
+    assert r.machine.apply_batch(batch) == outcomes and r.machine.digest() == other.machine.digest()
 
 
 def test_an_inspected_file_needs_a_positive_verdict(r):
