@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import ConfigError
 from raftmft.raft import configuration
 from raftmft.raft.configuration import Configuration
-from raftmft.wire import commands, digests, gateway, gateway_token, leases, token
+from raftmft.wire import commands, digests, gateway, gateway_token, imports, leases, token
 from raftmft.wire.frames import FrameError
 from raftmft.wire.token import JoinToken
 from tests.fuzz.target import Target, chosen, comes_back, for_choice, refused
@@ -88,6 +88,18 @@ def gateway_token_seeds() -> Sequence[bytes]:
             for_choice(1, token.msgpack.packb(fields))]
 
 
+def run_imports(data: bytes) -> None:
+    """FrameError for what is no batch of an import."""
+    if (found := refused(lambda: imports.decode(data), FrameError)) is not None:
+        comes_back(found, imports.encode, imports.decode)
+
+
+def import_seeds() -> Sequence[bytes]:
+    """A directory and a file."""
+    return [imports.encode([imports.SentEntry(b"a", 0, 0o755, 1, 2, "s"),
+                            imports.SentEntry(b"a/b", 1, 0o644, 1, 2, "s", content=b"x")])]
+
+
 def run_leases(data: bytes) -> None:
     """FrameError for what is no note of bandwidth."""
     note = refused(lambda: leases.decode(data), FrameError)
@@ -117,6 +129,7 @@ def gateway_link_seeds() -> Sequence[bytes]:
 
 TARGETS = [
     Target("gateway-link", "messages between a gateway and a member", run_gateway_link, gateway_link_seeds),
+    Target("imports", "batches of raftmft file import", run_imports, import_seeds),
     Target("leases", "wants and leases of bandwidth", run_leases, lease_seeds),
     Target("commands", "commands, outcomes, configurations and digests", run_commands, command_seeds),
     Target("token", "join tokens, with a right checksum and without", run_token, token_seeds),

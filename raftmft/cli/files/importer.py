@@ -12,9 +12,8 @@ import stat
 import tempfile
 import threading
 import time
-from base64 import b64encode
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from itertools import islice
 from typing import Any
@@ -26,6 +25,7 @@ from raftmft.cli.common.client import Client
 from raftmft.cli.files.source import Found, Source, Unreadable
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, text_of
 from raftmft.errors import NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.wire.imports import SentEntry, encode
 
 ROUTE = "/api/v1/file/import"
 THREADS = 3
@@ -39,7 +39,7 @@ REQUEST_LIMIT_S = 3600.0
 RETRY_FOR_S, RETRY_PAUSE_S = 60.0, 1.0
 MAX_TIME_S = (1 << 32) - 1
 """The latest time that SFTP can express."""
-_KINDS = {stat.S_IFDIR: "dir", stat.S_IFREG: "file", stat.S_IFLNK: "link"}
+_KINDS = {stat.S_IFDIR: 0, stat.S_IFREG: 1, stat.S_IFLNK: 2}
 
 
 class Notes:
@@ -67,7 +67,7 @@ class Importer:
     def __init__(self, client: Client, source: Source, path: str, left_out: Notes, *, is_dry: bool,
                  restores: bool) -> None:
         self._client, self._source, self._path, self._is_dry = client, source, path, is_dry
-        self._options: dict[str, Any] = {"restore_deleted": restores}
+        self._restores, self._tree = restores, ""
         self._top, self._records, self._has_retried = b"", 0, False
         self._lock, self._stopped = threading.Lock(), threading.Event()
         self.counts: Counter[str] = Counter()
@@ -77,7 +77,7 @@ class Importer:
         """Starts the import, and returns the node's answer."""
         answer: dict[str, Any] = self._client.call(
             "POST", ROUTE, {"path": self._path, "source": directory, "dry_run": self._is_dry})
-        self._options["tree"], self._top, self._records = answer["tree"], bytes_of(answer["path"]), answer["records"]
+        self._tree, self._top, self._records = answer["tree"], bytes_of(answer["path"]), answer["records"]
         return answer
 
     def run(self, show: Callable[[], None]) -> None:
@@ -107,11 +107,11 @@ class Importer:
         batch: list[Found] = []
         size = 0
         for found in self._source.walk():
-            if len(self._top) + len(found.path) + 1 + bool(self._top) > MAX_PATH_BYTES:
+            if (length := len(self._key(found))) >= MAX_PATH_BYTES:
                 self.left_out.add(found.path, f"its path would have more than {MAX_PATH_BYTES} bytes")
                 continue
             batch.append(found)
-            size += ESCAPED_FACTOR * (len(self._top) + len(found.path))
+            size += ESCAPED_FACTOR * length
             if found.status.st_size > MAX_SMALL_BYTES:  # so that large files are spread over the threads
                 size += min(found.status.st_size // 32, MAX_BATCH_BYTES)
             if len(batch) == COMPARED_AT_ONCE or size >= MAX_BATCH_BYTES:
@@ -121,8 +121,9 @@ class Importer:
             yield batch
 
     def _import(self, batch: Sequence[Found]) -> None:
-        compared = self._retried(lambda: self._post("compare", paths=[self._key(found) for found in batch],
-                                                    stamps=[found.stamp for found in batch]))
+        body = {"tree": self._tree, "restore_deleted": self._restores, "stamps": [found.stamp for found in batch],
+                "paths": [text_of(self._key(found)) for found in batch]}
+        compared = self._retried(lambda: self._client.call("POST", f"{ROUTE}/compare", body))
         pending = [batch[position] for position in compared["pending"]]
         self._count(known=compared["known"], superseded=compared["superseded"],
                     unchanged=len(batch) - len(pending) - compared["superseded"])
@@ -130,32 +131,26 @@ class Importer:
         while some := _take(described):
             self._send(some)
 
-    def _described(self, pending: Sequence[Found]) -> Iterator[tuple[Found, dict[str, Any]]]:
+    def _described(self, pending: Sequence[Found]) -> Iterator[tuple[Found, SentEntry]]:
         for found in pending:
-            status = found.status
-            entry = {"kind": _KINDS[stat.S_IFMT(status.st_mode)], **self._attributes(found)}
-            if found.target:
-                entry["target"] = text_of(found.target)
-            elif entry["kind"] == "file":
-                entry["size"] = status.st_size
+            status, size, content = found.status, 0, None
+            if stat.S_ISREG(status.st_mode):
+                size = status.st_size
                 try:
                     if self._is_dry:
                         next(self._source.read(found, most_bytes=1))
-                    elif status.st_size <= MAX_SMALL_BYTES:
-                        entry["content"] = b64encode(b"".join(self._source.read(found))).decode()
+                    elif size <= MAX_SMALL_BYTES:
+                        content = b"".join(self._source.read(found))
                 except Unreadable as error:
                     self.left_out.add(found.path, str(error))
                     continue
-            yield found, entry
+            yield found, SentEntry(self._key(found), _KINDS[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode),
+                                   _seconds(status.st_atime_ns), _seconds(status.st_mtime_ns), found.stamp, size, "",
+                                   found.target, content)
 
-    def _attributes(self, found: Found) -> dict[str, Any]:
-        status = found.status
-        return {"path": self._key(found), "stamp": found.stamp, "mode": stat.S_IMODE(status.st_mode),
-                "atime": _seconds(status.st_atime_ns), "mtime": _seconds(status.st_mtime_ns)}
-
-    def _send(self, entries: Sequence[tuple[Found, dict[str, Any]]]) -> None:
-        results = self._retried(lambda: self._post("entries", entries=[entry for _, entry in entries],
-                                                   dry_run=self._is_dry))["results"]
+    def _send(self, entries: Sequence[tuple[Found, SentEntry]]) -> None:
+        body = encode([entry for _, entry in entries])
+        results = self._put("entries", len(body), lambda: [body], dry_run=json.dumps(self._is_dry))["results"]
         with_digests = []
         for (found, entry), result in zip(entries, results, strict=True):
             try:
@@ -163,20 +158,17 @@ class Importer:
                     digest = blake3()
                     for piece in self._pieces(found):
                         digest.update(piece)
-                    with_digests.append((found, {**entry, "digest": digest.hexdigest()}))
+                    with_digests.append((found, entry._replace(digest=digest.hexdigest())))
                 else:
-                    self._ended(found, self._upload(found) if result["result"] == "needs_content" else result)
+                    self._ended(found, self._upload(found, entry) if result["result"] == "needs_content" else result)
             except Unreadable as error:
                 self.left_out.add(found.path, str(error))
         if with_digests:
             self._send(with_digests)
 
-    def _upload(self, found: Found) -> Any:
-        size = found.status.st_size
-        query = urlencode({**self._attributes(found), "size": size, "tree": self._options["tree"],
-                           "restore_deleted": json.dumps(self._options["restore_deleted"])})
-        return self._retried(lambda: self._client.call(
-            "PUT", f"{ROUTE}/content?{query}", content=(size, self._pieces(found)), timeout_s=REQUEST_LIMIT_S))
+    def _upload(self, found: Found, entry: SentEntry) -> Any:
+        return self._put("content", entry.size, lambda: self._pieces(found), path=text_of(entry.path), size=entry.size,
+                         stamp=entry.stamp, mode=entry.mode, atime=entry.atime, mtime=entry.mtime)
 
     def _pieces(self, found: Found) -> Iterator[bytes]:
         for piece in self._source.read(found):
@@ -215,15 +207,17 @@ class Importer:
                     self.noted.add(path, "it is no longer in the source, but stays in the cluster")
             after = page["next"]
 
-    def _key(self, found: Found) -> str:
-        return text_of(self._top + b"/" + found.path if self._top and found.path else self._top or found.path)
+    def _key(self, found: Found) -> bytes:
+        return self._top + b"/" + found.path if self._top and found.path else self._top or found.path
 
     def _count(self, **amounts: int) -> None:
         with self._lock:
             self.counts.update(amounts)
 
-    def _post(self, route: str, **body: Any) -> Any:
-        return self._client.call("POST", f"{ROUTE}/{route}", self._options | body, timeout_s=REQUEST_LIMIT_S)
+    def _put(self, route: str, length: int, pieces: Callable[[], Iterable[bytes]], /, **query: Any) -> Any:
+        given = urlencode({"tree": self._tree, "restore_deleted": json.dumps(self._restores), **query})
+        return self._retried(lambda: self._client.call("PUT", f"{ROUTE}/{route}?{given}", content=(length, pieces()),
+                                                       timeout_s=REQUEST_LIMIT_S))
 
     def _retried(self, request: Callable[[], Any]) -> Any:
         """Repeats a request while the node restarts or the cluster has no leader."""
@@ -244,12 +238,12 @@ class Importer:
             raise RaftmftError("the import was stopped")
 
 
-def _take(entries: Iterator[tuple[Found, dict[str, Any]]]) -> list[tuple[Found, dict[str, Any]]]:
+def _take(entries: Iterator[tuple[Found, SentEntry]]) -> list[tuple[Found, SentEntry]]:
     """Returns the entries for one request."""
     taken, size = [], 0
     for found, entry in islice(entries, SENT_AT_ONCE):
         taken.append((found, entry))
-        size += len(entry.get("content", "")) + ESCAPED_FACTOR * (len(entry["path"]) + len(found.target))
+        size += len(entry.content or b"") + len(entry.path) + len(entry.target)
         if size >= MAX_BATCH_BYTES:
             break
     return taken

@@ -1,13 +1,13 @@
 """Admin API operations with which `raftmft file import` copies a tree. Each request can safely be repeated.
 
 The command starts an import, which gives it the id of the home or folder. It compares batches of paths with the
-records, and sends the entries that are pending. A large file is sent by itself, once the node has asked for it.
+records, and sends the entries that are pending (wire/imports.py). A large file is first sent without its content. The
+node may then ask for its digest, to avoid a transfer, and for its content, which has a request of its own.
 """
 
 from __future__ import annotations
 
 import re
-from base64 import b64decode
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
@@ -17,9 +17,8 @@ from blake3 import blake3
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core import levels
-from raftmft.core.command import Path
 from raftmft.core.fs.attributes import MAX_TIME_S
-from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS
+from raftmft.core.fs.namespace import FILE, PERMISSION_BITS
 from raftmft.core.imports.commands import ImportEntry, ImportStart
 from raftmft.core.imports.handlers import MAX_STAMP_CHARS
 from raftmft.core.imports.records import count_records
@@ -30,16 +29,17 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import Policy, period_text
 from raftmft.core.state import Refuse
 from raftmft.features.imports.writer import Writer
-from raftmft.node.api.fields import Field, from_body, validating
+from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.wire.frames import FrameError
+from raftmft.wire.imports import SentEntry, decode
 
 MAX_PATHS, PAGE = 500, 1000
 MAX_REQUEST_BYTES = 8 << 20
 STALL_LIMIT_S = 120.0
 _MAX_PATH_CHARS = 8 * MAX_PATH_BYTES
-_KINDS = {"dir": DIRECTORY, "file": FILE, "link": LINK}
 _TREE_ID = re.compile("-?[0-9]{1,18}")
 _TREE = Field("tree", "text", "the id that the start of the import has returned", required=True)
 _RESTORES = Field("restore_deleted", "flag", "also import what was imported before and then deleted in the cluster")
@@ -51,10 +51,7 @@ _FILE = (
     Field("mode", "whole", "the permission bits", required=True, high=PERMISSION_BITS),
     Field("atime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
     Field("mtime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
-    Field("size", "whole", "the size of a file in bytes"))
-_ENTRY = (*_FILE, Field("kind", "text", "", required=True, choices=tuple(_KINDS)),
-          Field("target", "text", "", most=_MAX_PATH_CHARS), Field("digest", "text", "", most=64),
-          Field("content", "text", "", most=MAX_REQUEST_BYTES))
+    Field("size", "whole", "the size of a file in bytes", required=True))
 RESULT = {"result": str, "reason?": str}
 
 
@@ -80,13 +77,8 @@ class ImportsApi:
                                 most=_MAX_PATH_CHARS),
                           Field("stamps", "texts", "the stamp of each path", required=True)),
                       most_bytes=MAX_REQUEST_BYTES),
-            Operation("POST", f"{top}/entries", "Import directories, links and small files", self._entries,
-                      {"results": [RESULT]}, body=(
-                          _TREE, _RESTORES, _DRY,
-                          Field("entries", "objects", "each with `kind` (dir, file or link) and the parameters of a "
-                                "large file. A link has `target`. A file may have `content` in Base64, or its BLAKE3 "
-                                "`digest`; the result `needs_content` or `needs_digest` asks for one", required=True)),
-                      most_bytes=MAX_REQUEST_BYTES),
+            Operation("PUT", f"{top}/entries", "Import directories, links and small files, given as MessagePack",
+                      self._entries, {"results": [RESULT]}, query=(_TREE, _RESTORES, _DRY)),
             Operation("PUT", f"{top}/content", "Import a large file, whose content is the request's body",
                       self._content, RESULT, query=(_TREE, _RESTORES, *_FILE)),
             Operation("GET", f"{top}/paths", "List the imported entries that are unchanged in the cluster",
@@ -125,33 +117,31 @@ class ImportsApi:
             _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False))._asdict()
 
     async def _entries(self, call: Call) -> Any:
-        body, walk = call.body, Walk()
-        entries = [_entry(from_body(_ENTRY, given), body, call.actor)
-                   async for given in walk.over(body["entries"], QUERY_COST // 4)]
+        body, walk = bytearray(), Walk()
+        async for piece in _received(call):
+            body += piece
+            if len(body) > MAX_REQUEST_BYTES:
+                raise BadRequest(f"the request body is larger than {MAX_REQUEST_BYTES} bytes")
+        try:
+            sent = decode(bytes(body))
+        except FrameError as error:
+            raise BadRequest(f"the request body is invalid: {error}") from None
+        del body
+        entries = [(_command(one, call), one.content) async for one in walk.over(sent, QUERY_COST // 4)]
         await self._barrier()
-        if body.get("dry_run"):
+        if call.query.get("dry_run"):
             return {"results": [self._writer.foresee(entry, is_dry=True)
                                 async for entry, _ in walk.over(entries, QUERY_COST)]}
         return {"results": await self._writer.write(entries)}
 
     async def _content(self, call: Call) -> Any:
-        entry, _ = _entry({**call.query, "kind": "file"}, call.query, call.actor)
-
-        async def received() -> AsyncIterator[bytes]:
-            stream = call.request.stream()
-            while True:
-                with trio.move_on_after(STALL_LIMIT_S) as limit:
-                    piece = await anext(stream, None)
-                if limit.cancelled_caught:
-                    raise BadRequest(f"no content was received for {STALL_LIMIT_S:.0f} s")
-                if piece is None:
-                    return
-                yield piece
-
+        given = {field.name: call.query[field.name] for field in _FILE}
+        with validating():
+            entry = _command(SentEntry(**given | {"path": bytes_of(given["path"]), "kind": FILE}), call)
         await self._barrier()
         with _refusals():
             self._machine.imports.quota(entry.tree)  # nothing is stored for a tree that does not exist
-            return await self._writer.store(entry, received())
+        return await self._writer.store(entry, _received(call))
 
     async def _paths(self, call: Call) -> Any:
         await self._barrier()
@@ -181,17 +171,25 @@ def _tree(request: dict[str, Any]) -> int:
     return int(request["tree"])
 
 
-def _entry(given: dict[str, Any], request: dict[str, Any], actor: str) -> tuple[ImportEntry, bytes | None]:
-    with validating():
-        path: Path = tuple(bytes_of(given["path"]).split(b"/")) if given["path"] else ()
-        target = bytes_of(given["target"]) if "target" in given else b""
-        content = b64decode(given["content"], validate=True) if "content" in given else None
-    if content is not None and given["kind"] != "file":
-        raise BadRequest("only a file has content")
-    size = given.get("size", 0) if content is None else len(content)
-    digest = given.get("digest", "") if content is None else blake3(content).hexdigest()
-    return ImportEntry(_tree(request), path, _KINDS[given["kind"]], given["mode"], given["atime"], given["mtime"],
-                       given["stamp"], size, digest, target, request.get("restore_deleted", False), actor), content
+async def _received(call: Call) -> AsyncIterator[bytes]:
+    stream = call.request.stream()
+    while True:
+        with trio.move_on_after(STALL_LIMIT_S) as limit:
+            piece = await anext(stream, None)
+        if limit.cancelled_caught:
+            raise BadRequest(f"nothing was received for {STALL_LIMIT_S:.0f} s")
+        if piece is None:
+            return
+        yield piece
+
+
+def _command(sent: SentEntry, call: Call) -> ImportEntry:
+    size, digest = sent.size, sent.digest
+    if sent.content is not None:
+        size, digest = len(sent.content), blake3(sent.content).hexdigest()
+    return ImportEntry(_tree(call.query), tuple(sent.path.split(b"/")) if sent.path else (), sent.kind, sent.mode,
+                       sent.atime, sent.mtime, sent.stamp, size, digest, sent.target,
+                       call.query.get("restore_deleted", False), call.actor)
 
 
 def _warnings(name: str, policy: Policy | None) -> list[str]:
