@@ -106,5 +106,5 @@ def test_an_import_outlasts_a_killed_node(cluster, tmp_path, victim):
         running.result()
     assert imported(cluster, tree, node=other)["unchanged"] == len(cluster.audit("--kind", "import")) == 1201
     cluster.settle()
-    cluster.run("check")
+    assert cluster.run("check", "sync").returncode == 0
     assert remote(cluster, other) == local(tree)
