@@ -7,12 +7,12 @@ the file's ctime was the same before and after it was read.
 from __future__ import annotations
 
 import os
+import re
 import stat
 import time
 from collections.abc import Callable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from hashlib import blake2b
-from itertools import accumulate
 from typing import NamedTuple
 
 PIECE_BYTES = 1 << 20
@@ -108,7 +108,7 @@ class Source:
             os.lstat(path, dir_fd=self._root)
         except OSError as error:
             return isinstance(error, FileNotFoundError | NotADirectoryError) and not any(
-                map(self._is_excluded, accumulate(path.split(b"/"), os.path.join)))
+                self._is_excluded(path[:end.start()]) for end in re.finditer(rb"/|\Z", path))
         return False
 
     def read(self, found: Found, most_bytes: int = PIECE_BYTES) -> Iterator[bytes]:

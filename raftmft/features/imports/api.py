@@ -135,9 +135,10 @@ class ImportsApi:
         return {"results": await self._writer.write(entries)}
 
     async def _content(self, call: Call) -> Any:
-        given = {field.name: call.query[field.name] for field in _FILE}
+        query = call.query
         with validating():
-            entry = _command(SentEntry(**given | {"path": bytes_of(given["path"]), "kind": FILE}), call)
+            entry = _command(SentEntry(bytes_of(query["path"]), FILE, query["mode"], query["atime"], query["mtime"],
+                                       query["stamp"], query["size"]), call)
         await self._barrier()
         with _refusals():
             self._machine.imports.quota(entry.tree)  # nothing is stored for a tree that does not exist
