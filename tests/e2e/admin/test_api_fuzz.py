@@ -43,6 +43,8 @@ def api(module_clusters: Clusters) -> Iterator[Any]:
     schema = schemathesis.openapi.from_url(f"{cluster.node('n1')['admin']}/api/v1/openapi.json", headers=headers)
     # Each request gets the token, so one that was made without it would not be wrong. `ignored_auth` tries that.
     schema.config.generation.update(with_security_parameters=False)
+    rejections = schema.config.checks.negative_data_rejection
+    rejections.expected_statuses = [*rejections.expected_statuses, "431"]  # the path of an import can be that long
     yield schema, headers, cluster
     assert cluster.status()["verdict"] == "ok"
 
