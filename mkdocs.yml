@@ -77,6 +77,7 @@ nav:
       - operations/status.md
       - operations/configuration.md
       - operations/https.md
+      - operations/acme.md
       - operations/ftps.md
       - operations/mail.md
       - operations/outbound.md

@@ -163,6 +163,13 @@ groups:
         annotations:
           summary: "The admin port certificate of {{ $labels.instance }} expires in less than 10 days"
           runbook: docs/operations/runbook.md#raftmftadmincertificateending
+      - alert: RaftmftAcmeFailing
+        expr: max by (job) (raftmft_acme_failures) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster cannot get or renew its certificate by ACME"
+          runbook: docs/operations/runbook.md#raftmftacmefailing
       - alert: RaftmftHttpsCertificateEnding
         expr: (raftmft_https_certificate_end_timestamp_seconds > 0) - time() < 10 * 86400
         for: 1h

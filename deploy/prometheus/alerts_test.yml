@@ -231,6 +231,15 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAdminCertificateEnding",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftAcmeFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_acme_failures{job="raftmft-ill"}', values: 2x200}
+      - {series: 'raftmft_acme_failures{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAcmeFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftHttpsCertificateEnding
     interval: 1m
     input_series:

@@ -39,6 +39,8 @@ NOTHING_IN_COMMON = ("NO_SHARED_CIPHER", "NO_SUITABLE_SIGNATURE_ALGORITHM", "NO_
 TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
 _HELLO_RETRY = hashlib.sha256(b"HelloRetryRequest").digest()
 """Marks the TLS 1.3 answer that asks for another hello, and so does not show yet whether a session is resumed."""
+_ONLY_ACME = b"\x00\x10\x00\x0d\x00\x0b\x0aacme-tls/1"
+"""The ALPN extension in the hello of a CA that validates a name (RFC 8737)."""
 _CLOSING_BYTES = 128
 """More than `close_notify` and a FIN, for which a client that has all the content need not wait."""
 _RECEIVED = memoryview(bytearray(BULK_BYTES))
@@ -173,14 +175,16 @@ class TlsStream(asyncio.BufferedProtocol):
     # --- receiving -----------------------------------------------------------------------------------------------
     async def handshake(self, deadline: float, *, defers_tickets: bool = False,
                         on_mismatch: Callable[[], Awaitable[ssl.SSLContext]] | None = None,
-                        on_new_session: Callable[[], ssl.SSLContext] | None = None) -> None:
+                        on_new_session: Callable[[], ssl.SSLContext] | None = None,
+                        on_acme: Callable[[], Awaitable[ssl.SSLContext | None]] | None = None) -> None:
         """Performs the TLS handshake. Raises ConnectionLost.
 
         With `defers_tickets`, TLS 1.3 tickets are sent only with the next output. A client that uploads never reads. If
         it closes with a ticket unread, its kernel resets the connection and discards the end of the file.
 
         The callbacks return another context, which answers the client's hello instead: `on_mismatch` if the client has
-        no algorithms in common with the first one, and `on_new_session` if it resumes none of its sessions.
+        no algorithms in common with the first one, `on_new_session` if it resumes none of its sessions, and `on_acme`
+        if it asks for the answer to an ACME challenge.
         """
         while self.first_byte is None:
             await self._await_input(deadline)
@@ -196,6 +200,9 @@ class TlsStream(asyncio.BufferedProtocol):
                 self._incoming.read()
                 self._outgoing.read()
                 self._restart(await on_mismatch(), hello)
+            if on_acme is not None and _ONLY_ACME in hello and (context := await on_acme()) is not None:
+                self._incoming.read()
+                self._restart(context, hello)
             if on_new_session is not None and not self.is_resumed and _HELLO_RETRY not in _peek(self._outgoing):
                 self._incoming.read()
                 self._restart(on_new_session(), hello)

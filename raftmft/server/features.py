@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.features.accounts.feature import AccountsFeature, SignInFeature
+from raftmft.features.acme.feature import AcmeFeature
 from raftmft.features.audit.feature import AuditFeature
 from raftmft.features.backup.feature import BackupFeature
 from raftmft.features.base import FeatureKinds
@@ -21,6 +22,7 @@ FEATURES: FeatureKinds = (
     AccountsFeature,
     ConnectionsFeature,
     MailFeature,
+    AcmeFeature,
     RulesFeature,
     ExpectationsFeature,
     PullsFeature,

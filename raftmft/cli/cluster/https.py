@@ -6,11 +6,13 @@ from typing import Any
 
 import click
 
+from raftmft.cli.cluster.acme import acme
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.output import exit_if_json, print_table, say
 from raftmft.text.display import one_line
 
-_SOURCES = {"site": "from the setting https_certificate", "cluster": "issued by the cluster (see raftmft https ca)"}
+_SOURCES = {"site": "from the setting https_certificate", "cluster": "issued by the cluster (see raftmft https ca)",
+            "acme": "issued by ACME (see raftmft https acme show)"}
 
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft https show")
@@ -20,6 +22,9 @@ def https() -> None:
     The port serves the web client, links and the file API. To turn it on, set https_port in each host's raftmft.toml
     and restart the node.
     """
+
+
+https.add_command(acme)
 
 
 @https.command(epilog="Example: raftmft https show -o json")
@@ -49,7 +54,7 @@ def print_certificate(about: dict[str, Any]) -> None:
 def ca(client: Client, output: str) -> None:
     """Print the CA certificate that HTTPS clients must trust.
 
-    This CA issues the port's certificate unless the setting https_certificate names your own. It is the same on all
+    This CA issues the port's certificate unless you use ACME or the setting https_certificate. It is the same on all
     members, and contains no secret. Give it to clients, as in 'curl --cacert https-ca.crt'. While the CA is
     being rotated (see 'raftmft ca status'), the output is a bundle of the new and the previous CA.
     """

@@ -14,7 +14,7 @@ from raftmft.errors import ConfigError
 from raftmft.node.config.common.references import ENV, Reference, in_field, in_option, is_escaped
 
 _SECRET_FIELDS = ("totp", "password_hash", "bind_password", "client_secret", "identity", "password", "key",
-                  "key_passphrase", "access_key", "secret_key", "refresh_token")
+                  "key_passphrase", "access_key", "secret_key", "refresh_token", "eab_key")
 
 
 def option_text(option: str, reference: Reference) -> str:
@@ -62,8 +62,8 @@ def _is_absent(path: Path) -> bool:
 def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
     """A malformed part has none; the node reports it."""
     resources: list[Any] = [document.get("oidc"), document.get("user_oidc"), document.get("syslog"),
-                            document.get("mail"), *_entries(document, "users"), *_entries(document, "directories"),
-                            *_entries(document, "connections")]
+                            document.get("mail"), document.get("acme"), *_entries(document, "users"),
+                            *_entries(document, "directories"), *_entries(document, "connections")]
     for fields in resources:
         for name in _SECRET_FIELDS if isinstance(fields, dict) else ():
             if (reference := in_field(fields.get(name))) is not None:

@@ -26,6 +26,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import Any
 
+from raftmft.core.acme.commands import AcmeSet
 from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, Command, Handlers
@@ -64,7 +65,8 @@ STOPPED = ". Because of this concurrent change, only a part was done: "
 Step = Change | Command
 _COMMANDS = {kind.__name__: kind for kind in (
     RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
-    BanRemove, UserProviderSet, ExpectationSet, ConnectionSet, PullJobSet, PullJobRemove, MailServerSet)}
+    BanRemove, UserProviderSet, ExpectationSet, ConnectionSet, PullJobSet, PullJobRemove, MailServerSet,
+    AcmeSet)}
 _ALONE = (RuleSet, RetentionSet, ProviderSet, UserProviderSet, SyslogSet, ExpectationSet, ConnectionSet,
           PullJobRemove)
 """These commands use the Raft index of their entry as an id, or delete many rows, so each needs its own step."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core import levels
+from raftmft.core.acme.orders import AcmeOrders
 from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.backup.registry import Backups
@@ -92,6 +93,8 @@ class Domains:
         self.restore = RestoreSource(context)
         self.logo = Logo(context)
         handlers |= combine(self.backups, self.pause, self.restore, self.logo)
+        self._acme = AcmeOrders(context, members.registry)
+        handlers |= self._acme.handlers
         self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
         self.imports = Imports(context, fs, self.retention.trash_store, rules.registry)
         self.expectations = Expectations(context, fs.namespace, rules)
@@ -184,6 +187,7 @@ class Domains:
     def _abandon_jobs(self) -> None:
         """Ends the work in progress that a restored state contains."""
         self.backups.abandon_jobs()
+        self._acme.abandon_job()
         self._pulls.jobs.restored()
 
     def _sweep_domains(self) -> bool:

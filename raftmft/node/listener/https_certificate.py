@@ -1,4 +1,5 @@
-"""The certificate for HTTPS and FTPS: the site's own, or the cluster's (cluster/https_certificates.py).
+"""The certificate for HTTPS and FTPS: the host's own, else that of ACME (features/acme/), else the cluster's
+(cluster/https_certificates.py).
 
 TLS ends at the member that serves a connection, which may not be the one that the client dialed. The client must accept
 the certificate all the same. Each certificate therefore has an *audience*, a hash of its names and its root CA, and
@@ -24,12 +25,15 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from raftmft.cluster.certificates import Issued
+from raftmft.cluster.certificates import Issued, SealBroken
 from raftmft.cluster.https_certificates import https_authority, issue_https, period_start
+from raftmft.core.acme.state import CERTIFICATE_KEY, AcmeState
+from raftmft.core.settings import Settings as ClusterSettings
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_pair, server_context
+from raftmft.node.keys.vault import Sealer
 from raftmft.wire.worker.control import GetRsaCertificate
 from raftmft.wire.worker.routing import handles
 
@@ -37,6 +41,10 @@ log = logging.getLogger(__name__)
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 AUDIENCE_BYTES = 4
+SITE, ACME, CLUSTER = "site", "acme", "cluster"
+"""The sources of a certificate, in the order of precedence."""
+ACME_PROBLEM = "the ACME certificate"
+UNREADABLE = (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,13 +56,18 @@ class Certificate:
     audience: int
     begin_s: float
     end_s: float
-    is_from_site: bool
+    source: str
     short_fingerprint: int
     rsa: Certificate | None = None
     """The site's second certificate. `audience` and `short_fingerprint` then stand for both."""
 
     def __repr__(self) -> str:
         return f"Certificate(names={self.names})"
+
+    @property
+    def is_from_site(self) -> bool:
+        """Whether the site has chosen its names and its CA, with files or with ACME."""
+        return self.source != CLUSTER
 
     @property
     def is_valid(self) -> bool:
@@ -74,8 +87,16 @@ class CertificateSource:
         self.current: Certificate | None = None
         self.problem = ""
         self._loaded: dict[str, tuple[Issued, Certificate]] = {}
+        self._acme: Issued | RaftmftError | None = None
         self._issue_rsa: Callable[[], Issued] | None = None
         self._issued_for: tuple[list[str], datetime, bytes] | None = None
+
+    def read_acme(self, settings: ClusterSettings, vault: Sealer) -> None:
+        """Reads the ACME certificate for the next `refresh`. It must run in the event loop, which owns the state."""
+        try:
+            self._acme = acme_certificate(settings, vault)
+        except RaftmftError as error:
+            self._acme = error
 
     def refresh(self, hosts: Iterable[str], cluster_authority: Issued | None) -> None:
         """Brings `current` up to date. `hosts` are those that the cluster's certificate must contain.
@@ -85,10 +106,14 @@ class CertificateSource:
         problem = ""
         if self._settings.https_certificate:
             problem = _attempt("https_certificate or https_key", self._load)
-        if self._settings.https_rsa_certificate and self.current and self.current.is_from_site:
+        if self._settings.https_rsa_certificate and self._source == SITE:
             failure = _attempt("https_rsa_certificate or https_rsa_key", self._load_rsa)
             problem = problem or failure
-        if cluster_authority is not None and not (self.current and self.current.is_from_site):
+        if self._acme is not None and self._source != SITE:
+            failure = _attempt(ACME_PROBLEM, self._load_acme)
+            problem = problem or failure
+        is_needed = self._source == CLUSTER or (self._source == ACME and self._acme is None)
+        if cluster_authority is not None and is_needed:
             failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority))
             problem = problem or failure
         if problem and problem != self.problem:
@@ -105,13 +130,22 @@ class CertificateSource:
         issued = self._issue_rsa()
         return issued.certificate + issued.key
 
+    @property
+    def _source(self) -> str:
+        return self.current.source if self.current else CLUSTER
+
     def _read(self, certificate: str, key: str) -> Certificate:
-        files = read_pair(self._data_dir.path, certificate, key)
-        if certificate not in self._loaded or files != self._loaded[certificate][0]:
-            chain_and_key = as_pem(files)
-            server_context(chain_and_key)  # so that workers never get a certificate that OpenSSL rejects
-            self._loaded[certificate] = files, _describe(chain_and_key, is_from_site=True)
-        return self._loaded[certificate][1]
+        return self._parse(certificate, read_pair(self._data_dir.path, certificate, key), SITE)
+
+    def _parse(self, path: str, files: Issued, source: str) -> Certificate:
+        if path not in self._loaded or files != self._loaded[path][0]:
+            self._loaded[path] = files, usable(files, source)
+        return self._loaded[path][1]
+
+    def _load_acme(self) -> None:
+        if not isinstance(self._acme, Issued):
+            raise RaftmftError(str(self._acme))
+        self.current, self._issued_for = self._parse("", self._acme, ACME), None
 
     def _load(self) -> None:
         main = self._read(self._settings.https_certificate, self._settings.https_key)
@@ -130,7 +164,7 @@ class CertificateSource:
             issue = partial(issue_https, https_authority(cluster_authority), alternative_names(names), now)
             issued = issue()
             self._issue_rsa = cache(partial(issue, is_rsa=True))
-            self.current = _describe(issued.certificate + issued.key, is_from_site=False)
+            self.current = _describe(issued.certificate + issued.key, CLUSTER)
             self._issued_for = names, period_start(now), cluster_authority.certificate
 
 
@@ -144,6 +178,23 @@ class RsaRequests:
     async def _get(self, _: object, __: GetRsaCertificate) -> bytes:
         return await trio.to_thread.run_sync(self._source().rsa_chain_and_key, abandon_on_cancel=True,
                                              limiter=self._one_at_a_time)
+
+
+def acme_certificate(settings: ClusterSettings, vault: Sealer) -> Issued | None:
+    """Returns the chain and key that ACME has stored, if any. Raises KeyMissing or SealBroken."""
+    if (stored := AcmeState.read(settings).certificate) is None:
+        return None
+    try:
+        return Issued(stored.chain.encode(), vault.open(CERTIFICATE_KEY, bytes.fromhex(stored.sealed_key)))
+    except SealBroken:
+        raise SealBroken("its key was lost in a restore; the cluster orders another one unless it is paused") from None
+
+
+def usable(files: Issued, source: str = ACME) -> Certificate:
+    """Returns the certificate if OpenSSL accepts it, so that no worker gets another. Raises one of UNREADABLE."""
+    chain_and_key = as_pem(files)
+    server_context(chain_and_key)
+    return _describe(chain_and_key, source)
 
 
 def _has_rsa_key(certificate: Certificate) -> bool:
@@ -162,12 +213,12 @@ def _attempt(what: str, action: Callable[[], None]) -> str:
     """Runs the action. Returns the reason why it failed, or ""."""
     try:
         action()
-    except (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE) as error:
+    except UNREADABLE as error:
         return f"{what}: {error}"
     return ""
 
 
-def _describe(chain_and_key: bytes, *, is_from_site: bool) -> Certificate:
+def _describe(chain_and_key: bytes, source: str) -> Certificate:
     chain = x509.load_pem_x509_certificates(chain_and_key)
     try:
         alternatives = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -178,7 +229,7 @@ def _describe(chain_and_key: bytes, *, is_from_site: bool) -> Certificate:
     audience = int.from_bytes(blake3(",".join(names).encode() + b"\0" + _root_of(chain)).digest(AUDIENCE_BYTES))
     fingerprint = int.from_bytes(chain[0].fingerprint(SHA256())[:AUDIENCE_BYTES])
     return Certificate(chain_and_key, names, audience or 1, chain[0].not_valid_before_utc.timestamp(),
-                       chain[0].not_valid_after_utc.timestamp(), is_from_site, fingerprint or 1)
+                       chain[0].not_valid_after_utc.timestamp(), source, fingerprint or 1)
 
 
 def _root_of(chain: Sequence[x509.Certificate]) -> bytes:

@@ -15,7 +15,7 @@ from raftmft.cluster.certificates import Issued
 from raftmft.cluster.https_certificates import https_authority
 from raftmft.cluster.links import PeerLinks
 from raftmft.coordination.routing import RANKS
-from raftmft.core.commands import ConfigSet
+from raftmft.core.commands import AcmeIssued, AcmeSet, ConfigSet, Refound
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
@@ -24,6 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.keys.authority import Authority
+from raftmft.node.keys.vault import Vault
 from raftmft.node.listener.client_listener import ClientListener
 from raftmft.node.listener.ftp_config import ftp_config
 from raftmft.node.listener.ftp_listener import FtpListener
@@ -53,6 +54,7 @@ class Parts(RoutingParts, Protocol):
     listeners: Listeners
     links: PeerLinks
     authority: Authority
+    vault: Vault
     relays: Relays
     worker_settings: WorkerSettings
 
@@ -81,8 +83,10 @@ class ClientPorts:
         self._names_changed = trio.Event()
         self.opened = trio.Event()
         if node.settings.https_port or self.ftp:
-            node.state.subscribe(lambda *_: self.check_names(), (Arrange, ConfigSet, PlanStep))
+            node.state.subscribe(lambda *_: self.check_names(), (AcmeIssued, AcmeSet, Arrange, ConfigSet, PlanStep,
+                                                                 Refound))
             node.state.on_installed(self.check_names)
+            self.certificates.read_acme(node.state.machine.settings, node.vault)
             self.certificates.refresh(self._hosts(), self._issuer())
             if (first := self.certificates.current) is not None:  # No worker has started yet.
                 node.worker_settings.set_https_certificate(first.chain_and_key)
@@ -233,6 +237,7 @@ class ClientPorts:
         while True:
             self._names_changed = trio.Event()
             issuer = self._issuer()
+            self.certificates.read_acme(node.state.machine.settings, node.vault)
             await trio.to_thread.run_sync(self.certificates.refresh, self._hosts(), issuer, abandon_on_cancel=True)
             latest = self.certificates.current
             if latest is not None and latest != self.certificate:

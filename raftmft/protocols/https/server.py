@@ -18,6 +18,7 @@ from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols import tls_failures
 from raftmft.protocols.host import Client, Host
+from raftmft.protocols.https.acme_challenges import challenge_context
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.connection import Connection
 from raftmft.protocols.https.http.limits import HttpTimings
@@ -25,6 +26,7 @@ from raftmft.protocols.https.http.messages import Request
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import ConnectionLost, TlsStream
 from raftmft.protocols.tls_contexts import Offer, Offers, base_context
+from raftmft.wire.worker.control import GetAcmeChallenges
 from raftmft.wire.worker.https_clients import ReportUnreadChallenge
 
 log = logging.getLogger(__name__)
@@ -133,11 +135,19 @@ class HttpsServer:
         async def widen() -> ssl.SSLContext:
             return self._context_for(await offers.widen())
 
+        async def answer_challenge() -> ssl.SSLContext | None:
+            with suppress(RaftmftError):
+                digests.update(await self._host.ask(GetAcmeChallenges()))
+            return challenge_context(digests) if digests else None
+
+        digests: dict[str, bytes] = {}
         try:
-            await stream.handshake(deadline, on_mismatch=widen)
+            await stream.handshake(deadline, on_mismatch=widen, on_acme=answer_challenge)
         except ConnectionLost as error:
             tls_failures.log_handshake(tls_failures.HTTPS, client.address, stream, error, offers.widest)
             raise
+        if digests:
+            raise ConnectionLost("an ACME challenge was answered, which ends the connection")
 
 
 def server_context(offer: Offer) -> ssl.SSLContext:

@@ -55,7 +55,7 @@ class FtpApi:
         return {"members": members, "options": [{"key": row.key, "value": row.value} for row in rows if row],
                 "problem": ports.certificates.problem if ports.ftp else "", **self._client_cas(),
                 "certificate": certificate and {
-                    "source": "site" if certificate.is_from_site else "cluster", "names": list(certificate.names),
+                    "source": certificate.source, "names": list(certificate.names),
                     "expires": iso(int(certificate.end_s * 1000))}}
 
     async def _list(self, _: Call) -> Any:

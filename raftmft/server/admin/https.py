@@ -37,5 +37,5 @@ class HttpsApi:
             "public_url": node.ports.public_url, "ca": node.ports.authority().decode(),
             "problem": node.ports.certificates.problem, "members": members,
             "certificate": certificate and {
-                "source": "site" if certificate.is_from_site else "cluster", "names": list(certificate.names),
+                "source": certificate.source, "names": list(certificate.names),
                 "expires": iso(int(certificate.end_s * 1000))}}

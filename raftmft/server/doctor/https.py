@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
 from raftmft.node.api.finding import PROBLEM, WARNING, Finding, judged
+from raftmft.node.listener.https_certificate import ACME, ACME_PROBLEM
 from raftmft.node.listener.ports import ClientPorts
 from raftmft.server.doctor import host
 
@@ -14,13 +15,16 @@ def examine(ports: ClientPorts) -> list[Finding]:
     """Returns the findings for this node's certificate. There are none while those ports are off."""
     certificate, problem, findings = ports.certificate, ports.certificates.problem, []
     if problem:
+        advice = ("see raftmft https acme show" if problem.startswith(ACME_PROBLEM)
+                  else "correct the files; the node loads them within 5 seconds")
         findings.append(Finding(f"{ports.certificate_protocol} port", PROBLEM if certificate is None else WARNING,
-                                problem, "correct the files; the node loads them within 5 seconds"))
+                                problem, advice))
     if certificate is None:
         return findings
-    findings.append(host.expiry(f"{ports.certificate_protocol} certificate",
-                                datetime.fromtimestamp(certificate.end_s, UTC),
-                                "renew the certificate that https_certificate names"))
+    if certificate.source != ACME:  # Its feature reports a late renewal, whatever the lifetime is.
+        findings.append(host.expiry(f"{ports.certificate_protocol} certificate",
+                                    datetime.fromtimestamp(certificate.end_s, UTC),
+                                    "renew the certificate that https_certificate names"))
     if certificate.rsa is not None:
         findings.append(host.expiry("RSA certificate", datetime.fromtimestamp(certificate.rsa.end_s, UTC),
                                     "renew the certificate that https_rsa_certificate names"))

@@ -43,6 +43,11 @@ class GetRsaCertificate(Request[bytes]):
     """Returns the RSA counterpart of `Settings.https_certificate`, or b"". It is valid until the next `Settings`."""
 
 
+@message("tls.acme_challenges")
+class GetAcmeChallenges(Request[dict[str, bytes]]):
+    """Returns the SHA-256 of the key authorization for each name that a CA may be validating by TLS-ALPN-01."""
+
+
 @dataclass(slots=True)
 class Greeting:
     """Everything that a worker needs to start serving."""

@@ -71,6 +71,8 @@ def test_no_request_is_answered_wrongly(api: Any, session: requests.Session) -> 
                       suppress_health_check=list(HealthCheck), database=None, phases=[Phase.explicit, Phase.generate])
             @given(cases)
             def ask(case: Any) -> None:
+                if case.path.endswith("/https/acme") and isinstance(case.body, dict):
+                    case.body["directory"] = ""  # a valid request would make the node contact a public CA
                 response = case.call(session=session, headers=headers, timeout=60)
                 asked[response.status_code] += 1
                 case.validate_response(response, checks=CHECKS, headers=headers)

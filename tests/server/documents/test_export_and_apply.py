@@ -309,7 +309,7 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
 
 
 @pytest.mark.parametrize(("section", "status"), [
-    ("user_oidc", 403), ("mail", 403),
+    ("user_oidc", 403), ("mail", 403), ("acme", 403),
     ("rules", 403), ("retention", 403), ("oidc", 403), ("syslog", 403), ("directories", 403), ("options", 403),
     ("user_cas", 200), ("bans", 200), ("users", 200)])
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:

@@ -31,13 +31,17 @@ class Served:
 
     def __init__(self, handle):
         self.reported = []
-        self.server = HttpsServer(types.SimpleNamespace(ended_without_login=self.reported.append), handle)
+        self.challenges = {}
+        self.server = HttpsServer(types.SimpleNamespace(ended_without_login=self.reported.append, ask=self.ask), handle)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.listener.setblocking(False)
         self.port = self.listener.getsockname()[1]
         self.loop = uvloop.new_event_loop()
         self.tasks = []
         self.offers = Offers(certificates()[1])
+
+    async def ask(self, _):
+        return self.challenges
 
     def accept(self):
         connection, (host, port) = self.listener.accept()

@@ -10,6 +10,7 @@ import json
 from collections.abc import Iterator
 
 from raftmft.core import commands as c
+from raftmft.core.acme.state import AcmeState
 from raftmft.core.command import ADMIN_PANEL, AUTOMATION, CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import DIRECTORY, OPTION
@@ -112,6 +113,9 @@ def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     had_server, has_server = (stored_server(state.settings) for state in (old, new))
     if had_server is not None and had_server != has_server:
         yield Revocation("mail server", had_server.spec["server"], "changed or removed", "review its settings")
+    had_acme, has_acme = (AcmeState.read(state.settings) for state in (old, new))
+    if had_acme.spec and (had_acme.spec != has_acme.spec or had_acme.account_url not in ("", has_acme.account_url)):
+        yield Revocation("ACME", had_acme.spec["names"][0], "changed or disabled", "review its settings and account")
     for name in old.catalog.names(DIRECTORY):
         had, has = (state.catalog.terms(DIRECTORY, name) for state in (old, new))
         if not new.catalog.has(DIRECTORY, name):

@@ -1,0 +1,73 @@
+"""The commands that configure ACME, and those of the job that orders a certificate."""
+
+from __future__ import annotations
+
+from raftmft.core.command import CONFINED_LINKS, Command, Frees, command
+
+
+@command(635, CONFINED_LINKS, Frees.NEVER)
+class AcmeSet(Command):
+    """Sets the settings to `spec`, which is JSON without secrets, and retries a failed order. Value: {}.
+
+    If `spec` is "", it deletes the settings, the account key and the certificate.
+    """
+
+    spec: str
+    sealed_eab_key: bytes = b""
+    actor: str = ""
+
+
+@command(636, CONFINED_LINKS, Frees.NEVER)
+class AcmeRenew(Command):
+    """Requests a certificate before the current one is due, optionally for a new account. Value: {}."""
+
+    is_new_account: bool = False
+    actor: str = ""
+
+
+@command(637, CONFINED_LINKS, Frees.NEVER)
+class AcmeAssign(Command):
+    """Begins the next job if an order is due, or moves the running one. `attempt` is the new number. Value: {}."""
+
+    job: int
+    attempt: int
+    member: str
+
+
+@command(638, CONFINED_LINKS, Frees.NEVER)
+class AcmeSave(Command):
+    """Stores what another member needs to continue the job. Empty fields are left unchanged. Value: {}.
+
+    Each of `challenges` is a name, and the hex SHA-256 of its key authorization.
+    """
+
+    job: int
+    attempt: int
+    sealed_account_key: bytes = b""
+    account_url: str = ""
+    order_url: str = ""
+    sealed_key: bytes = b""
+    challenges: tuple[tuple[str, str], ...] = ()
+
+
+@command(639, CONFINED_LINKS, Frees.NEVER)
+class AcmeIssued(Command):
+    """Ends the job with the PEM chain for the order's key, which the member has checked. Value: {}."""
+
+    job: int
+    attempt: int
+    chain: str
+    begin_ms: int
+    end_ms: int
+
+
+@command(640, CONFINED_LINKS, Frees.NEVER)
+class AcmeFailed(Command):
+    """Ends the job with an error. `kind` is REFUSED, UNUSABLE or "" (state.py). Value: {}."""
+
+    job: int
+    attempt: int
+    error: str
+    advice: str = ""
+    kind: str = ""
+    retry_after_ms: int = 0

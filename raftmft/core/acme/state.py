@@ -1,0 +1,151 @@
+"""What the cluster stores about ACME, and when it may order a certificate.
+
+Two things delay an order. The *backoff* after a failure spaces the automatic retries, and an administrator who has
+fixed the cause can skip it. The *limits* protect the CA's rate limits, and nothing skips them: they are computed from
+a history that outlasts changes of the settings, and even disabling ACME.
+
+Everything is one JSON document in the table `settings`. Sealed keys are in hex, and times are the timestamps of
+entries. A record from the future was made with a clock that was ahead, and delays nothing.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from typing import Any, NamedTuple
+
+from raftmft.core.settings import Settings
+
+LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+ACCOUNT_KEY, CERTIFICATE_KEY, EAB_KEY = "ACME account key", "ACME certificate key", "ACME external account key"
+"""The names under which the vault seals the secrets."""
+ISSUED, REFUSED, UNUSABLE, DELAYED = "issued", "refused", "unusable", "delayed"
+"""The CA has issued a certificate, has declared an order invalid, has sent a wrong chain, or has sent Retry-After."""
+HOUR_MS = 3_600_000
+WEEK_MS = 7 * 24 * HOUR_MS
+FIRST_BACKOFF_MS, MAX_BACKOFF_MS = HOUR_MS // 4, 6 * HOUR_MS
+MAX_REFUSED_PER_HOUR, MAX_ISSUED_PER_WEEK = 5, 5
+"""Those of Let's Encrypt. The second applies only there, because a private CA may need several renewals a day."""
+_KEY = "acme"
+
+
+class Certificate(NamedTuple):
+    """The current certificate, and the settings for which it was ordered."""
+
+    directory: str
+    names: list[str]
+    key_type: str
+    chain: str
+    sealed_key: str
+    end_ms: int
+    renew_ms: int
+
+
+class Job(NamedTuple):
+    """The attempt that is ordering a certificate."""
+
+    job: int
+    attempt: int
+    member: str
+    epoch: int
+
+
+class Order(NamedTuple):
+    """An order at the CA. It outlasts a job that fails, so that a certificate is never issued twice."""
+
+    url: str
+    sealed_key: str
+    since_ms: int
+    is_issued: bool = False
+
+
+class Failure(NamedTuple):
+    """The last of `number` consecutive failures."""
+
+    number: int
+    time_ms: int
+    error: str
+    advice: str
+    backoff_ms: int
+
+
+class Record(NamedTuple):
+    """An entry of the history. It counts toward a limit until `until_ms`."""
+
+    kind: str
+    directory: str
+    names: list[str]
+    time_ms: int
+    until_ms: int
+
+
+class Limit(NamedTuple):
+    """Why no order may begin before `until_ms`."""
+
+    until_ms: int
+    reason: str
+
+
+@dataclass(slots=True)
+class AcmeState:
+    """`spec` has the settings (features/acme/model.py), and is empty while ACME is off."""
+
+    spec: dict[str, Any] = field(default_factory=dict)
+    sealed_eab_key: str = ""
+    sealed_account_key: str = ""
+    account_url: str = ""
+    is_requested: bool = False
+    last_job: int = 0
+    certificate: Certificate | None = None
+    job: Job | None = None
+    order: Order | None = None
+    failure: Failure | None = None
+    challenges: list[list[str]] = field(default_factory=list)
+    history: list[Record] = field(default_factory=list)
+
+    @classmethod
+    def read(cls, settings: Settings) -> AcmeState:
+        """Returns a copy of the stored state."""
+        stored = json.loads(settings.get(_KEY, "{}"))
+        for name, kind in (("certificate", Certificate), ("job", Job), ("order", Order), ("failure", Failure)):
+            stored[name] = kind(*stored[name]) if stored.get(name) else None
+        return cls(**stored | {"history": [Record(*one) for one in stored.get("history", ())]})
+
+    def write(self, settings: Settings) -> None:
+        """Stores it. Only `apply` may call this."""
+        settings.put(_KEY, json.dumps(asdict(self), sort_keys=True))
+
+    @property
+    def subject(self) -> tuple[Any, ...]:
+        """The settings whose change needs another certificate."""
+        return self.spec.get("directory"), self.spec.get("names"), self.spec.get("key_type")
+
+    @property
+    def renew_ms(self) -> int:
+        """The time from which a new certificate is wanted, or 0 if the current one is not what was asked for."""
+        if self.certificate is None or self.is_requested or self.certificate[:3] != self.subject:
+            return 0
+        return self.certificate.renew_ms
+
+    def next_order_ms(self, now_ms: int) -> int:
+        """Returns the time from which the next order is due and allowed. ACME must be on."""
+        failure, limit = self.failure, self.limit(now_ms)
+        retry_ms = failure.time_ms + failure.backoff_ms if failure and failure.time_ms <= now_ms + HOUR_MS else 0
+        return max(self.renew_ms, retry_ms, limit.until_ms if limit else 0)
+
+    def limit(self, now_ms: int) -> Limit | None:
+        """Returns the limit that prevents an order for longest, or None. ACME must be on."""
+        directory, names = self.spec["directory"], self.spec["names"]
+        records = [one for one in self.history
+                   if one.directory == directory and one.time_ms - HOUR_MS <= now_ms < one.until_ms]
+        refused = sorted(one.until_ms for one in records if one.kind == REFUSED and set(one.names) & set(names))
+        issued = sorted(one.until_ms for one in records if one.kind == ISSUED and one.names == names)
+        limits = [Limit(one.until_ms, "the CA has asked to wait") for one in records
+                  if one.kind == DELAYED and one.names == names]
+        if len(refused) >= MAX_REFUSED_PER_HOUR:
+            limits.append(Limit(refused[-MAX_REFUSED_PER_HOUR],
+                                f"{MAX_REFUSED_PER_HOUR} validations have failed within an hour"))
+        if len(issued) >= MAX_ISSUED_PER_WEEK and directory == LETS_ENCRYPT:
+            limits.append(Limit(issued[-MAX_ISSUED_PER_WEEK],
+                                f"Let's Encrypt issues only {MAX_ISSUED_PER_WEEK} certificates a week for these names"))
+        return max(limits, default=None)

@@ -1,0 +1,115 @@
+"""Admin API operations for ACME."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Any
+
+from raftmft.core.acme.commands import AcmeRenew, AcmeSet
+from raftmft.core.acme.orders import IS_OFF
+from raftmft.core.acme.state import EAB_KEY, AcmeState
+from raftmft.core.audit.formats import iso
+from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.features.acme import model
+from raftmft.features.acme.health import health_of
+from raftmft.features.acme.service import AcmeService
+from raftmft.features.base import Node
+from raftmft.node.api.attention import named
+from raftmft.node.api.fields import Field, fields_of, read_resource, validating
+from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.pasted import refuse_file_reference
+from raftmft.node.api.previews import Previews
+from raftmft.node.config.impact import Impact
+from raftmft.node.runtime.errors import BadRequest, Rejected
+
+DISABLING = ("HTTPS and FTPS return to the cluster's certificate, which browsers and partners do not trust, on each "
+             "host without the setting https_certificate")
+_SETTINGS = {**dict.fromkeys(model.Acme.fields(), str), "names": [str], "agree_terms": bool, "dns_wait_s": int}
+_ACME = {"state": str, "problem": str, "warnings": [str], "settings": (_SETTINGS, None), "account_url": str,
+         "certificate": ({"names": [str], "directory": str, "expires": str}, None), "next_order": (str, None),
+         "order": ({"member": str, "step": str}, None), "failures": int}
+_BODY = (*fields_of(model.Acme), Field("eab_key", "text", f"{model.EAB_KEY_HELP}; it is never shown"))
+_NEW_ACCOUNT = Field("new_account", "flag", "replace the account key, and register the new one")
+
+
+class AcmeApi(Previews):
+    """The operations behind `raftmft https acme`."""
+
+    def __init__(self, node: Node, service: AcmeService) -> None:
+        super().__init__(node.state, node.epoch)
+        self._node, self._service = node, service
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        path = f"{V1}/https/acme"
+        return [
+            Operation("GET", path, "Show the settings of ACME, the certificate, and the state: off, ordering, waiting, "
+                      "failed or valid", self._show, _ACME),
+            Operation("PATCH", path, "Enable ACME or set the given fields, and begin an order if one is needed",
+                      self._enable, _ACME, body=_BODY),
+            Operation("DELETE", path, "Disable ACME, and delete its certificate and keys", self._disable, {}),
+            Operation("POST", f"{path}/renew", "Begin to order a new certificate", self._renew, _ACME,
+                      body=(_NEW_ACCOUNT,)),
+            self._route("https acme disable", ADMIN, self._preview)]
+
+    async def _show(self, _: Call) -> Any:
+        own = await self._service.members_with_own_certificate() if (await self._read()).spec else []
+        acme, now_ms = self._service.state(), self._node.driver.cluster_time_ms()
+        health, certificate = health_of(acme, self._machine.settings.is_paused, now_ms), acme.certificate
+        warning = own and (f"the setting https_certificate takes precedence on {named('member', own)}; to use the ACME "
+                           "certificate there, remove it and restart the node")
+        return {"state": health.state, "problem": health.problem, "warnings": [warning] if warning else [],
+                "settings": acme.spec or None, "account_url": acme.account_url,
+                "certificate": certificate and {"names": certificate.names, "directory": certificate.directory,
+                                                "expires": iso(certificate.end_ms)},
+                "next_order": iso(max(acme.next_order_ms(now_ms), now_ms)) if acme.spec and not acme.job else None,
+                "order": await self._order(acme), "failures": acme.failure.number if acme.failure else 0}
+
+    async def _order(self, acme: AcmeState) -> dict[str, str] | None:
+        if (job := acme.job) is None:
+            return None
+        member = self._machine.members.get(job.member)
+        progress = await self._service.jobs.progress_of(job.member, job.job, job.attempt)
+        return {"member": member.name if member else "", "step": progress["step"] if progress else "starting"}
+
+    async def _enable(self, call: Call) -> Any:
+        before = await self._read()
+        if (level := self._machine.settings.level) < CONFINED_LINKS:
+            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+        refuse_file_reference(call, "eab_key", "raftmft https acme enable")
+        with validating():
+            spec = model.changed(before.spec, read_resource(model.Acme, call.body))
+            key = model.read_eab_key(call.body["eab_key"], spec) if call.body.get("eab_key") else b""
+        sealed = bytes.fromhex(before.sealed_eab_key) if model.has_same_binding(before.spec, spec) else b""
+        if key:
+            sealed = await self._node.vault.seal(EAB_KEY, key)
+        if spec["eab_kid"] and not sealed:
+            raise BadRequest("the external account needs its key (--eab-key-file)")
+        await self._epoch.value(AcmeSet(json.dumps(spec), sealed, call.actor))
+        return await self._start(call)
+
+    async def _renew(self, call: Call) -> Any:
+        await self._epoch.value(AcmeRenew(call.body.get("new_account", False), call.actor))
+        return await self._start(call)
+
+    async def _start(self, call: Call) -> Any:
+        with suppress(RaftmftError):  # the leader starts it a little later
+            await self._service.start_if_due()
+        return await self._show(call)
+
+    async def _disable(self, call: Call) -> Any:
+        await self._preview(call)
+        return await self._epoch.value(AcmeSet("", actor=call.actor))
+
+    async def _preview(self, _: Call) -> Impact:
+        if not (acme := await self._read()).spec:
+            raise Rejected(Code.NOT_FOUND, IS_OFF)
+        warnings = [f"{DISABLING}."] if acme.certificate else []
+        return Impact(warnings=[*warnings, "Deletes the account key and the certificate, which no export contains."])
+
+    async def _read(self) -> AcmeState:
+        await self._epoch.barrier()
+        return AcmeState.read(self._machine.settings)

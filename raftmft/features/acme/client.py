@@ -1,0 +1,231 @@
+"""The requests of ACME (RFC 8555): signatures, nonces, polling, and the CA's problem documents."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import Any, TypeVar
+
+import trio
+from joserfc import jws
+from joserfc.jwk import ECKey, OctKey
+from pydantic import BaseModel, ValidationError
+
+from raftmft.core.acme.state import WEEK_MS
+from raftmft.errors import RaftmftError
+from raftmft.node.egress.http import Answer
+from raftmft.text.display import clipped
+
+MAX_BAD_NONCES = 10
+FIRST_POLL_S, SLOWEST_POLL_S, POLL_LIMIT_S = 0.25, 10.0, 600.0
+CHECK_DIRECTORY = "check that --directory is the URL of the CA's ACME directory"
+_ADVICE = {
+    "caa": "allow this CA in the CAA records of the name",
+    "dns": "check the name's records in the DNS that the CA uses",
+    "externalAccountRequired": "give the credentials from the CA with --eab-kid and --eab-key-file",
+    "invalidContact": "give another address with --contact",
+    "rejectedIdentifier": "give only names for which this CA issues certificates",
+    "rateLimited": "wait for the next attempt, and check whether other systems order the same names",
+    "serverInternal": "see the CA's status page or log",
+    "badNonce": "see the CA's status page or log",
+    "userActionRequired": "follow the CA's instructions",
+}
+_REGISTRY = jws.JWSRegistry(algorithms=["ES256", "HS256"], strict_check_header=False)
+Send = Callable[[str, str, Mapping[str, str], bytes], Awaitable[Answer]]
+"""Sends a method, URL, headers and body. Raises AcmeError."""
+
+
+class AcmeError(RaftmftError):
+    """An order has failed. `kind` is that of AcmeFailed. `status` and `problem` are set if the CA has refused."""
+
+    def __init__(self, text: str, advice: str = "", *, kind: str = "", retry_after_s: float = 0, status: int = 0,
+                 problem: str = "") -> None:
+        super().__init__(text)
+        self.advice, self.kind, self.retry_after_s = advice, kind, retry_after_s
+        self.status, self.problem = status, problem
+
+
+class Problem(BaseModel):
+    """An error of the CA (RFC 8555, 6.7)."""
+
+    type: str = ""
+    detail: str = ""
+    subproblems: list[Problem] | None = None
+
+    def error(self, what: str, advice: str, **more: Any) -> AcmeError:
+        """Returns it as an exception. `advice` applies unless its type has a better one."""
+        name = self.type.rpartition(":")[2]
+        details = "; ".join(filter(None, [self.detail, *(one.detail for one in self.subproblems or ())]))
+        return AcmeError(f"{what}: {clipped(details, 360) or 'no details'}" + f" ({clipped(name, 40)})" * bool(name),
+                         _ADVICE.get(name, advice), problem=name, **more)
+
+
+class _Meta(BaseModel):
+    termsOfService: str = ""
+
+
+class Directory(BaseModel):
+    """The CA's entry points."""
+
+    newNonce: str
+    newAccount: str
+    newOrder: str
+    meta: _Meta = _Meta()
+
+
+class Resource(BaseModel):
+    """Anything that has a status."""
+
+    status: str
+    error: Problem | None = None
+
+
+class Account(Resource):
+    """An account at the CA."""
+
+    contact: list[str] | None = None
+
+
+class Order(Resource):
+    """An order. Its status goes from pending through ready and processing to valid, or to invalid."""
+
+    authorizations: list[str]
+    finalize: str
+    certificate: str | None = None
+
+
+class Challenge(Resource):
+    """One way to prove the control of a name."""
+
+    type: str
+    url: str
+    token: str = ""
+
+
+class _Identifier(BaseModel):
+    value: str
+
+
+class Authorization(Resource):
+    """The proof for one name. That of a wildcard has the name without `*.`."""
+
+    identifier: _Identifier
+    challenges: list[Challenge] = []
+
+
+ModelT = TypeVar("ModelT", bound=BaseModel)
+ResourceT = TypeVar("ResourceT", bound=Resource)
+
+
+def base64url(data: bytes) -> str:
+    """Encodes as ACME does, without padding."""
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def parsed(model: type[ModelT], answer: Answer) -> ModelT:
+    """Returns the body of a response. Raises AcmeError."""
+    try:
+        return model.model_validate_json(answer.body)
+    except ValidationError:
+        raise AcmeError(f"the CA's response is not an ACME {model.__name__.lower()}", CHECK_DIRECTORY) from None
+
+
+async def read_directory(send: Send, url: str) -> Directory:
+    """Raises AcmeError."""
+    return parsed(Directory, _accepted(await send("GET", url, {}, b""), "the request for its directory",
+                                       CHECK_DIRECTORY))
+
+
+class Client:
+    """The requests of one account, whose key is in PEM format. All methods raise AcmeError."""
+
+    def __init__(self, send: Send, directory: Directory, key: bytes) -> None:
+        self._send, self.directory, self._key = send, directory, ECKey.import_key(key)
+        self._nonce = self.account_url = ""
+
+    async def find_account(self, contact: list[str]) -> bool:
+        """Returns whether the CA knows the key, and updates the contact if it does."""
+        try:
+            answer = await self.post(self.directory.newAccount, {"onlyReturnExisting": True}, "the account",
+                                     "if it is deactivated, run raftmft https acme renew --new-account")
+        except AcmeError as error:
+            if error.problem == "accountDoesNotExist":
+                return False
+            raise
+        self.account_url = answer.headers.get("location", "")
+        if contact and parsed(Account, answer).contact not in (None, contact):  # some CAs store no contacts
+            await self.post(self.account_url, {"contact": contact}, "the contact")
+        return True
+
+    async def create_account(self, contact: list[str], agrees: bool, eab_kid: str, eab_key: bytes) -> None:
+        """Registers the key, and binds it to an external account if there is an `eab_kid`."""
+        url, fields = self.directory.newAccount, dict[str, Any](termsOfServiceAgreed=agrees, contact=contact)
+        if eab_kid:
+            fields["externalAccountBinding"] = _signed({"alg": "HS256", "kid": eab_kid, "url": url},
+                                                       self._key.as_dict(private=False), OctKey.import_key(eab_key))
+        answer = await self.post(url, fields, "a new account", "check --contact, --eab-kid and --eab-key-file")
+        self.account_url = answer.headers.get("location", "")
+
+    def digest_of(self, challenge: Challenge) -> bytes:
+        """Returns the SHA-256 of the key authorization, which both kinds of challenge publish."""
+        return hashlib.sha256(f"{challenge.token}.{self._key.thumbprint()}".encode()).digest()
+
+    async def get(self, model: type[ModelT], url: str) -> ModelT:
+        """Reads a resource."""
+        return parsed(model, await self.post(url, None, f"to show the {model.__name__.lower()}"))
+
+    async def wait(self, model: type[ResourceT], url: str, status: str) -> ResourceT:
+        """Reads a resource until it no longer has this status."""
+        name, pause_s, deadline = model.__name__.lower(), FIRST_POLL_S, trio.current_time() + POLL_LIMIT_S
+        while True:
+            answer = await self.post(url, None, f"to show the {name}")
+            if (resource := parsed(model, answer)).status != status:
+                return resource
+            if trio.current_time() + max(pause_s, answer.retry_after_s) > deadline:
+                raise AcmeError(f"the CA's {name} is still {status}", "wait for the next attempt, which continues it",
+                                retry_after_s=answer.retry_after_s)
+            await trio.sleep(max(pause_s, answer.retry_after_s))
+            pause_s = min(2 * pause_s, SLOWEST_POLL_S)
+
+    async def post(self, url: str, fields: Mapping[str, Any] | None, what: str,
+                   advice: str = "see the CA's documentation of this error") -> Answer:
+        """Sends a signed request, which only reads if `fields` is None. `what` completes "the CA refused"."""
+        signer = {"kid": self.account_url} if self.account_url else {"jwk": self._key.as_dict(private=False)}
+        for _ in range(MAX_BAD_NONCES):
+            if not self._nonce:
+                answer = _accepted(await self._send("HEAD", self.directory.newNonce, {}, b""), "a nonce", advice)
+                self._nonce = answer.headers.get("replay-nonce", "")
+            body = _signed({"alg": "ES256", "nonce": self._nonce, "url": url, **signer}, fields, self._key)
+            answer = await self._send("POST", url, {"content-type": "application/jose+json"}, json.dumps(body).encode())
+            self._nonce = answer.headers.get("replay-nonce", "")
+            if answer.status != 400 or not _problem_in(answer).type.endswith(":badNonce"):
+                break
+        return _accepted(answer, what, advice)
+
+
+def _signed(header: dict[str, Any], fields: Mapping[str, Any] | None, key: ECKey | OctKey) -> dict[str, str]:
+    compact = jws.serialize_compact(header, b"" if fields is None else json.dumps(fields), key, registry=_REGISTRY)
+    return dict(zip(("protected", "payload", "signature"), compact.split("."), strict=True))
+
+
+def _problem_in(answer: Answer) -> Problem:
+    with suppress(ValidationError):
+        if (problem := Problem.model_validate_json(answer.body)).type:
+            return problem
+    return Problem(detail=answer.status_text)
+
+
+def _accepted(answer: Answer, what: str, advice: str) -> Answer:
+    if answer.status // 100 == 2:
+        return answer
+    seconds = answer.headers.get("retry-after", "")  # a weekly limit asks for more than Answer allows
+    delay_s = min(int(seconds), WEEK_MS / 1000) if re.fullmatch("[0-9]{1,9}", seconds) else answer.retry_after_s
+    if answer.status == 429:
+        advice, delay_s = _ADVICE["rateLimited"], delay_s or 3600
+    elif answer.status >= 500:
+        advice = _ADVICE["serverInternal"]
+    raise _problem_in(answer).error(f"the CA refused {what}", advice, retry_after_s=delay_s, status=answer.status)

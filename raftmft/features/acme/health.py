@@ -1,0 +1,42 @@
+"""Says how ACME is doing, in the same words for `show`, the status, the panel and `doctor`."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.acme.orders import IS_PAUSED
+from raftmft.core.acme.state import AcmeState
+from raftmft.node.members.paused import time_text
+
+OFF, ORDERING, WAITING, FAILED, VALID = "off", "ordering", "waiting", "failed", "valid"
+
+
+class Health(NamedTuple):
+    """`problem` has the cause and the next step, or is "". It remains while a failed order is retried."""
+
+    state: str
+    problem: str = ""
+
+
+def health_of(acme: AcmeState, is_paused: bool, now_ms: int) -> Health:
+    """The first failure is reported, which for a renewal is a third of the lifetime before the expiry."""
+    if not acme.spec:
+        return Health(OFF)
+    if acme.job is None and acme.failure is None and now_ms < acme.renew_ms:
+        return Health(VALID)
+    if is_paused:
+        return Health(WAITING, IS_PAUSED)
+    next_ms, limit = acme.next_order_ms(now_ms), acme.limit(now_ms)
+    parts = [part for part in (acme.failure.error, acme.failure.advice) if part] if acme.failure else []
+    if acme.job or next_ms <= now_ms:
+        return Health(ORDERING, "; ".join(parts))
+    parts.append(f"the next attempt is at {time_text(next_ms)}" + (f", because {limit.reason}" if limit else ""))
+    return Health(FAILED if acme.failure else WAITING, "; ".join(parts))
+
+
+def headline(acme: AcmeState, now_ms: int) -> str:
+    """Says what is at stake while there is a problem."""
+    if acme.certificate is None:
+        return "The cluster has no ACME certificate yet"
+    verb = "expires" if now_ms < acme.certificate.end_ms else "expired"
+    return f"The ACME certificate {verb} at {time_text(acme.certificate.end_ms)} and has not been replaced"

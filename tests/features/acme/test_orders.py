@@ -1,0 +1,182 @@
+"""Orders at a real Pebble, which validates the names against the real TLS code of a worker, or against its DNS."""
+
+from __future__ import annotations
+
+import json
+import os
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from raftmft.core import commands as c
+from raftmft.core.acme.state import EAB_KEY, UNUSABLE, WEEK_MS, AcmeState
+from raftmft.errors import RaftmftError
+from raftmft.features.acme import certificates, model
+from raftmft.features.acme.attempt import OrderAttempt
+from raftmft.features.acme.client import AcmeError, read_directory
+from raftmft.features.acme.health import health_of
+from raftmft.features.acme.progress import Progress
+from raftmft.node.egress.http import Answer
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.listener.https_certificate import CertificateSource
+from raftmft.node.runtime.jobs import Assignment
+from tests.support.https.certificates import issue
+from tests.support.https.pebble import EAB_KEY as HMAC_KEY
+from tests.support.https.pebble import EAB_KID, Pebble
+from tests.support.https.server import serving
+from tests.support.node.document_world import Cluster
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def port():
+    with serving(None) as served:
+        yield served
+
+
+@pytest.fixture(scope="module")
+def ca(tmp_path_factory, port):
+    with Pebble(tmp_path_factory.mktemp("ca"), port.port, needs_eab=True) as pebble:
+        yield pebble
+
+
+class Member(Cluster):
+    """Also stands in for the node of an attempt."""
+
+    def __init__(self, folder, ca, port):
+        self.now_ms = now_ms()
+        super().__init__(folder)
+        self.ok(c.ConfigSet("rules.allowed_hosts", ca.server))
+        self.ca, self.port, self.epoch, self.ports = ca, port, self, SimpleNamespace(urls=dict)
+        self.settings = Settings("n1", "n1", https_port=port.port, commands=(str(ca.dns_program),),
+                                 command_user=str(os.geteuid()))
+        self.answers = True
+
+    @property
+    def acme(self):
+        return AcmeState.read(self.machine.settings)
+
+    async def value(self, command, **_):
+        value = await super().value(command)
+        self.port.challenges = {name: bytes.fromhex(digest) for name, digest in self.acme.challenges if self.answers}
+        return value
+
+    async def enable(self, *names, **fields):
+        spec = model.changed({}, {"names": sorted(names), "directory": self.ca.directory, "agree_terms": True,
+                                  "ca": self.ca.ca_file.read_text(), "eab_kid": EAB_KID, "key_type": "ecdsa",
+                                  "dns_wait_s": 0, **fields})
+        self.ok(c.AcmeSet(json.dumps(spec), await self.vault.seal(EAB_KEY, model.read_eab_key(
+            HMAC_KEY, {"eab_kid": EAB_KID}))))
+
+    async def order(self, dies_after=None):
+        """Runs the next attempt, and returns the problem. It stops dead after a request whose URL has `dies_after`."""
+        job = self.acme.job
+        self.ok(c.AcmeAssign(self.acme.last_job + (not job), job.attempt + 1 if job else 1, "id-n1"))
+        attempt, error = OrderAttempt(self, Assignment(*self.acme.job), Progress()), None
+        send = attempt._send
+
+        async def send_and_die(method, url, *more):
+            answer = await send(method, url, *more)
+            if dies_after and dies_after in url and answer.status < 300:
+                scope.cancel()
+                await trio.lowlevel.checkpoint()
+            return answer
+
+        attempt._send = send_and_die
+        with trio.CancelScope() as scope:
+            try:
+                await attempt.perform()
+            except RaftmftError as failure:
+                error = failure
+            self.ok(await attempt.conclude(error))
+        return health_of(self.acme, False, self.now_ms).problem
+
+    def served(self):
+        source = CertificateSource(self.settings, DataDir(self.files))
+        source.read_acme(self.machine.settings, self.vault)
+        source.refresh([], None)
+        return source.current
+
+
+@pytest.fixture
+def member(tmp_path, ca, port):
+    return Member(tmp_path, ca, port)
+
+
+async def test_attempts_that_die_after_each_step_get_one_certificate_from_one_order(member, ca):
+    await member.enable("a.example", contact="ops@example.org")
+    texts = "accounts in memory", "Added order", "Issued certificate"
+    before = [ca.count(text) for text in texts]
+    for step in ("sign-me-up", "authZ", "chalZ", "finalize-order", "certZ"):
+        await member.order(dies_after=step)
+        assert member.acme.job and not member.acme.certificate
+    assert await member.order() == "" and member.served().names == ("a.example",)
+    assert [ca.count(text) - count for text, count in zip(texts, before, strict=True)] == [1, 1, 1]
+    assert b"PRIVATE KEY" not in member.machine.settings.get("acme", "").encode()
+
+
+async def test_a_failed_order_names_the_cause_and_keeps_the_working_certificate(member):
+    await member.enable("b.example")
+    await member.order()
+    working, member.answers = member.served(), False
+    await member.enable("c.example", contact="new@example.org")
+    problem = await member.order()
+    assert "could not validate c.example" in problem and "check that port 443" in problem
+    assert member.served() == working and member.acme.order is None
+
+
+@pytest.mark.parametrize(("name", "fields", "problem"), [
+    ("d.example", {"agree_terms": False}, "again with --agree-terms"), ("d.example", {"ca": ""}, "give --ca-file"),
+    ("d.example", {"eab_kid": ""}, "with --eab-kid and"), ("blocked.example", {}, "(rejectedIdentifier); give only"),
+    ("d.example", {"dns_program": "/opt/other"}, "n1 does not allow this program")])
+async def test_a_mistake_is_reported_with_its_next_step(member, name, fields, problem):
+    await member.enable(name, **fields)
+    assert problem in await member.order()
+
+
+async def test_a_wildcard_is_validated_by_dns_and_its_records_are_removed(member, ca):
+    await member.enable("e.example", "*.e.example", dns_program=str(ca.dns_program))
+    assert await member.order() == "" and member.served().covers("files.e.example")
+    calls = [line.split() for line in ca.dns_program.with_suffix(".log").read_text().splitlines()]
+    assert [call[:2] for call in calls] == [[verb, "_acme-challenge.e.example."]
+                                            for verb in ("present", "present", "cleanup", "cleanup")]
+
+
+async def test_after_the_loss_of_the_sealed_keys_a_new_account_orders(member):
+    await member.enable("f.example")
+    await member.order()
+    account = member.acme.account_url
+    member.machine.settings.put("sealed_vault", b"")  # as a restore without a key export does
+    assert member.served() is None
+    member.ok(c.AcmeRenew())
+    assert "give it with --eab-key-file" in await member.order()
+    await member.enable("f.example")
+    assert await member.order() == "" and member.served() and member.acme.account_url != account
+
+
+@pytest.mark.parametrize(("names", "days", "has_its_key", "problem"), [
+    (["a.example"], 0, False, "key does not match"), (["a.example", "b.example"], 0, True, "lacks the name b.example"),
+    (["a.example"], 91, True, "has expired"), (["a.example"], -11, True, "not valid yet")])
+def test_a_wrong_certificate_is_not_used(names, days, has_its_key, problem):
+    issued = issue(None, "site", "a.example")
+    key = issued.key if has_its_key else certificates.new_key("ecdsa")
+    with pytest.raises(AcmeError, match=problem) as caught:
+        certificates.checked(issued.certificate, key, names, datetime.now(UTC) + timedelta(days))
+    assert caught.value.kind == UNUSABLE
+
+
+@pytest.mark.parametrize(("status", "header", "body", "delay_s"), [
+    (429, "122400", b'{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too\\nmany"}', 122_400),
+    (429, "", b"<html>", 3600), (503, "999999999", b"[]", WEEK_MS / 1000), (200, "", b'{"newNonce": 1}', 0)])
+async def test_any_refusal_is_one_line_with_the_delay_that_the_ca_asks_for(status, header, body, delay_s):
+    async def send(*_):
+        return Answer(status, {"retry-after": header}, body)
+
+    with pytest.raises(AcmeError, match=r"^the CA[^\n]*$") as caught:
+        await read_directory(send, "")
+    assert caught.value.retry_after_s == delay_s and caught.value.advice
