@@ -23,7 +23,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
@@ -35,6 +35,7 @@ from bench.common.servers import dev_cluster
 from bench.common.sftp import MIB, sessions, write_new
 from bench.transfer.https import Web, web_of
 from raftmft.cli.server.dev import free_ports
+from raftmft.protocols.https.http.limits import IDLE_LIMIT_S
 from tests.support.clients.https import demo_login
 from tests.support.clients.network import is_listening
 from tests.support.cluster.gateways import HOST, Gateway
@@ -141,14 +142,24 @@ def hold_connections(added: Gateway, pid: int, count: int) -> dict[str, float]:
     """Returns the gateway's memory before the connections, and its peak once it reports all of them."""
     context, before_mib = ssl.create_default_context(cafile=added.cluster.ca), memory_mib(pid, "VmRSS")
     login = base64.b64encode(":".join(demo_login(added.cluster)).encode()).decode()
+    used: deque[tuple[float, http.client.HTTPSConnection]] = deque()
+
+    def use(client: http.client.HTTPSConnection) -> None:
+        client.request("GET", "/api/me", headers={"Authorization": f"Basic {login}"})
+        with client.getresponse() as response:
+            if response.status != 200:
+                raise SystemExit(f"a request got status {response.status}: {response.read()!r}")
+            response.read()
+        used.append((time.monotonic(), client))
+
     with ExitStack() as stack:
-        for _ in range(count):
-            client = stack.enter_context(closing(http.client.HTTPSConnection(HOST, added.https_port, context=context)))
-            client.request("GET", "/api/me", headers={"Authorization": f"Basic {login}"})
-            with client.getresponse() as response:
-                if response.status != 200:
-                    raise SystemExit(f"a request got status {response.status}: {response.read()!r}")
-                response.read()
+        for number in range(count):
+            if number % 500 == 0:
+                print(f"{number} of {count} connections are open", file=sys.stderr)
+            use(stack.enter_context(closing(http.client.HTTPSConnection(HOST, added.https_port, context=context))))
+            stale = time.monotonic() - IDLE_LIMIT_S / 2  # on a slow host, the node would close the first ones
+            while used[0][0] < stale:
+                use(used.popleft()[1])
         wait_for(f"the gateway's report of {count} connections", lambda: added.state()["connections"] >= count)
         return {"connections": count, "before_mib": before_mib, "peak_mib": memory_mib(pid, "VmHWM")}
 
