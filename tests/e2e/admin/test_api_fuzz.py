@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import socket
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -56,7 +57,14 @@ def session() -> Iterator[requests.Session]:
         yield session
 
 
-def test_no_request_is_answered_wrongly(api: Any, session: requests.Session) -> None:
+@pytest.fixture(scope="module")
+def silent_address() -> Iterator[str]:
+    """The node dials a gateway as soon as it is added, so that address must not be a generated one."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        yield f"127.0.0.1:{server.getsockname()[1]}"
+
+
+def test_no_request_is_answered_wrongly(silent_address: str, api: Any, session: requests.Session) -> None:
     schema, headers, _ = api
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():
@@ -73,6 +81,9 @@ def test_no_request_is_answered_wrongly(api: Any, session: requests.Session) -> 
             def ask(case: Any) -> None:
                 if case.path.endswith("/https/acme") and isinstance(case.body, dict):
                     case.body["directory"] = ""  # a valid request would make the node contact a public CA
+                is_valid = case.meta.generation.mode is GenerationMode.POSITIVE
+                if is_valid and case.path.startswith("/api/v1/gateways") and isinstance(case.body, dict):
+                    case.body = case.body | {"address": silent_address}
                 response = case.call(session=session, headers=headers, timeout=60)
                 asked[response.status_code] += 1
                 case.validate_response(response, checks=CHECKS, headers=headers)
