@@ -21,11 +21,11 @@ GATEWAYS = "/api/v1/gateways"
 
 class GatewaysWorld(World):
     def __init__(self, folder, level=CONFINED_LINKS):
-        self.now_ms = now_ms()
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
         self.ok(c.FeatureRaise(level))
+        self.now_ms = now_ms()
         self.vault, self.links, self.dead = Vault(self.state, self, lambda: bytes(32)), {}, set()
         view = MagicMock(members=self.machine.members.list, alive=lambda member: member not in self.dead)
         self.feature = features_of(self.state, epoch=self, vault=self.vault, view=view).get(GatewaysFeature)
