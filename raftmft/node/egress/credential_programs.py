@@ -49,6 +49,8 @@ class Program:
 
     async def get(self, refused: str = "") -> Credentials:
         """Returns valid credentials, and avoids those with the access key `refused`. Raises RaftmftError."""
+        if not refused and time.time() < self._renew_s:  # also while another job renews them
+            return replace(self._issued, until_s=self._renew_s)
         async with self._lock:
             now_s = time.time()
             is_refused = bool(refused) and refused == self._issued.access_key
@@ -61,6 +63,7 @@ class Program:
             return replace(self._issued, until_s=self._renew_s)
 
     async def _renew(self) -> None:
+        self._renew_s = min(self._issued.until_s, time.time() + RETRY_S)  # remains if the job is cancelled
         try:
             self._issued, self._error = await self._fetch(), ""
         except Failed as failure:
@@ -84,7 +87,7 @@ class Program:
             raise Failed(f"the credential process failed: {failure}") from None
         if ran.status:
             how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
-            raise Failed(f"{name} {how}; run it on that host, as the same user, to see its message")
+            raise Failed(f"{name} {how}; run it on that host, with the same user and environment, to see its message")
         try:
             issued = credentials.parse(ran.output)
         except ValueError as error:

@@ -54,11 +54,11 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 def issuer(clock: Clock, lifetime_s: float) -> tuple[credential_programs.Program, Any]:
     """Returns a program whose access key is the number of its run, and its state."""
-    state = SimpleNamespace(runs=0, status=0)
+    state = SimpleNamespace(runs=0, status=0, hangs=False)
 
     async def run(_: Sequence[str]) -> Ran:
         state.runs += 1
-        await trio.lowlevel.checkpoint()
+        await trio.sleep(math.inf if state.hangs else 0)
         expiry = datetime.fromtimestamp(clock.now_s + lifetime_s, UTC).isoformat() if lifetime_s else None
         keys = KEYS | {"AccessKeyId": str(state.runs), "Expiration": expiry}
         return Ran(state.status, json.dumps(keys).encode(), b"")
@@ -92,6 +92,21 @@ async def test_valid_credentials_outlast_a_failing_program_which_is_not_run_for_
     state.status = 0
     clock.now_s += credential_programs.MIN_PAUSE_S
     assert (await program.get()).access_key == "4"
+
+
+async def test_a_hanging_renewal_delays_only_one_job_even_if_that_gives_up(clock: Clock,
+                                                                           autojump_clock: object) -> None:
+    program, state = issuer(clock, 900)
+    await program.get()
+    state.hangs = True
+    clock.now_s += 800
+    async with trio.open_nursery() as first_job:
+        first_job.start_soon(program.get)
+        await trio.sleep(1)
+        with trio.fail_after(1):
+            assert (await program.get()).access_key == "1"
+        first_job.cancel_scope.cancel()
+    assert ((await program.get()).access_key, state.runs) == ("1", 2)
 
 
 async def test_refused_credentials_are_replaced_once(clock: Clock) -> None:
