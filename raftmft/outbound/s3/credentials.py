@@ -89,7 +89,7 @@ def parse(output: bytes) -> Credentials:
     if not (expiration := fields.get("Expiration")):
         return Credentials(values[0], values[1], values[2])
     try:
-        expiry = datetime.fromisoformat(expiration.upper())
+        expiry = datetime.fromisoformat(expiration.upper().replace("UTC", "Z"))  # botocore writes "UTC"
         return Credentials(values[0], values[1], values[2], expiry.replace(tzinfo=expiry.tzinfo or UTC).timestamp())
     except (AttributeError, ValueError, OverflowError):
         raise ValueError("an Expiration that is not a time like 2027-03-01T18:00:00Z") from None
