@@ -28,10 +28,14 @@ def main() -> None:
     requests = node.makefile("rb")
     stdin, stdout, stderr, feed = descriptors
     try:
-        program = subprocess.Popen(**json.loads(requests.readline()), stdin=stdin, stdout=stdout, stderr=stderr,
-                                   cwd="/", start_new_session=True)
+        request = json.loads(requests.readline())
+        program = subprocess.Popen(**request, stdin=stdin, stdout=stdout, stderr=stderr, cwd="/",
+                                   start_new_session=True)
     except (OSError, ValueError) as error:
-        node.sendall(json.dumps(getattr(error, "strerror", "") or str(error)).encode())
+        reason = getattr(error, "strerror", "") or str(error)
+        if isinstance(error, FileNotFoundError) and os.path.isfile(request["args"][0]):
+            reason = "its interpreter is missing; check its #! line, and for CRLF line ends"
+        node.sendall(json.dumps(reason).encode())
         return
     for descriptor in (stdin, stdout, stderr):
         os.close(descriptor)

@@ -148,6 +148,12 @@ async def test_a_program_that_misbehaves_gets_one_line(tmp_path: Path, script: s
     assert "sesame" not in str(error.value) and (script or not program.runs)
 
 
+async def test_a_script_with_windows_line_ends_is_not_reported_as_missing(tmp_path: Path) -> None:
+    (program := KeyProgram(tmp_path)).path.write_bytes(b"#!/bin/sh\r\n")
+    with pytest.raises(RaftmftError, match="its interpreter is missing"):
+        await credential_programs.allowed(Settings("a", "a", **program.settings), program.command).get()
+
+
 def tokens_of(proxy: FaultyProxy, method: str) -> list[str]:
     return [request.headers["X-Amz-Security-Token"] for request in proxy.requests if request.method == method]
 
