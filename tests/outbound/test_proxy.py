@@ -22,6 +22,7 @@ from raftmft.outbound.dialer import Route
 from raftmft.outbound.ftps.data import DataConnection
 from raftmft.outbound.proxy import ProxyError, parse
 from raftmft.outbound.remote import clients
+from raftmft.outbound.remote.base import RemoteError
 from raftmft.outbound.remote.probe import probe
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.storage.locations import open_storage
@@ -153,6 +154,19 @@ def test_a_proxy_that_denies_the_passive_ports_is_named(ftps_partner: Partner, t
     with Tinyproxy(tmp_path, [f"ConnectPort {ftps_partner.endpoint.port}"]) as strict:
         failed: Any = probe(replace(ftps_partner.endpoint, proxy=strict.secret_url))["failed"]
     assert "passive port" in failed["text"] and f"the proxy {strict.address} answered 403" in failed["text"]
+
+
+@pytest.mark.slow
+def test_an_ftps_push_that_the_proxy_cuts_names_it_and_is_resumed(ftps_partner: Partner, tmp_path: Path) -> None:
+    with Microsocks(tmp_path) as socks:
+        event = Event(replace(ftps_partner.endpoint, proxy=socks.secret_url), os.urandom(3 << 20), b"a")
+        event.before_request = lambda _: event.position > 1 << 20 and socks.stop()
+        with pytest.raises(RemoteError, match="check the server, the proxy and its idle timeout"):
+            event.push()
+    with socks:
+        event.before_request = lambda _: None
+        event.push()
+    assert ftps_partner.files() == {"a": event.content}
 
 
 @pytest.mark.slow

@@ -234,7 +234,8 @@ class Control:
     def lost(self, error: BaseException, what: str = "connection") -> RemoteError:
         """Like `failure`, for an error of a socket."""
         reason = dialing.reason_of(error)
-        advice = "the client certificate" if "certificate" in reason else "the server and the network"
+        path = "the server, the proxy and its idle timeout" if self._endpoint.proxy else "the server and the network"
+        advice = "the client certificate" if "certificate" in reason else path
         return self.failure(f"the {what} to {dialing.server_of(self._endpoint)} failed: {reason}; check {advice}")
 
     def quit(self) -> None:
