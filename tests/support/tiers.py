@@ -17,6 +17,7 @@ T = TypeVar("T")
 SOAK_VARIABLE = "RAFTMFT_SOAK"
 IN_SOAK = bool(os.environ.get(SOAK_VARIABLE))
 IS_TIMED = os.environ.get(SOAK_VARIABLE) == "timing"
+USES_GATEWAY = os.environ.get(SOAK_VARIABLE) == "gateway"
 REAL_PROCESS_FOLDERS = ("e2e", "panel", "protocols/ssh", "worker", "files/model")
 """Directories below tests/, each with its subdirectories."""
 SERVER_FOLDERS = ("/usr/sbin/", "/usr/lib/openssh/")

@@ -6,6 +6,8 @@ client then gives up, it is run again through another node, and told to resume. 
 
 Each cell has its own user. A rule copies or moves every upload into a directory named after its event, so a second
 event, or an event for a truncated file, shows as an extra delivery. The cells run ahead of their tests, in threads.
+
+In `./scripts/soak gateway`, every route ends at a gateway instead of a node.
 """
 
 from __future__ import annotations
@@ -43,6 +45,7 @@ from tests.support.clients.delivery_matrix import (
 from tests.support.clients.https import Session, demo_login
 from tests.support.clients.network import NGINX, NGINX_PORT, FailingNetwork, is_listening, nginx
 from tests.support.clients.scenarios import THEN, doors
+from tests.support.clients.through_gateway import gateway_if_selected
 from tests.support.clients.uploaders import FTPS, HTTPS, SFTP, Job
 from tests.support.clients.workflow_matrix import ATTEMPTS, MAX_EVENTS, api, grant
 from tests.support.cluster.fixtures import Clusters
@@ -84,10 +87,10 @@ class Site:
         authority.cert_pem.write_to_path(self.folder / "ca.crt")
         issued.cert_chain_pems[0].write_to_path(self.folder / "server.crt")
         issued.private_key_and_cert_chain_pem.write_to_path(certificate := str(self.folder / "server.pem"))
-        advertised = ", ".join(["auto", *(f"{address}/32={address}" for address in addresses)])
+        self.advertised = ", ".join(["auto", *(f"{address}/32={address}" for address in addresses)])
         for number, ports in enumerate(PASSIVE_PORTS, 1):
             add_settings(self.cluster, f"n{number}", ftp_passive_ports=f"{ports[0]}-{ports[-1]}",
-                         ftp_advertise=advertised, https_certificate=certificate, admin_certificate=certificate)
+                         ftp_advertise=self.advertised, https_certificate=certificate, admin_certificate=certificate)
         self.cluster.start()
         self.cluster.about["ca"] = str(self.folder / "ca.crt")
         self.cluster.pin("n1", "n2")  # so that clients also meet relayed sessions
@@ -131,7 +134,7 @@ class Site:
             ports += [port for passive in PASSIVE_PORTS for port in passive]
         address = self._free_addresses.get()
         try:
-            with FailingNetwork(address, host, ports, CUT_AFTER_BYTES, SIZE * cell.client.sends_twice) as network:
+            with FailingNetwork(address, host, {*ports}, CUT_AFTER_BYTES, SIZE * cell.client.sends_twice) as network:
                 yield address, network
         finally:
             self._free_addresses.put(address)
@@ -268,7 +271,9 @@ def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
     site = Site(module_clusters(3, start=False), tmp_path_factory.mktemp("deliveries"))
     site.start()
     site.configure(cells)
-    with (haproxy(site.cluster, site.proxies[FTPS][0]),
+    with (gateway_if_selected(site.cluster, "--ftp-advertise", site.advertised,
+                              "--ftp-passive-ports", f"{PASSIVE_PORTS[0][0]}-{PASSIVE_PORTS[0][-1]}"),
+          haproxy(site.cluster, site.proxies[FTPS][0]),
           nginx(site.cluster, site.proxies[HTTPS][0], site.folder / "server.pem")):
         wait_for("HAProxy", lambda: is_listening(*site.proxies[FTPS]))
         pool = ThreadPoolExecutor(PARALLEL_CELLS)

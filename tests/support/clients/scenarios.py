@@ -6,7 +6,7 @@ import base64
 import hashlib
 import os
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -32,6 +32,7 @@ from tests.support.clients.libraries import Asyncssh, Fsspec, Paramiko
 from tests.support.clients.node import Node
 from tests.support.clients.programs import Curl, Dropbear, Lftp, OldScp, Rclone, Scp, Sftp
 from tests.support.clients.putty import OldPscp, Pscp, Psftp
+from tests.support.clients.through_gateway import gateway_if_selected
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster
 
@@ -243,12 +244,13 @@ def doors(cluster: Cluster, folder: Path) -> list[Door]:
 
 
 @pytest.fixture(scope="module")
-def shared_cluster(module_clusters: Clusters) -> Cluster:
+def shared_cluster(module_clusters: Clusters) -> Iterator[Cluster]:
     """The first two nodes relay their sessions to each other, and the third serves its own: clients meet both paths."""
     cluster = module_clusters(3)
     cluster.pin("n1", "n2")
     cluster.pin("n2", "n1")
-    return cluster
+    with gateway_if_selected(cluster):
+        yield cluster
 
 
 @pytest.fixture(scope="module")
