@@ -20,7 +20,7 @@ from tests.support.tiers import SOAK_VARIABLE
 Rounds = Iterator[list[str]]
 SEVERAL_PROCESSES = ["-n", "3", "--dist", "loadgroup", "--no-loadscope-reorder"]
 MODES = {"timing": "timing", "kills": "timing", "resume": "timing", "powercut": "timing", "reclaim": "timing",
-         "pods": "timing", "hiccups": "", "newest": ""}
+         "pods": "timing", "hiccups": "", "newest": "", "gateway": "gateway"}
 """RAFTMFT_SOAK of the kinds for which it is not "full" (tests/support/tiers.py). With "timing" they need an idle
 machine.
 """
@@ -66,6 +66,10 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
                 lambda: chain([["tests.soaks.client_table"]], repeat(["tests.soaks.client_table", "--long"]))),
     "workflows": ("every client uploads into folders with rules, over existing files, through proxies and with cuts",
                   lambda: repeat(["tests.soaks.workflow_table"])),
+    "gateway": ("a move from sshd behind a firewall (as root), and the client matrices through a gateway",
+                lambda: repeat(["pytest", "-q", "--tb=short", "tests/e2e/deployment/test_dmz.py",
+                                "tests/e2e/clients/test_scenarios.py",
+                                "tests/e2e/clients/test_delivery_matrix.py"])),
 }
 
 

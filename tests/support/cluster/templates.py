@@ -30,6 +30,8 @@ class ForkedCluster(Cluster):
         super().__init__(folder)
         self.timings = dict(timings)
         """For the nodes that are started from now on."""
+        self.prelude = ""
+        """Python code that those nodes run first."""
 
     def start(self) -> ForkedCluster:
         """Starts the nodes, and returns when the cluster has settled."""
@@ -53,7 +55,8 @@ class ForkedCluster(Cluster):
         data_dir = self.folder / name
         with open(self.folder / f"{name}.log", "ab") as log:
             process = forked.popen(
-                [*RAFTMFT, "node", *options, "--data-dir", data_dir], prelude=injection.prelude(data_dir, self.timings),
+                [*RAFTMFT, "node", *options, "--data-dir", data_dir],
+                prelude=self.prelude + injection.prelude(data_dir, self.timings),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True, **popen_options)
         self.restarted.append(process)
         return process
