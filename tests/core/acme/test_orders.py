@@ -7,12 +7,12 @@ import json
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.acme.state import HOUR_MS, LETS_ENCRYPT, REFUSED, UNUSABLE, WEEK_MS, AcmeState
+from raftmft.core.acme.state import HOUR_MS, REFUSED, UNUSABLE, WEEK_MS, AcmeState
 from raftmft.core.levels import CONFINED_LINKS
 from tests.support.node.api_world import MEMBERS, World
 
 DAY_MS = 24 * HOUR_MS
-PRIVATE = "https://ca.example/dir"
+PRIVATE, PUBLIC = "https://ca.example/dir", "https://public.example/dir"
 
 
 class Orders(World):
@@ -108,8 +108,9 @@ def test_no_command_shortens_a_retry_after_but_one_from_a_wrong_clock_is_ignored
     assert w.begins()
 
 
-@pytest.mark.parametrize(("directory", "wait_ms"), [(LETS_ENCRYPT, WEEK_MS), (PRIVATE, 0)])
-def test_lets_encrypt_is_asked_for_at_most_five_certificates_a_week(w, directory, wait_ms):
+@pytest.mark.parametrize(("directory", "wait_ms"), [(PUBLIC, WEEK_MS), (PRIVATE, 0)])
+def test_lets_encrypt_is_asked_for_at_most_five_certificates_a_week(w, monkeypatch, directory, wait_ms):
+    monkeypatch.setattr("raftmft.core.acme.state.LETS_ENCRYPT", PUBLIC)
     w.enable(directory=directory)
     for _ in range(3):  # Automatic retries download the same certificate.
         w.now_ms += w.wait_ms

@@ -45,7 +45,7 @@ async def test_an_older_cluster_refuses_the_section(tmp_path):
     ({"directory": "http://ca.example/"}, "must look like https"), ({"dns_program": "hook.sh"}, "absolute path")])
 def test_bad_settings_are_refused(fields, error):
     with pytest.raises(ValueError, match=error):
-        model.changed({}, model.Acme.read(fields))
+        model.changed({"directory": "https://ca.example/dir"}, model.Acme.read(fields))
 
 
 def test_omitted_settings_are_kept_except_those_for_another_ca():
