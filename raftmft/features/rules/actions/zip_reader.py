@@ -148,6 +148,9 @@ class ZipReader:
                 if b"PK\3\4" in tail[at:]:
                     raise _damaged("another archive is appended to it")
                 return count, start, end
+            if (start + size - end) % (1 << 32) == 0:  # macOS's Archive Utility lets the offsets overflow
+                raise BadArchive("the archive has over 4 GiB but does not use Zip64; ask the sender to create it with "
+                                 "another program, such as 7-Zip")
         if await self._read(0, min(2, self._size)) == b"PK":
             raise _damaged("it is truncated, or was altered in transit")
         raise BadArchive("the file is not a zip archive; ask the sender for one, or narrow the rule with --names")

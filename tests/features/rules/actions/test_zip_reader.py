@@ -61,6 +61,15 @@ async def test_a_comment_and_padding_are_ignored():
     assert await unpacked(archive(b"a", comment=b"PK\5\6" + b"x" * 30) + bytes(500)) == {"a": b"data"}
 
 
+async def test_an_archive_whose_offsets_have_overflowed_is_not_reported_as_damaged():
+    async def chunks(_skip):
+        yield bytes(CHUNK_SIZE)
+        yield archive(b"a")
+
+    with pytest.raises(BadArchive, match="does not use Zip64"):
+        await ZipReader(chunks, (1 << 32) + len(archive(b"a"))).entries(10)
+
+
 _INNER = archive(b"inner")
 _QUOTING = archive(Item(b"a", _INNER, method=0), Item(b"inner", offset=31))
 _REFUSED = {
