@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
-from functools import partial
+from functools import partial, reduce
+from operator import or_
 from typing import NamedTuple
 
 from blake3 import blake3
@@ -23,6 +24,7 @@ from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.command import Verdict
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import FOLDER, owner_of
+from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, check_path, text_of
@@ -82,11 +84,12 @@ class Unpacker:
         self._machine, self._epoch, self._contents, self._volume, self._judge = machine, epoch, contents, volume, judge
         self._archive, self._command = archive, command
         self._reader = ZipReader(partial(contents.read, archive.content), archive.size)
-        self._directory = ""
+        self._directory = self._usual_directory = ""
 
     async def run(self, options: Options, facts: Facts) -> str:
         """Returns the answer for the audit log. Raises Failed or RaftmftError."""
         self._directory = directory_of(options, facts)
+        self._usual_directory = directory_of(options, {**facts, "name": "_", "stem": "_", "sent_name": "_"})
         async with aclosing(self._reader):
             most = int(options["entries"])
             listing = await listing_of(await self._reader.entries(most), options["encoding"], most)
@@ -110,6 +113,7 @@ class Unpacker:
         except Refuse as refusal:
             raise Failed(f"{self._directory} cannot take the archive's files: {refusal}",
                          final=refusal.rejection.code == Code.NAME_TOO_LONG) from None
+        await self._check_sender(files, missing)
         verdicts = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
         for path in missing:
             await self._propose(replace(self._command, target=self._target(path)))
@@ -155,6 +159,32 @@ class Unpacker:
         machine.file_actions.quota_of(root).check(peak_bytes, peak_files)
         machine.namespace.directories.check(machine.namespace.tree_of(root), new_directories + len(missing))
         return missing
+
+    async def _check_sender(self, files: Files, directories: list[bytes]) -> None:
+        """Raises Failed if an archive would get around the sender's allowed names or rights.
+
+        An action needs no rights, so a rule may unpack where the sender cannot write. However, the sender chooses the
+        names of the archive and its entries, and these must not lead to a path that is more restricted than that.
+        """
+        user, walk, root = self._archive.facts["user"], Walk(), self._root()
+        if (profile := self._machine.profiles.get(user)) is None:
+            return
+
+        def rights_at(target: str) -> int:
+            paths = profile.view.paths(root, tuple(bytes_of(target).split(b"/")[2:]))
+            return reduce(or_, (profile.view.rule(path).rights for path in paths), 0)
+
+        usual = rights_at(self._usual_directory)
+        async for path in walk.over([*dict(files), *directories], QUERY_COST):
+            if usual & ~(rights := rights_at(self._target(path))) and not rights & WRITE:
+                raise BadArchive(f"user {user} may not write {clipped(self._target(path))}; ask for an archive with "
+                                 "other names, or grant the right and retry the event")
+        async for path, entry in walk.over(files, QUERY_COST):
+            try:
+                profile.check_name(path.rpartition(b"/")[2])
+            except Refuse:
+                raise BadArchive(f"the name of '{entry.shown}' is not allowed for user {user}; ask for an archive "
+                                 "without it, or extend the user's or group's --names and retry the event") from None
 
     def _root(self) -> int:
         kind, name = owner_of(self._directory)

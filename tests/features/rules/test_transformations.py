@@ -123,6 +123,7 @@ async def test_each_file_is_an_upload_for_other_rules_and_markers_come_last(node
     (THREE, "entries=3", {}, "failed", "raise entries="),
     (archive(b"a", Item(b"z", bytes(900))), "", {"max_upload_bytes": 800}, "failed", "maximum upload size"),
     (archive(b"a", Item(b"z", bytes(900))), "", {"quota_bytes": 800}, "failed", "larger than the quota"),
+    (archive(b"d/a", b"d/z.EXE"), "", {"names": "!*.exe,!d"}, "failed", "'d/z.EXE' is not allowed for user ann"),
     (THREE, "", {"quota_bytes": len(THREE) + 11}, "waiting", "12 bytes are needed and 11 are free"),
     (THREE, "", {"max_files": 3}, "waiting", "3 needed, 2 free"),
     (THREE, "", {"max_directories": 1}, "waiting", "2 needed, 1 free"),
@@ -137,6 +138,20 @@ async def test_an_archive_that_cannot_be_unpacked_completely_stores_nothing_and_
     event = await node.unzip(data, options)
     assert event.state == state and cause in event.error
     assert node.files() == {"in.zip": data} and len(node.stored) == 2
+
+
+@pytest.mark.parametrize(("entry", "to", "is_refused"), [
+    (b"a", "/:f/{{stem}}/", True), (b"in/a", "/:f/", True), (b"in/d/", "/:f/", True), (b"shared/a", ".", True),
+    (b"a", "/:f/in/", False), (b"a", "/:f/in/{{stem}}/", False), (b"a", "/:f/", False)])
+async def test_only_the_rule_and_not_the_sender_can_choose_a_directory_that_is_closed_to_the_sender(node, entry, to,
+                                                                                                    is_refused):
+    grant = {"folder": "f", "at": "/shared"}
+    node.ok(c.Arrange(encode([Change("add", "folder", "f", {}),
+                              Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
+                              Change("grant", "user", "ann", {**grant, "path": "/in", "rights": "read-only"})])))
+    event = await node.unzip(archive(b"first", entry), f"to={to}")
+    assert ("user ann may not write" in event.error, event.state) == (is_refused, "failed" if is_refused else "done")
+    assert node.machine.catalog.stored("folder", "f")[0] == (0 if is_refused else 2)
 
 
 @pytest.mark.parametrize("is_late", [False, True])
