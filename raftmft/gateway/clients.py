@@ -13,7 +13,7 @@ from typing import NamedTuple
 from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.gateway.admission import Admission, Refused
-from raftmft.gateway.members import Banned, Declined, Member, Members
+from raftmft.gateway.members import Banned, Carried, Declined, Member, Members
 from raftmft.gateway.settings import GatewaySettings
 from raftmft.gateway.sockets import Address, peek, read_exactly
 from raftmft.logs.lines import fields
@@ -170,21 +170,21 @@ class Clients:
     async def _join(self, connection: socket.socket, route: Route, header: ProxyHeader | None) -> None:
         member, link, request = route
         rules = self._admission.rules
+        address, local_host = address_text(request.host, request.port), str(parse_host(connection.getsockname()[0]))
         pump = Pump(self._pumps, connection, link, Policy(proves_delivery=request.protocol == HTTPS))
-        member.pumps.add(pump)
+        member.pumps[pump] = Carried(link, address, local_host)
         try:
             if request.protocol != FTPS:
                 await asyncio.shield(pump.ended)
             elif not pump.ended.done():
                 keep_alive(connection, rules.keepalive_s)
-                dialed = (header and header.server_host) or str(parse_host(connection.getsockname()[0]))
-                client = Client(address_text(request.host, request.port), 0, 0, server_host=dialed,
+                client = Client(address, 0, 0, server_host=(header and header.server_host) or local_host,
                                 is_proxied=request.is_proxied)
                 settings = replace(self._ftp, trusted_proxies=self._admission.trusted_proxies,
                                    allows_active=rules.allows_active)
                 await Entry(self._pumps, pump, settings, client, lambda: self._members.open(member, request)).run()
         finally:
-            member.pumps.discard(pump)
+            del member.pumps[pump]
             pump.close()
 
     async def _refuse(self, connection: socket.socket, reason: bytes) -> None:

@@ -18,6 +18,7 @@ from raftmft import __version__
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.gateway.admission import Admission
 from raftmft.gateway.clients import Clients, Service
+from raftmft.gateway.dead_connections import KEEPALIVE, DeadConnections
 from raftmft.gateway.identity import Identity
 from raftmft.gateway.member_port import DEFER_ACCEPT_S, MemberPort
 from raftmft.gateway.members import Members
@@ -46,7 +47,8 @@ class Gateway:
         self._members, self._admission = Members(identity.secret, self._update), Admission(settings.max_connections)
         self._member_port = Port("--member-port", settings.member_listen or settings.listen, settings.member_port,
                                  MemberPort(self._members, identity.context).serve)
-        self._member_port.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, DEFER_ACCEPT_S)
+        for option, value in (*KEEPALIVE, (socket.TCP_DEFER_ACCEPT, DEFER_ACCEPT_S)):
+            self._member_port.socket.setsockopt(socket.IPPROTO_TCP, option, value)
         self._ports = {name: Port(option_of(name), settings.listen, port, partial(self._serve, SERVICES[name]))
                        for name, port in settings.client_ports.items()}
         listen = next(iter(self._ports.values())).socket.getsockname()[0]
@@ -71,9 +73,12 @@ class Gateway:
 
     async def _report(self) -> None:
         ports = {SERVICES[name].label: port.number for name, port in self._ports.items()}
+        dead_connections = DeadConnections()
         while True:
             self._update()
-            names = sorted(link.member.name for link in self._members.connected() if link.member is not None)
+            members = [link.member for link in self._members.connected() if link.member is not None]
+            dead_connections.reset(members)
+            names = sorted(member.name for member in members)
             self._members.send_report(
                 Report(__version__, tuple(names), self._admission.connections, self._clients.refused, ports))
             _notify("WATCHDOG=1")

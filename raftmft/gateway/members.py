@@ -8,7 +8,7 @@ import secrets
 import socket
 from collections.abc import Callable, Collection
 from dataclasses import replace
-from typing import cast
+from typing import NamedTuple, cast
 
 from raftmft.logs.lines import fields
 from raftmft.protocols.pump import Pump
@@ -32,13 +32,21 @@ class Declined(ConnectionError):
     """The member cannot serve at the moment. It may be asked again after its next offer."""
 
 
+class Carried(NamedTuple):
+    """A client's connection: its client link, the client's HOST:PORT, and this host's address that it has dialed."""
+
+    link: socket.socket
+    address: str
+    dialed_host: str
+
+
 class Member:
     """A member, from its first control link until that has been down for LOST_S. `pumps` are its clients."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.link: ControlLink | None = None
-        self.pumps: set[Pump] = set()
+        self.pumps: dict[Pump, Carried] = {}
         self.expiry: asyncio.TimerHandle | None = None
 
 

@@ -73,6 +73,13 @@ class Open:
 
 
 @dataclass(frozen=True, slots=True)
+class Lost:
+    """The gateway has given up the client links of these clients (HOST:PORT), and its resets will not arrive."""
+
+    addresses: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Welcome:
     """The member's first message, once it has accepted the gateway."""
 
@@ -126,7 +133,7 @@ class Goodbye:
     reason: str
 
 
-Message = Hello | Report | Open | Welcome | Rules | Offer | Decline | Goodbye
+Message = Hello | Report | Open | Lost | Welcome | Rules | Offer | Decline | Goodbye
 _KINDS = {kind.__name__: kind for kind in get_args(Message)}
 _CODECS = {kind: {name: codec_of(hint) for name, hint in get_type_hints(kind).items()} for kind in get_args(Message)}
 

@@ -124,7 +124,7 @@ def gateway_link_seeds() -> Sequence[bytes]:
     return [gateway.encode(message) for message in (
         gateway.Hello(b"s"), gateway.Report("1", ("a",), 1, 2, {"sftp": 22}), gateway.Welcome("c", "m", "a"),
         gateway.Open(bytes(16), "ftps", "192.0.2.1", 1, 2, bytes(16), worker=1), gateway.Rules(1, 2, ("10.0.0.0/8",)),
-        gateway.Offer({"sftp": 0}), gateway.Decline(b"t"), gateway.Goodbye("why"))]
+        gateway.Offer({"sftp": 0}), gateway.Decline(b"t"), gateway.Goodbye("why"), gateway.Lost(("a:1",)))]
 
 
 TARGETS = [

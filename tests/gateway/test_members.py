@@ -115,7 +115,7 @@ async def test_transfers_survive_a_reconnection_but_not_the_loss_of_their_member
     returning, lost = FakeMember(members, "returning"), FakeMember(members, "lost")
     pumps = {one: asyncio.get_running_loop().create_future() for one in (returning, lost)}
     for one, closed in pumps.items():
-        one.link.member.pumps.add(type("Pump", (), {"close": lambda _, closed=closed: closed.set_result(None)})())
+        one.link.member.pumps[type("Pump", (), {"close": lambda _, closed=closed: closed.set_result(None)})()] = None
         one.abort()
     FakeMember(members, "returning")
     await pumps[lost]

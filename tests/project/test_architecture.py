@@ -43,7 +43,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     # A protocol reaches chunks only through files/.
     "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography", "h11"}),
     "worker": (STORAGE | {"traces", "transport", "files", "protocols"}, {"uvloop"}),
-    "gateway": ({"core", "wire", "store", "logs", "cluster", "node", "protocols"}, {"uvloop"}),
+    "gateway": ({"core", "wire", "store", "logs", "cluster", "node", "protocols"}, {"uvloop", "ifaddr"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
     "cli": (STORAGE | {"raft", "cluster", "node", "features", "server", "files", "protocols", "bench", "drill",

@@ -34,13 +34,15 @@ from raftmft.text.display import clipped, one_line
 from raftmft.wakeups import beat
 from raftmft.wire import gateway as wire
 from raftmft.wire.frames import FrameError
-from raftmft.wire.gateway import Decline, Goodbye, Hello, Message, Offer, Open, Report, Rules, Welcome
+from raftmft.wire.gateway import Decline, Goodbye, Hello, Lost, Message, Offer, Open, Report, Rules, Welcome
 from raftmft.wire.preface import FtpPreface, Preface
 
 log = logging.getLogger(__name__)
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 2.0
 GOODBYE_LIMIT_S = 1.0
+MAX_LOST = 65_536
+"""The most clients whose sessions wait to be ended."""
 MAX_ERROR_CHARS = 300
 RECEIVE_BYTES = 16 << 10
 _FAILURES = (OSError, FrameError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError)
@@ -94,6 +96,7 @@ class GatewayLink:
         self._channel: Channel | None = None
         self._reason = ""
         self._lost_at_s = math.inf
+        self._lost: set[str] = set()
         self._opening = self._handled = 0
         self._failures = LimitedLog(log)
 
@@ -112,6 +115,7 @@ class GatewayLink:
         """Returns after a revocation."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_connected)
+            nursery.start_soon(self._end_lost_sessions)
             await self._revoked.wait()
             if self._channel is not None:
                 with trio.move_on_after(GOODBYE_LIMIT_S), suppress(*_FAILURES):
@@ -134,9 +138,6 @@ class GatewayLink:
             if error != self.state.error:
                 log.warning("no link to the gateway %s at %s: %s", self.gateway.name, self.gateway.address, error)
                 self.state = replace(self.state, error=error)
-            if trio.current_time() > self._lost_at_s:  # after a power failure, TCP would take minutes to notice
-                self._lost_at_s = math.inf
-                await self._end_sessions("its gateway is lost")
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
@@ -211,6 +212,8 @@ class GatewayLink:
                 self.state, self._lost_at_s = LinkState(True, "", now_ms(), None), math.inf
             if isinstance(message, Report):
                 self.state = replace(self.state, report=message)
+            elif isinstance(message, Lost):
+                self._lost.update(message.addresses[:MAX_LOST - len(self._lost)])
             elif isinstance(message, Open):
                 if (decline := self._objection(message)) is None:
                     self._opening += 1
@@ -247,8 +250,19 @@ class GatewayLink:
             str(parse_host(request.host)), request.port, self._origin, self._node.me, 0, request.ticket,
             max(0, request.limit_ms), request.protocol, ftp=ftp if request.protocol == FTPS else None))
 
-    async def _end_sessions(self, reason: str) -> None:
-        for session in self._node.ports.sftp.origins.sessions_by_origin().get(self._origin, ()):
+    async def _end_lost_sessions(self) -> None:
+        """Has a task of its own, because ending a session can take longer than the link may be silent."""
+        while True:
+            await beat(wire.HEARTBEAT_S)
+            if trio.current_time() > self._lost_at_s:  # after a power failure, TCP would take minutes to notice
+                self._lost_at_s = math.inf
+                await self._end_sessions("its gateway is lost")
+            if lost := self._lost:
+                self._lost = set()
+                await self._end_sessions("connection lost", lost)
+
+    async def _end_sessions(self, reason: str, clients: set[str] | None = None) -> None:
+        for session in self._node.ports.sftp.origins.sessions_by_origin(clients).get(self._origin, ()):
             await self._node.workers.kill_session(session, reason)
 
 

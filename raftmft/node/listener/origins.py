@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from raftmft.node.workers.workers import Workers
 
 MAX_STALE = 1024
@@ -37,11 +39,11 @@ class Origins:
             self._most = len(self._members) + MAX_STALE
         self._members[client] = member
 
-    def sessions_by_origin(self) -> dict[str, list[int]]:
-        """Returns the ids of the SFTP and FTPS sessions that do not have a direct connection."""
+    def sessions_by_origin(self, clients: Container[str] | None = None) -> dict[str, list[int]]:
+        """Returns the ids of the SFTP and FTPS sessions without a direct connection, of all clients or of these."""
         relayed: dict[str, list[int]] = {}
         for worker in self._workers.live.values():
             for session, address in worker.addresses.items():
-                if origin := self._members.get(address):
+                if (origin := self._members.get(address)) and (clients is None or address in clients):
                     relayed.setdefault(origin, []).append(session)
         return relayed
