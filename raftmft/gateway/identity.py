@@ -1,4 +1,4 @@
-"""The only file of a gateway: its own TLS key and certificate, and the content of its token."""
+"""The only file of a gateway: its own TLS key and certificate, the content of its token, and its cluster's id."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.gateway_tls import gateway_context, new_identity
 from raftmft.errors import ConfigError
+from raftmft.gateway.cluster_choice import ClusterChoice
 from raftmft.gateway.settings import FILE_NAME
 from raftmft.node.host import jsonfile
 from raftmft.wire.gateway_token import GatewayToken
@@ -23,6 +24,7 @@ class Identity:
     name: str
     secret: bytes = field(repr=False)
     context: ssl.SSLContext
+    clusters: ClusterChoice
 
 
 def store(data_dir: Path, token: GatewayToken) -> None:
@@ -39,7 +41,7 @@ def store(data_dir: Path, token: GatewayToken) -> None:
     certificate, key = new_identity("gateway")
     write_file(path, jsonfile.render(KIND, FORMAT, {
         "name": token.name, "secret": token.secret.hex(), "member_certificate": token.member_certificate.hex(),
-        "certificate": certificate.hex(), "key": key.decode()}))
+        "certificate": certificate.hex(), "key": key.decode(), "clusters": []}))
 
 
 def load(data_dir: Path) -> Identity:
@@ -49,7 +51,9 @@ def load(data_dir: Path) -> Identity:
         table = jsonfile.read(path, KIND, FORMAT)
         context = gateway_context(bytes.fromhex(table["certificate"]), table["key"].encode(),
                                   bytes.fromhex(table["member_certificate"]))
-        return Identity(str(table["name"]), bytes.fromhex(table["secret"]), context)
+        clusters = ClusterChoice(table["clusters"], lambda known: write_file(
+            path, jsonfile.render(KIND, FORMAT, {**table, "clusters": known})))
+        return Identity(str(table["name"]), bytes.fromhex(table["secret"]), context, clusters)
     except FileNotFoundError:
         raise ConfigError(f"{data_dir} has no enrolled gateway; run 'raftmft gateway add NAME --address HOST' on a "
                           "member, and give its token with --token") from None

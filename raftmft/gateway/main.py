@@ -25,6 +25,7 @@ from raftmft.gateway.members import Members
 from raftmft.gateway.settings import GatewaySettings, option_of
 from raftmft.gateway.sockets import Address, Port
 from raftmft.node.host.systemd import notify_now
+from raftmft.text.display import counted
 from raftmft.wire.gateway import HEARTBEAT_S, Report
 
 log = logging.getLogger(__name__)
@@ -44,7 +45,8 @@ class Gateway:
         self._settings, self._identity, self.close_after_s = settings, identity, close_after_s
         self._loop = asyncio.get_running_loop()
         self.stopping, self.stopping_now = asyncio.Event(), asyncio.Event()
-        self._members, self._admission = Members(identity.secret, self._update), Admission(settings.max_connections)
+        self._members = Members(identity.secret, identity.clusters, self._update)
+        self._admission = Admission(settings.max_connections)
         self._member_port = Port("--member-port", settings.member_listen or settings.listen, settings.member_port,
                                  MemberPort(self._members, identity.context).serve)
         for option, value in (*KEEPALIVE, (socket.TCP_DEFER_ACCEPT, DEFER_ACCEPT_S)):
@@ -111,7 +113,7 @@ class Gateway:
         for port in self._ports.values():
             port.close()
         tasks = [task for port in self._ports.values() for task in port.tasks]
-        log.info("stopping: %d connections have %d s to finish", len(tasks), self._settings.drain_timeout)
+        log.info("stopping: waiting up to %d s for %s", self._settings.drain_timeout, counted(len(tasks), "connection"))
         _notify("STOPPING=1")
         finished: asyncio.Future[Any] = asyncio.gather(*tasks, return_exceptions=True)
         impatient = asyncio.ensure_future(self.stopping_now.wait())

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import NamedTuple, cast
 
+from raftmft.gateway.cluster_choice import REFUSAL, ClusterChoice
 from raftmft.logs.lines import fields
 from raftmft.protocols.pump import Pump
 from raftmft.text.display import clipped
@@ -21,6 +22,8 @@ log = logging.getLogger(__name__)
 
 QUIET_S = 2.5 * wire.HEARTBEAT_S
 """A member that has been silent for this long is chosen only if there is no other."""
+MAX_NEW_CLIENTS = wire.MAX_OPENING * 3 // 4
+"""The rest is for data links, so that a flood does not delay the transfers of FTPS sessions."""
 MAX_REASON_CHARS = 300
 
 
@@ -90,13 +93,14 @@ class ControlLink(asyncio.Protocol):
 class Members:
     """`on_change` is called when the rules or the offered protocols may have changed."""
 
-    def __init__(self, secret: bytes, on_change: Callable[[], None], *, lost_s: float = wire.LOST_S) -> None:
-        self.secret, self._on_change, self.lost_s = secret, on_change, lost_s
+    def __init__(self, secret: bytes, clusters: ClusterChoice, on_change: Callable[[], None], *,
+                 lost_s: float = wire.LOST_S) -> None:
+        self.secret, self._clusters, self._on_change, self.lost_s = secret, clusters, on_change, lost_s
         self._loop = asyncio.get_running_loop()
         self.links: set[ControlLink] = set()
         self.rules = Rules()
         self._members: dict[str, Member] = {}
-        self._cluster_id = self._last_reason = ""
+        self._last_reason = ""
         self._awaited: dict[bytes, asyncio.Future[socket.socket | Exception]] = {}
 
     def connected(self) -> list[ControlLink]:
@@ -129,7 +133,8 @@ class Members:
         The caller sets the time limit. After a cancellation, the ticket is refused.
         """
         link, ticket = member.link, secrets.token_bytes(wire.TICKET_SIZE)
-        if link is None or len(link.tickets) >= wire.MAX_OPENING:
+        most = MAX_NEW_CLIENTS if request.worker is None else wire.MAX_OPENING
+        if link is None or len(link.tickets) >= most:
             raise ConnectionError("it is not connected" if link is None else "too many clients are waiting for it")
         answer = self._awaited[ticket] = self._loop.create_future()
         link.tickets.add(ticket)
@@ -183,13 +188,11 @@ class Members:
                 self.resolve(ticket, Declined("it declined the connection"))
 
     def _welcome(self, link: ControlLink, welcome: Welcome) -> None:
-        # A restored cluster has the same key as its original. Sharing a gateway would split the partners' files.
-        if welcome.cluster_id != self._cluster_id and self.connected():
-            link.send(Goodbye("it serves another cluster, such as the one that this cluster was restored from; stop "
-                              "that cluster, or remove the gateway from one of them"))
+        if not self._clusters.accepts(welcome.cluster_id, is_in_use=bool(self._members)):
+            link.send(Goodbye(REFUSAL))
             link.transport.close()
             return
-        self._cluster_id, self._last_reason = welcome.cluster_id, ""
+        self._last_reason = ""
         member = link.member = self._members.setdefault(welcome.member_id, Member(welcome.name))
         previous, member.link = member.link, link
         if previous is not None:

@@ -3,12 +3,17 @@
 import asyncio
 import socket
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 
-from raftmft.gateway.members import Banned, ControlLink, Declined, Members
+from raftmft.cluster.gateway_tls import new_identity
+from raftmft.gateway import identity
+from raftmft.gateway.cluster_choice import ClusterChoice
+from raftmft.gateway.members import MAX_NEW_CLIENTS, Banned, ControlLink, Declined, Members
 from raftmft.wire import gateway as wire
 from raftmft.wire.gateway import Decline, Goodbye, Offer, Open, Rules, Welcome
+from raftmft.wire.gateway_token import GatewayToken
 
 REQUEST = Open(bytes(16), "sftp", "192.0.2.1", 4000, 30_000)
 
@@ -42,7 +47,7 @@ class FakeMember(asyncio.Transport):
 
 def with_members(test):
     async def run():
-        await test(Members(b"secret", lambda: None, lost_s=0))
+        await test(Members(b"secret", ClusterChoice([], lambda _: None), lambda: None, lost_s=0))
 
     return lambda: asyncio.run(run())
 
@@ -104,8 +109,10 @@ async def test_a_ticket_works_once_and_not_after_its_client_has_left(members):
 @with_members
 async def test_the_clients_that_wait_for_a_member_are_bounded_and_released_when_it_disconnects(members):
     member = FakeMember(members, "a")
-    tasks = [(await ask(members))[1] for _ in range(wire.MAX_OPENING + 1)]
-    assert len([message for message in member.received if isinstance(message, Open)]) == wire.MAX_OPENING
+    tasks = [(await ask(members))[1] for _ in range(MAX_NEW_CLIENTS + 1)]
+    tasks.append(asyncio.create_task(members.open(member.link.member, replace(REQUEST, worker=7))))
+    await asyncio.sleep(0)
+    assert [one.worker for one in member.received if isinstance(one, Open)] == [None] * MAX_NEW_CLIENTS + [7]
     member.abort()
     assert all(isinstance(error, ConnectionError) for error in await asyncio.gather(*tasks, return_exceptions=True))
 
@@ -124,11 +131,24 @@ async def test_transfers_survive_a_reconnection_but_not_the_loss_of_their_member
 
 @with_members
 async def test_a_restored_cluster_is_refused_while_its_original_is_connected(members):
-    original, restored = FakeMember(members, "a"), FakeMember(members, "b", "restored")
+    FakeMember(members, "a")
+    restored = FakeMember(members, "b", "restored")
     assert isinstance(restored.received[-1], Goodbye) and restored.is_closed
     assert [member.name for member in members.candidates("sftp", ())] == ["a"]
-    original.abort()
-    assert not FakeMember(members, "b", "restored").is_closed
+
+
+def test_two_clusters_never_take_turns_even_across_restarts(tmp_path):
+    token = GatewayToken("dmz", bytes(32), new_identity("member")[0])
+
+    def accepts_after_restart(cluster_id, is_in_use=False):
+        identity.store(tmp_path, token)
+        return identity.load(tmp_path).clusters.accepts(cluster_id, is_in_use=is_in_use)
+
+    assert accepts_after_restart("original") and not accepts_after_restart("copy", is_in_use=True)
+    assert not accepts_after_restart("copy") and accepts_after_restart("original")
+    assert accepts_after_restart("successor") and not accepts_after_restart("original")
+    token = replace(token, secret=b"n" * 32)
+    assert accepts_after_restart("copy")
 
 
 @with_members

@@ -82,7 +82,7 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
 def gateway_unit(data_dir: Path, options: Sequence[str], drain_s: int) -> str:
     """Returns the unit that runs `raftmft gateway run` with these options."""
     return _fitted(GATEWAY, ExecStart=_command("gateway", "run", f"--data-dir={data_dir}", *options),
-                   TimeoutStopSec=str(drain_s + GATEWAY_STOP_EXTRA_S))
+                   TimeoutStopSec=str(drain_s + GATEWAY_STOP_EXTRA_S), ReadWritePaths=_quoted(str(data_dir)))
 
 
 def install_gateway(data_dir: Path, unit: str, enroll: Callable[[], object]) -> Path:
