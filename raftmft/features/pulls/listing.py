@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 import trio
@@ -63,6 +64,12 @@ class Listing:
             self.markers[file.path.lower()] = file
         return key
 
+    def add_unlisted(self, directory: bytes, problem: str) -> None:
+        """Notes that the content of a directory is not completely known. Without a `problem`, that is not reported."""
+        self.unlisted.add(directory)
+        if problem:
+            self.problems.append((text_of(directory) or ".", problem))
+
 
 async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Selection) -> Listing:
     """Returns the job's remote files. Raises RemoteError, also if its directory cannot be listed."""
@@ -70,7 +77,14 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
     directories = deque([(settings.source_path, 0)])
     while directories and not listing.is_cut:
         directory, depth = directories.popleft()
-        entries = await _entries(fetcher, listing, directory, MAX_ENTRIES - count, is_top=not depth)
+        try:
+            entries = await fetcher.entries(directory, MAX_ENTRIES - count, partial(listing.add_unlisted, directory))
+        except FileError as error:
+            if not depth:
+                raise RemoteError(Step.DIRECTORY, str(error)) from None
+            entries = []
+            is_wanted = selection.wants(directory.rpartition(b"/")[2], is_directory=True)
+            listing.add_unlisted(directory, str(error) if is_wanted and not isinstance(error, NotFound) else "")
         count += len(entries)
         async for entry in sliced(entries):
             path = joined(directory, entry.name)
@@ -102,22 +116,6 @@ async def sliced(items: Iterable[_T]) -> AsyncIterator[_T]:
         if number % SLICE == 0:
             await trio.lowlevel.checkpoint()
         yield item
-
-
-async def _entries(fetcher: Fetcher, listing: Listing, directory: bytes, limit: int, *, is_top: bool) -> list[Entry]:
-    def on_truncated(reason: str) -> None:
-        listing.unlisted.add(directory)
-        listing.problems.append((text_of(directory) or ".", reason))
-
-    try:
-        return await fetcher.entries(directory, limit, on_truncated)
-    except FileError as error:
-        if is_top:
-            raise RemoteError(Step.DIRECTORY, str(error)) from None
-        listing.unlisted.add(directory)
-        if not isinstance(error, NotFound):
-            listing.problems.append((text_of(directory), str(error)))
-        return []
 
 
 def _problem(entry: Entry, path: bytes, depth: int) -> str:

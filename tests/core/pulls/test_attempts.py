@@ -262,3 +262,11 @@ def test_a_file_with_a_wrong_size_is_taken_once_and_stays_if_it_then_reads_diffe
     for _ in range(2):
         assert "now sends other content" in w.poll(is_manual=True).encode()
     assert (w.server.names(), w.server.count("fetch"), w.job.taken_bytes) == (["growing"], 2, 14)
+
+
+def test_a_directory_that_cannot_be_listed_is_reported_unless_it_is_excluded(w, server):
+    server.put("HR/a")
+    server.fail(FileError("permission denied"), "list", "HR")
+    for patterns, problems in (("*.csv", [("out/HR", "permission denied")]), ("*.csv,!hr", [])):
+        w.edit(recursive=True, patterns=patterns)
+        assert (w.listing().problems, w.listing().covers(b"out/HR/a")) == (problems, False)
