@@ -105,8 +105,9 @@ def test_a_data_directory_is_refused_above_and_below_the_root(root: Path, endpoi
     assert os.listdir(data.keys) == [MARKER]
 
 
-def test_a_listing_has_only_regular_files_and_directories(root: Path, remote: Remote) -> None:
-    (root / "sub").mkdir()
+def test_a_listing_has_only_regular_files_and_the_directories_of_users(root: Path, remote: Remote) -> None:
+    for name in ("sub", "#recycle", ".snapshot", "$Recycle.Bin", "lost+found"):
+        (root / name).mkdir()
     (root / "a").write_bytes(b"abc")
     os.utime(root / "a", (0, 1000.9))
     (root / ".nfs000000000001a2b300000001").touch()
@@ -237,6 +238,32 @@ def test_a_locked_target_is_retried_and_a_forbidden_name_is_not(root: Path, endp
         patch.setattr(os, "rename", failing(errno.EINVAL))
         with pytest.raises(PushError, match="may not allow this name") as raised:
             event.push()
+    assert raised.value.final and not files(root)
+
+
+@pytest.mark.parametrize("number", [errno.EIO, errno.ENOENT])
+def test_a_name_that_smb_refuses_with_a_vague_error_is_explained_and_leaves_no_file(
+        root: Path, endpoint: Endpoint, number: int) -> None:
+    event = Event(endpoint, target=b"12:30.csv", overwrite=True)
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(RemoteError, match="SMB does not allow : in names"):
+        patch.setattr(os, "rename", failing(number))
+        event.push()
+    assert not files(root)
+    event.push()
+    assert files(root) == {"12:30.csv": b"content"}
+
+
+def test_a_rename_whose_reply_was_lost_is_not_delivered_twice(root: Path, endpoint: Endpoint) -> None:
+    def rename_and_collect(*_: object, **__: object) -> None:
+        (root / "in/.1.part").unlink()
+        failing(errno.EIO)()
+
+    event = Event(endpoint, overwrite=True)
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(RemoteError):
+        patch.setattr(os, "rename", rename_and_collect)
+        event.push()
+    with pytest.raises(PushError) as raised:
+        event.push()
     assert raised.value.final and not files(root)
 
 

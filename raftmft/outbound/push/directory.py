@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import posixpath
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -124,8 +124,6 @@ class DirectoryDelivery(SequentialDelivery[DirectoryStore]):
         try:
             await super().deliver()
         except BadName as error:
-            if self._task.temporary and self._journal.progress.temporary:
-                await self._discard(self._beside(self._journal.progress.temporary))
             raise PushError(str(error), final=True) from None
         self._remote.sync_name(self._target)
 
@@ -158,6 +156,11 @@ class DirectoryDelivery(SequentialDelivery[DirectoryStore]):
             self._remote.rename(temporary, self._target)
         except Exists:
             await super()._rename(temporary)
+        except RemoteError:
+            with suppress(RemoteError):  # there may be no further attempt that would remove it
+                self._remote.remove(temporary)  # first, because only its success proves that it was not renamed
+                await self._forget_sent_bytes()
+            raise
 
     async def _discard(self, path: bytes) -> None:
         await self._forget_sent_bytes()

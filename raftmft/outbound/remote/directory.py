@@ -20,7 +20,9 @@ from raftmft.outbound.remote.mount import MARKER, Mount, look_up, open_regular, 
 ENTRIES_AT_ONCE = 100
 LINK = "it is a symbolic link, and those in a mounted directory are not followed"
 UNUSABLE_NAME = "the file system lists its name but does not find it, as SMB does with a wrong iocharset"
-_DELETED_BUT_OPEN = re.compile(rb"\.nfs[0-9a-f]{16,}")
+_OF_THE_SERVER = re.compile(rb"(?i)\.nfs[0-9a-f]{16,}|[#.@]recycle|\$recycle\.bin|[#.~]snapshots?|\.zfs|"
+                            rb"@recently-snapshot|@eadir|lost\+found|system volume information|dfsrprivate")
+"""Deleted files that are still open, recycle bins, snapshots and indexes. A job would take their files again."""
 
 
 class DirectoryRemote:
@@ -44,7 +46,7 @@ class DirectoryRemote:
         return f"{checks.shown(self._directory)} is {access}"
 
     def entries(self, directory: bytes) -> Iterator[Entry]:
-        """See Remote. The marker is omitted, and so are the files that NFS keeps only because they are open."""
+        """See Remote. The marker is omitted, and so are the file server's own entries."""
         path = self._path(directory)
         listing, bounds = self._scan(path), checks.ListingBounds(path)
         try:
@@ -136,7 +138,7 @@ class DirectoryRemote:
         with (self._mount.directory(path) as directory, opened(b".", os.O_RDONLY, directory) as readable,
               os.scandir(readable) as found):
             for name in (os.fsencode(one.name) for one in found):
-                if name == MARKER or _DELETED_BUT_OPEN.fullmatch(name):
+                if name == MARKER or _OF_THE_SERVER.fullmatch(name):
                     continue
                 try:
                     entry = _entry_of(name, look_up(name, directory))

@@ -15,6 +15,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import re
 import stat
 from collections.abc import Callable, Iterator
 from concurrent import futures
@@ -33,6 +34,8 @@ _DIRECTORY = os.O_PATH | os.O_DIRECTORY
 _RENAME_NOREPLACE = 1
 _RENAMEAT2 = getattr(ctypes.CDLL(None, use_errno=True), "renameat2", None)
 _BAD_NAMES = (errno.EINVAL, errno.EILSEQ, errno.ENAMETOOLONG)
+_NOT_ON_SMB = re.compile(rb'[<>:"|?*\x01-\x1f]')
+"""SMB clients may report these characters as EIO or ENOENT."""
 _ADVICE = {
     **dict.fromkeys((errno.EACCES, errno.EPERM), "check the rights of the node's user"),
     **dict.fromkeys((errno.ENOSPC, errno.EDQUOT, errno.EFBIG), "check the free space and the quota"),
@@ -83,14 +86,14 @@ class Mount:
         try:
             return future.result()
         except FileNotFoundError:
-            raise NotFound(f"{checks.shown(path)} does not exist; check the path and the mount") from None
+            raise NotFound(f"{checks.shown(path)} does not exist; check the path and the mount{_hint(path)}") from None
         except FileExistsError:
             raise Exists(f"cannot {verb} {checks.shown(path)}: another file has the name; remove that one") from None
         except OSError as error:
             text = f"cannot {verb} {checks.shown(path)} ({error.strerror})"
             if error.errno in _ADVICE:
                 raise (BadName if error.errno in _BAD_NAMES else FileError)(f"{text}; {_ADVICE[error.errno]}") from None
-            raise RemoteError(Step.TRANSFER, f"{text}; check the file server and the mount") from None
+            raise RemoteError(Step.TRANSFER, f"{text}; check the file server and the mount{_hint(path)}") from None
 
     def release(self, close: Callable[[], object]) -> None:
         """Closes something whose errors do not matter."""
@@ -213,6 +216,10 @@ def rename_exclusively(old_directory: int, old: bytes, new_directory: int, new: 
         except PermissionError:  # a rename would have been refused too
             os.unlink(new, dir_fd=new_directory)
             raise
+
+
+def _hint(path: bytes) -> str:
+    return f" (SMB does not allow {checks.shown(found[0])} in names)" if (found := _NOT_ON_SMB.search(path)) else ""
 
 
 def _refuse_data_directory(directory: int, path: bytes) -> None:
