@@ -99,8 +99,8 @@ def _same_servers(view: StateView, connection: str) -> dict[str, Endpoint]:
     rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%') OR name = ?",
                      part.lower(), connection)
     if own.kind == DIRECTORY:  # the connections to the directories above it
-        rows += view.rows("SELECT name, spec FROM connections WHERE instr(?, json_extract(spec, '$.url')) = 1",
-                          own.directory)
+        rows += view.rows("SELECT name, spec FROM connections "
+                          "WHERE instr(?, replace(json_extract(spec, '$.url'), 'file://', '')) = 1", own.directory)
     return {name: server for name, spec in rows if _account(server := server_of(json.loads(spec))) == _account(own)}
 
 

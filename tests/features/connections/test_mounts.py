@@ -62,9 +62,10 @@ async def test_a_directory_needs_no_secrets_and_survives_export_and_apply(cluste
         one.machine.close()
 
 
-async def test_jobs_on_nested_directories_are_warned_about_each_other(cluster: Cluster) -> None:
+@pytest.mark.parametrize("outer", ["/mnt/nas/", "file:///mnt/nas"])
+async def test_jobs_on_nested_directories_are_warned_about_each_other(cluster: Cluster, outer: str) -> None:
     await cluster.do("POST", "/users", name="acme")
-    for name, url, source in (("outer", "/mnt/nas/", "out"), ("inner", "/mnt/nas/out", ".")):
+    for name, url, source in (("outer", outer, "out"), ("inner", "/mnt/nas/out", ".")):
         await cluster.do("POST", "/connections", name=name, url=url)
         added = await cluster.do("POST", "/jobs", name=name, connection=name, user="acme", after="delete",
                                  **{"from": source})
