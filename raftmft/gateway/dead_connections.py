@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 import ifaddr
 
 from raftmft.gateway.members import Member
+from raftmft.logs.lines import fields
 from raftmft.wire.gateway import Lost
 
 log = logging.getLogger(__name__)
@@ -63,7 +64,7 @@ class DeadConnections:
                     lost.append(carried.address)
             if lost and member.link is not None:
                 log.warning("reset %d connections on which member %s no longer answers; check whether a firewall has "
-                            "lost its state", len(lost), member.name)
+                            "lost its state", len(lost), member.name, extra=fields(member=member.name))
                 member.link.send(Lost(tuple(lost)))
 
     def _gone(self) -> set[str]:

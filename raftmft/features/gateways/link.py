@@ -27,6 +27,7 @@ from raftmft.core.options import FTP_ACTIVE_KEY, KEEPALIVE_KEY, ON
 from raftmft.core.protocols import FTPS
 from raftmft.errors import RaftmftError
 from raftmft.features.base import Node
+from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.listener.origins import gateway_origin
 from raftmft.node.listener.policy import ReplicatedPolicy
@@ -136,7 +137,8 @@ class GatewayLink:
                 pause_s, self._lost_at_s = FIRST_PAUSE_S, trio.current_time() + wire.LOST_S
                 self.state = LinkState(False, "", now_ms(), None)
             if error != self.state.error:
-                log.warning("no link to the gateway %s at %s: %s", self.gateway.name, self.gateway.address, error)
+                log.warning("no link to the gateway %s at %s: %s", self.gateway.name, self.gateway.address, error,
+                            extra=fields(address=self.gateway.address))
                 self.state = replace(self.state, error=error)
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
@@ -208,7 +210,8 @@ class GatewayLink:
             message = await channel.receive()
             self._node.ports.sftp.origins.gateways_heard_s[self._origin] = trio.current_time()
             if not self.state.is_connected:
-                log.info("connected to the gateway %s at %s", self.gateway.name, self.gateway.address)
+                log.info("connected to the gateway %s at %s", self.gateway.name, self.gateway.address,
+                         extra=fields(address=self.gateway.address))
                 self.state, self._lost_at_s = LinkState(True, "", now_ms(), None), math.inf
             if isinstance(message, Report):
                 self.state = replace(self.state, report=message)
