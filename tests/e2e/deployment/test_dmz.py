@@ -14,6 +14,7 @@ import subprocess
 import zipfile
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -164,6 +165,16 @@ def host_of(record: dict[str, Any]) -> str:
     return record["address"].rpartition(":")[0]
 
 
+def assert_resumes(company: Company, file: Path) -> None:
+    """The cut upload was not taken for complete, and its client sends only the rest."""
+    assert not company.records("upload", file.name)
+    before = company.partner.sent_bytes
+    company.sftp("globex", f"reput {file} in/{file.name}\nget in/{file.name} {file}.back")
+    assert company.partner.sent_bytes - before < file.stat().st_size
+    assert Path(f"{file}.back").read_bytes() == file.read_bytes()
+    assert [host_of(record) for record in company.records("upload", file.name)] == [company.partner.address]
+
+
 def test_the_firewall_drops_connections_from_the_dmz_inward(company: Company) -> None:
     with company.inside.entered(), socket.create_server((company.inside.address, 0)) as server:
         assert company.network.router.reaches(*server.getsockname())
@@ -223,23 +234,30 @@ def test_a_zip_is_unpacked_and_delivered_to_the_nas_while_a_member_is_killed(com
         cluster.settle()
 
 
-@pytest.mark.parametrize("failure", ["killed", "unplugged"])
+@pytest.mark.parametrize("failure", ["killed", "unplugged", "keepalived-stopped"])
 def test_a_client_resumes_through_the_other_gateway(company: Company, failure: str) -> None:
     company.cluster.run("user", "set", "globex", "--max-sessions", "1")
     file, lost = company.file(failure, 3 * CUT_AFTER_BYTES), company.holder(*company.gateways)
+    fail, repair = {"killed": (partial(kill, lost.process), lost.start),
+                    "unplugged": [partial(company.network.plug, lost.host, is_in) for is_in in (False, True)],
+                    "keepalived-stopped": (lost.keepalived.terminate, lost.start_keepalived)}[failure]
     client = company.begin_upload("globex", file)
-    kill(lost.process) if failure == "killed" else company.network.plug(lost.host, False)
+    fail()
     try:
         assert client.wait(60) != 0
         company.holder(*set(company.gateways) - {lost})
-        assert not company.records("upload", failure)
-        before = company.partner.sent_bytes
-        company.sftp("globex", f"reput {file} in/{failure}\nget in/{failure} {file}.back")
-        assert company.partner.sent_bytes - before < file.stat().st_size
-        assert Path(f"{file}.back").read_bytes() == file.read_bytes()
-        assert [host_of(record) for record in company.records("upload", failure)] == [company.partner.address]
+        assert_resumes(company, file)
     finally:
-        lost.start() if failure == "killed" else company.network.plug(lost.host, True)
+        repair()
+
+
+def test_a_client_is_released_when_the_firewall_loses_its_state(company: Company) -> None:
+    company.cluster.run("user", "set", "globex", "--max-sessions", "1")
+    client = company.begin_upload("globex", file := company.file("forgotten", 3 * CUT_AFTER_BYTES))
+    company.network.router.run("conntrack", "--flush")
+    assert client.wait(60) != 0
+    wait_for("the end of the session", lambda: not api(company.cluster, "sessions", user="globex")["sessions"])
+    assert_resumes(company, file)
 
 
 def test_a_pull_job_reaches_the_internet_only_through_the_proxy(company: Company) -> None:

@@ -31,6 +31,7 @@ FIREWALL = """*filter
 :FORWARD DROP
 -A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT
 -A FORWARD -i dmz -o inside -j DROP
+-A FORWARD -i inside -m conntrack --ctstate INVALID -j DROP
 -A FORWARD -o dmz -j ACCEPT
 -A FORWARD -i dmz -o internet -j ACCEPT
 COMMIT
@@ -47,7 +48,8 @@ def why_not() -> str:
     """Why this network cannot be built here; empty if it can."""
     if os.geteuid() != 0:
         return "needs root for network namespaces"
-    tools = {"keepalived": KEEPALIVED, "sshd": SSHD, **{name: shutil.which(name) for name in ("ip", "iptables")}}
+    tools = {name: shutil.which(name) for name in ("ip", "iptables", "conntrack")}
+    tools |= {"keepalived": KEEPALIVED, "sshd": SSHD}
     return next((f"{name} is missing: ./scripts/setup workflows,sshd" for name, path in tools.items() if not path), "")
 
 
@@ -134,7 +136,8 @@ class Network:
                            f"link set {bridge} up")
         with self.router.entered():
             Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-        self.router.run("iptables-restore", input=FIREWALL)
+            self.router.run("iptables-restore", input=FIREWALL)
+            Path("/proc/sys/net/netfilter/nf_conntrack_tcp_loose").write_text("0")  # only a SYN begins a connection
 
     def add(self, address: str) -> Host:
         host, prefix = Host(self.router.stack, address), address.rpartition(".")[0]
@@ -177,13 +180,13 @@ class DmzGateway:
         wait_for("the members at the gateway", lambda: self.process.poll() or all(one in self.log for one in awaited))
         assert self.process.poll() is None, self.log
 
-    def start_keepalived(self) -> subprocess.Popen[bytes]:
+    def start_keepalived(self) -> None:
         """Runs the configuration of the manual, unchanged."""
         (config,) = [block.text for block in blocks("docs/operations/gateway.md") if "vrrp_instance" in block.text]
         (self.folder / "keepalived.conf").write_text(config)
         libraries = os.pathsep.join(map(str, _UNPACKED.glob("**/lib/*-linux-*")))
         with open(self.folder / "keepalived.log", "ab") as log:
-            return self.host.start(
+            self.keepalived = self.host.start(
                 KEEPALIVED, "--dont-fork", "--log-console", "--no-syslog", "--vrrp", "--use-file",
                 self.folder / "keepalived.conf", "--pid", self.folder / "pid", "--vrrp_pid", self.folder / "vrrp.pid",
                 stdout=log, stderr=log, env={"PATH": os.environ["PATH"], "LD_LIBRARY_PATH": libraries})
