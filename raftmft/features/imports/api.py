@@ -94,6 +94,9 @@ class ImportsApi:
             check_path(names)
             quota = machine.imports.quota(view.uid)
         warnings = _warnings(name, machine.namespace.gate.policies.get(view.uid))
+        if view.uid > 0 and (seen := machine.namespace.view(name[1:]).label(names)):
+            warnings.append(f"{name[1:]} will not see these files, because a folder is mounted there; to import into "
+                            f"that folder, give {seen} as the path")
         if not call.body.get("dry_run"):
             await self._epoch.value(ImportStart(path, call.body.get("source", ""), call.actor))
 
