@@ -72,7 +72,7 @@ class OrderAttempt:
         if order.status == "ready":
             request = certificates.signing_request(key, self._spec["names"])
             await client.post(order.finalize, {"csr": base64url(request)}, "to issue the certificate")
-        order = await client.wait(Order, url, "processing")
+        order = await client.wait(Order, url, "ready", "processing")  # a replica of the CA may still say ready
         if order.status != "valid" or not order.certificate:
             raise (order.error or Problem()).error(f"the order is {clipped(order.status, 20)}", "see the CA's log",
                                                    kind=REFUSED)
@@ -121,11 +121,13 @@ class OrderAttempt:
         if stored is None or (key := self._opened(CERTIFICATE_KEY, stored.sealed_key)) is None:
             return None
         try:
-            return stored.url, await client.get(Order, stored.url), key
+            order = await client.get(Order, stored.url)
         except AcmeError as error:
             if error.status in (400, 401, 403, 404) and error.problem != "badNonce":  # the CA has forgotten it
                 return None
             raise
+        # An earlier job has reported its failure, and the cause may have been fixed since.
+        return None if order.status == "invalid" and self._attempt == 1 else (stored.url, order, key)
 
     async def _begin_order(self, client: Client) -> tuple[str, Order, bytes]:
         key = await trio.to_thread.run_sync(certificates.new_key, self._spec["key_type"])
@@ -173,8 +175,7 @@ class OrderAttempt:
 
     def _require_valid(self, authorization: Authorization) -> None:
         if authorization.status != "valid":
-            problem = next((one.error for one in authorization.challenges if one.error),
-                           Problem(detail=f"its authorization is {authorization.status}"))
+            problem = authorization.error or Problem(detail=f"its authorization is {authorization.status}")
             raise problem.error(f"the CA could not validate {clipped(authorization.identifier.value, 64)}",
                                 _DNS_ADVICE if self._spec["dns_program"] else _TLS_ADVICE, kind=REFUSED)
 

@@ -21,7 +21,7 @@ from raftmft.node.egress.http import Answer
 from raftmft.text.display import clipped
 
 MAX_BAD_NONCES = 10
-FIRST_POLL_S, SLOWEST_POLL_S, POLL_LIMIT_S = 0.25, 10.0, 600.0
+FIRST_POLL_S, SLOWEST_POLL_S, POLL_LIMIT_S = 0.25, 30.0, 600.0
 CHECK_DIRECTORY = "check that --directory is the URL of the CA's ACME directory"
 _ADVICE = {
     "caa": "allow this CA in the CAA records of the name",
@@ -116,6 +116,12 @@ class Authorization(Resource):
     identifier: _Identifier
     challenges: list[Challenge] = []
 
+    def model_post_init(self, _: Any) -> None:
+        """Takes over the failure of a challenge, after which step-ca leaves the authorization pending."""
+        self.error = next((one.error for one in self.challenges if one.error), None)
+        if self.status == "pending" and any(one.status == "invalid" for one in self.challenges):
+            self.status = "invalid"
+
 
 ModelT = TypeVar("ModelT", bound=BaseModel)
 ResourceT = TypeVar("ResourceT", bound=Resource)
@@ -178,18 +184,18 @@ class Client:
         """Reads a resource."""
         return parsed(model, await self.post(url, None, f"to show the {model.__name__.lower()}"))
 
-    async def wait(self, model: type[ResourceT], url: str, status: str) -> ResourceT:
-        """Reads a resource until it no longer has this status."""
+    async def wait(self, model: type[ResourceT], url: str, *statuses: str) -> ResourceT:
+        """Reads a resource until it has another status. Retry-After is capped, because ZeroSSL asks for a day."""
         name, pause_s, deadline = model.__name__.lower(), FIRST_POLL_S, trio.current_time() + POLL_LIMIT_S
         while True:
             answer = await self.post(url, None, f"to show the {name}")
-            if (resource := parsed(model, answer)).status != status:
+            if (resource := parsed(model, answer)).status not in statuses:
                 return resource
-            if trio.current_time() + max(pause_s, answer.retry_after_s) > deadline:
-                raise AcmeError(f"the CA's {name} is still {status}", "wait for the next attempt, which continues it",
-                                retry_after_s=answer.retry_after_s)
-            await trio.sleep(max(pause_s, answer.retry_after_s))
-            pause_s = min(2 * pause_s, SLOWEST_POLL_S)
+            if trio.current_time() > deadline:
+                raise (resource.error or Problem()).error(f"the CA's {name} is still {resource.status}",
+                                                          "wait for the next attempt, which continues it")
+            await trio.sleep(min(max(pause_s, answer.retry_after_s), SLOWEST_POLL_S))
+            pause_s *= 2
 
     async def post(self, url: str, fields: Mapping[str, Any] | None, what: str,
                    advice: str = "see the CA's documentation of this error") -> Answer:

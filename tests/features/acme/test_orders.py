@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
@@ -15,7 +16,7 @@ from raftmft.core.acme.state import EAB_KEY, UNUSABLE, WEEK_MS, AcmeState
 from raftmft.errors import RaftmftError
 from raftmft.features.acme import certificates, model
 from raftmft.features.acme.attempt import OrderAttempt
-from raftmft.features.acme.client import AcmeError, read_directory
+from raftmft.features.acme.client import AcmeError, Client, Directory, Resource, read_directory
 from raftmft.features.acme.health import health_of
 from raftmft.features.acme.progress import Progress
 from raftmft.node.egress.http import Answer
@@ -56,6 +57,7 @@ class Member(Cluster):
         self.settings = Settings("n1", "n1", https_port=port.port, commands=(str(ca.dns_program),),
                                  command_user=str(os.geteuid()))
         self.answers = True
+        self.quirks = {}  # in sequence: a part of a URL, and the fields that are replaced in its next response
 
     @property
     def acme(self):
@@ -85,6 +87,8 @@ class Member(Cluster):
             if dies_after and dies_after in url and answer.status < 300:
                 scope.cancel()
                 await trio.lowlevel.checkpoint()
+            if answer.status < 300 and (part := next(iter(self.quirks), None)) and part in url:
+                return replace(answer, body=json.dumps(json.loads(answer.body) | self.quirks.pop(part)).encode())
             return answer
 
         attempt._send = send_and_die
@@ -128,6 +132,30 @@ async def test_a_failed_order_names_the_cause_and_keeps_the_working_certificate(
     problem = await member.order()
     assert "could not validate c.example" in problem and "check that port 443" in problem
     assert member.served() == working and member.acme.order is None
+
+
+async def test_a_finalized_order_is_polled_although_it_is_still_shown_as_ready(member):
+    await member.enable("g.example")
+    member.quirks = {"finalize-order": {}, "my-order": {"status": "ready"}}
+    assert await member.order() == "" and not member.quirks
+
+
+async def test_a_failed_challenge_ends_the_order_although_its_authorization_stays_pending(member):
+    await member.enable("h.example")
+    failed = {"type": "tls-alpn-01", "url": "", "status": "invalid", "error": {"detail": "wrong digest"}}
+    member.quirks = {"chalZ": {}, "authZ": {"status": "pending", "challenges": [failed]}}
+    assert "could not validate h.example: wrong digest" in await member.order() and member.acme.order is None
+
+
+async def test_an_order_that_became_invalid_after_a_failure_does_not_fail_the_next_job(member):
+    await member.enable("i.example")
+    member.quirks = {"authZ": {"challenges": []}}
+    assert "does not offer" in await member.order()
+    member.ok(c.AcmeRenew())
+    member.quirks = {"my-order": {"status": "invalid"}}
+    stale = member.acme.order.url
+    await member.order(dies_after="authZ")
+    assert member.acme.order.url != stale and await member.order() == ""
 
 
 @pytest.mark.parametrize(("name", "fields", "problem"), [
@@ -180,3 +208,15 @@ async def test_any_refusal_is_one_line_with_the_delay_that_the_ca_asks_for(statu
     with pytest.raises(AcmeError, match=r"^the CA[^\n]*$") as caught:
         await read_directory(send, "")
     assert caught.value.retry_after_s == delay_s and caught.value.advice
+
+
+async def test_polling_goes_on_although_the_ca_asks_for_a_day_and_then_reports_the_cause(autojump_clock):
+    async def send(*_):
+        times.append(trio.current_time())
+        return Answer(200, {"retry-after": "86400", "replay-nonce": "n"},
+                      b'{"status": "pending", "error": {"detail": "no route"}}')
+
+    times, client = [], Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
+    with pytest.raises(AcmeError, match="still pending: no route") as caught:
+        await client.wait(Resource, "", "pending")
+    assert 10 < len(times) < 30 and caught.value.retry_after_s == 0
