@@ -79,9 +79,12 @@ def test_no_request_is_answered_wrongly(silent_address: str, api: Any, session: 
                       suppress_health_check=list(HealthCheck), database=None, phases=[Phase.explicit, Phase.generate])
             @given(cases)
             def ask(case: Any) -> None:
-                if case.path.endswith("/https/acme") and isinstance(case.body, dict):
-                    case.body["directory"] = ""  # a valid request would make the node contact a public CA
                 is_valid = case.meta.generation.mode is GenerationMode.POSITIVE
+                # ACME must never get a generated directory, or the default one. The node refuses an empty one.
+                if case.path.endswith("/https/acme") and isinstance(case.body, dict):
+                    case.body = case.body | {"directory": ""}
+                if isinstance(case.body, dict) and isinstance(case.body.get("document"), dict):
+                    case.body["document"].pop("acme", None)
                 if is_valid and case.path.startswith("/api/v1/gateways") and isinstance(case.body, dict):
                     case.body = case.body | {"address": silent_address}
                 response = case.call(session=session, headers=headers, timeout=60)
