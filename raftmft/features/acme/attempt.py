@@ -67,12 +67,12 @@ class OrderAttempt:
         url, order, key = await self._continue_order(client) or await self._begin_order(client)
         if order.status in ("pending", "invalid"):
             await self._validate(client, order)
-            order = await client.wait(Order, url, "pending")
+            order = await client.get(Order, url, wait_while={"pending"})
         self._progress.step = "waiting for the certificate"
         if order.status == "ready":
             request = certificates.signing_request(key, self._spec["names"])
             await client.post(order.finalize, {"csr": base64url(request)}, "to issue the certificate")
-        order = await client.wait(Order, url, "ready", "processing")  # a replica of the CA may still say ready
+        order = await client.get(Order, url, wait_while={"pending", "ready", "processing"})  # a replica may lag
         if order.status != "valid" or not order.certificate:
             raise (order.error or Problem()).error(f"the order is {clipped(order.status, 20)}", "see the CA's log",
                                                    kind=REFUSED)
@@ -161,7 +161,7 @@ class OrderAttempt:
             self._progress.step = f"the CA is validating {name}"
             if challenge.status == "pending":
                 await client.post(challenge.url, {}, f"to validate {name}")
-            self._require_valid(await client.wait(Authorization, url, "pending"))
+            self._require_valid(await client.get(Authorization, url, wait_while={"pending"}))
 
     def _choose(self, authorization: Authorization, kind: str) -> tuple[str, Challenge]:
         name = authorization.identifier.value.lower().removeprefix("*.")

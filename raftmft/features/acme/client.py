@@ -6,7 +6,7 @@ import base64
 import hashlib
 import json
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -180,16 +180,12 @@ class Client:
         """Returns the SHA-256 of the key authorization, which both kinds of challenge publish."""
         return hashlib.sha256(f"{challenge.token}.{self._key.thumbprint()}".encode()).digest()
 
-    async def get(self, model: type[ModelT], url: str) -> ModelT:
-        """Reads a resource."""
-        return parsed(model, await self.post(url, None, f"to show the {model.__name__.lower()}"))
-
-    async def wait(self, model: type[ResourceT], url: str, *statuses: str) -> ResourceT:
-        """Reads a resource until it has another status. Retry-After is capped, because ZeroSSL asks for a day."""
+    async def get(self, model: type[ResourceT], url: str, *, wait_while: Container[str] = ()) -> ResourceT:
+        """Reads a resource, and polls while it has such a status. Retry-After is capped: ZeroSSL asks for a day."""
         name, pause_s, deadline = model.__name__.lower(), FIRST_POLL_S, trio.current_time() + POLL_LIMIT_S
         while True:
             answer = await self.post(url, None, f"to show the {name}")
-            if (resource := parsed(model, answer)).status not in statuses:
+            if (resource := parsed(model, answer)).status not in wait_while:
                 return resource
             if trio.current_time() > deadline:
                 raise (resource.error or Problem()).error(f"the CA's {name} is still {resource.status}",

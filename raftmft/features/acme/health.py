@@ -30,7 +30,8 @@ def health_of(acme: AcmeState, is_paused: bool, now_ms: int) -> Health:
     parts = [part for part in (acme.failure.error, acme.failure.advice) if part] if acme.failure else []
     if acme.job or next_ms <= now_ms:
         return Health(ORDERING, "; ".join(parts))
-    parts.append(f"the next attempt is at {time_text(next_ms)}" + (f", because {limit.reason}" if limit else ""))
+    reason = f", because {limit.reason}" if limit and limit.until_ms == next_ms else ""
+    parts.append(f"the next attempt is at {time_text(next_ms)}{reason}")
     return Health(FAILED if acme.failure else WAITING, "; ".join(parts))
 
 

@@ -158,6 +158,14 @@ async def test_an_order_that_became_invalid_after_a_failure_does_not_fail_the_ne
     assert member.acme.order.url != stale and await member.order() == ""
 
 
+@pytest.mark.parametrize(("delay_ms", "is_the_reason"), [(1000, False), (WEEK_MS, True)])
+async def test_a_delay_that_the_ca_asks_for_is_named_only_if_it_exceeds_the_backoff(member, delay_ms, is_the_reason):
+    await member.enable("j.example")
+    member.ok(c.AcmeAssign(1, 1, "id-n1"))
+    member.ok(c.AcmeFailed(1, 1, "busy", retry_after_ms=delay_ms))
+    assert ("asked to wait" in health_of(member.acme, False, member.now_ms).problem) == is_the_reason
+
+
 @pytest.mark.parametrize(("name", "fields", "problem"), [
     ("d.example", {"agree_terms": False}, "again with --agree-terms"), ("d.example", {"ca": ""}, "give --ca-file"),
     ("d.example", {"eab_kid": ""}, "with --eab-kid and"), ("blocked.example", {}, "(rejectedIdentifier); give only"),
@@ -218,5 +226,5 @@ async def test_polling_goes_on_although_the_ca_asks_for_a_day_and_then_reports_t
 
     times, client = [], Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
     with pytest.raises(AcmeError, match="still pending: no route") as caught:
-        await client.wait(Resource, "", "pending")
+        await client.get(Resource, "", wait_while={"pending"})
     assert 10 < len(times) < 30 and caught.value.retry_after_s == 0
