@@ -99,3 +99,18 @@ def test_a_certificate_is_renewed_through_a_gateway_and_with_a_new_cluster_key(c
         assert ca.count("accounts in memory") == 1
         cluster.run("https", "acme", "renew", "--new-account")
         assert ca.count("accounts in memory") == 2
+
+
+@pytest.mark.soak
+def test_an_expired_certificate_is_renewed_through_a_gateway(clusters: Clusters, tmp_path) -> None:
+    cluster = clusters(1)
+    with gateway(cluster) as dmz, Pebble(tmp_path, dmz.https_port, lifetime_s=20) as ca:
+        ca.allow(cluster)
+        cluster.run(*ca.enable_words(NAME), "--key-type", "ecdsa")
+        cluster.run("config", "set", "rules.allowed_hosts", "")  # so that the renewal fails
+        wait_for("the expiry", lambda: b"ACME certificate expired" in cluster.run("status", check=False).stdout)
+        ca.allow(cluster)
+        validations = ca.count("set VALID by completed challenge")
+        cluster.run("https", "acme", "renew", "--new-account")  # which has no authorization to reuse
+        assert ca.count("set VALID by completed challenge") == validations + 1
+        wait_for("the new certificate", lambda: serial(dmz.front, "n1", ca))
