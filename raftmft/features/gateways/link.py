@@ -42,6 +42,8 @@ log = logging.getLogger(__name__)
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 2.0
 GOODBYE_LIMIT_S = 1.0
+PROBE_AFTER_S = 10
+"""A gateway's host that has restarted within LOST_S resets its old client links only when it receives something."""
 MAX_LOST = 65_536
 """The most clients whose sessions wait to be ended."""
 MAX_ERROR_CHARS = 300
@@ -238,6 +240,7 @@ class GatewayLink:
     async def _open(self, channel: Channel, address: tuple[str, int], request: Open) -> None:
         try:
             with await connect(*address) as link:
+                link.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, PROBE_AFTER_S)
                 link.sendall(wire.MAGIC + request.ticket)  # a new connection has buffer space for it
                 await self._hand_over(link, request)
         except OSError as error:
