@@ -35,8 +35,8 @@ async def polls(monkeypatch, nursery):
         polls.interpreters.append(command)
         return await real_open_process(command, **options)
 
-    async def fork(*arguments):
-        polls.forked.append(await real_fork(*arguments))
+    async def fork(*arguments, **options):
+        polls.forked.append(await real_fork(*arguments, **options))
         return polls.forked[-1]
 
     async def polls(endpoint, work=None):
