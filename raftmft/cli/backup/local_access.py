@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import trio
 
@@ -22,12 +22,12 @@ T = TypeVar("T")
 _ONE_LOOP = threading.Lock()
 
 
-def with_settings(settings: Settings, **changes: object) -> Settings:
+def with_settings(settings: Settings, **changes: Any) -> Settings:
     """Returns the settings with the changes that are not empty. Raises ConfigError."""
     given = {name: value for name, value in changes.items() if value}
     if "proxy" in given:
         given.setdefault("proxy_password_file", "")
-    return parse(render(replace(settings, **given)), "these options")  # type: ignore[arg-type]
+    return parse(render(replace(settings, **given)), "these options")
 
 
 def for_this_user(location: Location, proxy: str, password_file: str) -> Location:
