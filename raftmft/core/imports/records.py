@@ -31,8 +31,8 @@ class Record(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """`pending` has the positions of the paths that are new or have changed at the source. Of all the paths, `known`
-    have a record. Of those that are not pending, `superseded` were deleted or replaced in the cluster.
+    """`pending` has the positions of the paths that are new or have changed at the source. `known` counts the paths
+    that have a record. `superseded` counts those that are not pending, and were deleted or replaced in the cluster.
     """
 
     pending: list[int]
