@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from raftmft.child import link
 from raftmft.cli.backup.local_access import for_this_user
@@ -102,7 +103,8 @@ async def test_a_hanging_renewal_delays_only_one_job_even_if_that_gives_up(clock
     clock.now_s += 800
     async with trio.open_nursery() as first_job:
         first_job.start_soon(program.get)
-        await trio.sleep(1)
+        await trio.testing.wait_all_tasks_blocked()
+        assert state.runs == 2
         with trio.fail_after(1):
             assert (await program.get()).access_key == "1"
         first_job.cancel_scope.cancel()
