@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 import sys
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -19,7 +20,7 @@ from tests.support.cluster.harness import wait_for
 USER, PASSWORD = "proxy-user", "pr0xy-sesame"
 
 
-class RealProxy:
+class RealProxy(ABC):
     """Runs inside `with`, and requires USER and PASSWORD unless `has_login` is false."""
 
     scheme = ""
@@ -66,8 +67,9 @@ class RealProxy:
         lines = (self.folder / "log").read_text().splitlines()
         return sum(f":{port or ''}" in line for line in lines if "): CONNECT " in line or "connected to" in line)
 
+    @abstractmethod
     def _command(self) -> list[str]:
-        raise NotImplementedError
+        """Returns the command line of the proxy."""
 
     def _is_ready(self) -> bool:
         assert self.process.poll() is None, (self.folder / "log").read_text()
