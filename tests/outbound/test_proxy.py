@@ -56,7 +56,8 @@ def scripted(reply: bytes, *, hangs: bool = False) -> Iterator[int]:
         with server.accept()[0] as client:
             client.sendall(reply)
             if not hangs:
-                client.shutdown(socket.SHUT_WR)
+                with suppress(OSError):  # a client that refuses the reply may already have reset the connection
+                    client.shutdown(socket.SHUT_WR)
             is_over.wait()
 
     is_over = threading.Event()
