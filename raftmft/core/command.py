@@ -26,8 +26,10 @@ FULL_BACKUPS = 9
 EXPECTED_FILES = 10
 WEB_ACCESS = 11
 PULL_JOBS = 12
-CONFINED_LINKS = 13
-"""Feature levels, each named for one of the things that it brings. levels.py lists the others."""
+RELEASE_0_4 = 13
+"""Feature levels. From 13 on, each release has one, which is named for it. The earlier ones are named for one of the
+things that they bring. levels.py lists the others.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,12 +26,12 @@ from raftmft.core.backup import tables as backup
 from raftmft.core.command import ADMIN_PANEL as ADMIN_PANEL
 from raftmft.core.command import AUTOMATION as AUTOMATION
 from raftmft.core.command import BASELINE as BASELINE
-from raftmft.core.command import CONFINED_LINKS as CONFINED_LINKS
 from raftmft.core.command import ENCRYPTION as ENCRYPTION
 from raftmft.core.command import EVENT_ORDER as EVENT_ORDER
 from raftmft.core.command import EXPECTED_FILES as EXPECTED_FILES
 from raftmft.core.command import FULL_BACKUPS as FULL_BACKUPS
 from raftmft.core.command import PULL_JOBS as PULL_JOBS
+from raftmft.core.command import RELEASE_0_4 as RELEASE_0_4
 from raftmft.core.command import SAFE_TRASH as SAFE_TRASH
 from raftmft.core.command import SHARING as SHARING
 from raftmft.core.command import SMALL_FILES as SMALL_FILES
@@ -103,7 +103,7 @@ def _collect(number: int, brings: str) -> Level:
                web_accounts, connections, pulls, imports, gateways, mail)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
-    if number >= CONFINED_LINKS:
+    if number >= RELEASE_0_4:
         # SQLite parses the whole schema again for each added column, so these precede the level's many triggers.
         # A table of the same level therefore needs all its columns in CREATE TABLE.
         changes = tuple(sorted(changes, key=lambda statement: " ADD COLUMN " not in statement))
@@ -128,7 +128,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(EXPECTED_FILES, "audit records of failures and deliveries, expected files, last logins"),
     _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
-    _collect(CONFINED_LINKS, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
+    _collect(RELEASE_0_4, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

@@ -12,7 +12,7 @@ import weakref
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
@@ -47,7 +47,7 @@ class Lookup:
     @property
     def is_replicated(self) -> bool:
         """Whether the state contains the index. Otherwise, the first query after `forget` reads all items."""
-        return self._settings.level >= CONFINED_LINKS
+        return self._settings.level >= RELEASE_0_4
 
     def names(self, scope: bytes) -> list[str]:
         """Returns the sorted names of the items in a scope, whatever their prefixes."""

@@ -26,11 +26,11 @@ from raftmft.core.levels import (
     ADMIN_PANEL,
     AUTOMATION,
     BASELINE,
-    CONFINED_LINKS,
     ENCRYPTION,
     EVENT_ORDER,
     EXPECTED_FILES,
     PULL_JOBS,
+    RELEASE_0_4,
     SAFE_TRASH,
     SHARING,
     SMALL_FILES,
@@ -99,12 +99,12 @@ class Option:
     def level_of(self, text: str) -> int:
         """Returns the feature level from which the option can have this value."""
         if (self.key, text) == (OPENS_KEY, JOURNALED):
-            return CONFINED_LINKS
+            return RELEASE_0_4
         return max(self.level, level_of_protocols(text) if self.kind == "protocols" else 0)
 
     def allowed_at(self, level: int) -> str:
         """Returns `allowed` as the rejections at a feature level word it."""
-        return "strict or relaxed" if self.key == OPENS_KEY and level < CONFINED_LINKS else self.allowed
+        return "strict or relaxed" if self.key == OPENS_KEY and level < RELEASE_0_4 else self.allowed
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,7 +255,7 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "0 disables packing", _whole(0, 100_000_000), level=AUTOMATION),
     Option(GC_AUDIT_KEY, "int", "30", "a whole number, 0 to 3650",
            "days after which each member compares its reference counts with all files again; with 0, an audit runs "
-           "only when 'raftmft gc audit' starts it", _whole(0, 3650), level=CONFINED_LINKS),
+           "only when 'raftmft gc audit' starts it", _whole(0, 3650), level=RELEASE_0_4),
     Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
            "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
            "'raftmft scrub --now' starts it", _whole(0, 3650), level=ENCRYPTION),
@@ -264,11 +264,11 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "only when the member is removed", _whole(0, 31_536_000), level=ENCRYPTION),
     Option(REPAIR_RATE_KEY, "size", "0", "bytes a second, like 100MB",
            "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
-           _rate, level=CONFINED_LINKS),
+           _rate, level=RELEASE_0_4),
     Option(TRANSPORT_KEY, "word", "tls", "tls or direct",
            "how members send each other large chunks that are already encrypted: direct omits TLS for them, which "
            "saves CPU time, but an eavesdropper sees which chunks are equal, and can read recorded chunks if a "
-           "content key ever leaks", _one_of("tls", DIRECT), level=CONFINED_LINKS),
+           "content key ever leaks", _one_of("tls", DIRECT), level=RELEASE_0_4),
     Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
            "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
            "compat adds SHA-1 for old clients", _one_of(*SERVED)),
@@ -331,7 +331,7 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            f"networks like 10.0.0.7,fd00::/64 (at most {MAX_NETWORKS}, and none with the prefix /0), or nothing",
            "addresses of the HTTP reverse proxies whose X-Forwarded-For header is trusted; they can claim any client "
            "address, and are never banned automatically", _proxies, lambda networks: ",".join(map(str, networks)),
-           CONFINED_LINKS),
+           RELEASE_0_4),
     Option(SITE_NAME_KEY, "text", "", f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
            "the name that the web client shows on every page, such as that of your organization", _site_name,
            level=WEB_ACCESS),
@@ -346,7 +346,7 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            _one_of(ON, OFF), level=WEB_ACCESS),
     Option(PASSWORD_RESET_KEY, "word", OFF, "on or off",
            "whether the sign-in page offers to mail a link for a forgotten password; this needs a mail server and "
-           "https.public_url", _one_of(ON, OFF), level=CONFINED_LINKS),
+           "https.public_url", _one_of(ON, OFF), level=RELEASE_0_4),
     Option(LINK_DAYS_KEY, "int", "30", "a whole number, 1 to 3650",
            "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
            "links", _whole(1, 3650), level=WEB_ACCESS),
@@ -355,16 +355,16 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "be disabled; if this is empty, links use the cluster's mail server", _name, level=WEB_ACCESS),
     Option(MAIL_USER_KEY, "int", "100", "a whole number, 1 to 100000",
            "maximum number of recipients to whom a user can send links in a day, in the whole cluster",
-           _whole(1, 100_000), level=CONFINED_LINKS),
+           _whole(1, 100_000), level=RELEASE_0_4),
     Option(MAIL_ADDRESS_KEY, "int", "20", "a whole number, 1 to 100000",
            "maximum number of messages of one kind to one address in an hour, in the whole cluster; it does not limit "
-           "rules", _whole(1, 100_000), level=CONFINED_LINKS),
+           "rules", _whole(1, 100_000), level=RELEASE_0_4),
     Option(FTP_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
            "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, PULL_JOBS),
     Option(TLS_CIPHERS_KEY, "word", "modern", "modern or compat",
            "TLS 1.2 ciphers of HTTPS and FTPS; compat adds AES-CBC, and RSA key exchange without forward secrecy, for "
-           "clients that support nothing better", _one_of("modern", "compat"), level=CONFINED_LINKS),
+           "clients that support nothing better", _one_of("modern", "compat"), level=RELEASE_0_4),
     Option(FTP_PLAIN_KEY, "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
            "client networks that may use FTP without TLS, which sends passwords and files unencrypted", _networks,
            lambda networks: ",".join(map(str, networks)), PULL_JOBS),
@@ -380,13 +380,13 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(FTP_ROUTING_KEY, "word", ON, "on or off",
            "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
            "node that a client dials serves it; the default is off in clusters that were created before feature level "
-           "13", _one_of(ON, OFF), level=CONFINED_LINKS),
+           "13", _one_of(ON, OFF), level=RELEASE_0_4),
     Option(FTP_UPLOAD_WAIT_KEY, "int", "10", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
            "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
-           "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=CONFINED_LINKS),
+           "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=RELEASE_0_4),
     Option(FTP_BLOCK_WAIT_KEY, "int", "120", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
            "seconds for which rules wait for the next block of an FTP upload that is known to have several, unless the "
-           "client disconnects", _whole(0, MAX_FTP_WAIT_S), level=CONFINED_LINKS),
+           "client disconnects", _whole(0, MAX_FTP_WAIT_S), level=RELEASE_0_4),
     Option(FTP_CAS_KEY, "certificates", "",
            f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
            "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",
@@ -397,14 +397,14 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(VOTERS_KEY, "int", "5", f"an odd number, 3 to {MAX_VOTERS}, or 0",
            "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
            "lets all members vote, and is the default in clusters that were created before feature level 13", _voters,
-           level=CONFINED_LINKS),
+           level=RELEASE_0_4),
     Option(SYMLINKS_KEY, "word", ON, "on or off",
            "whether users can create symbolic links; existing links are not affected", _one_of(ON, OFF),
-           level=CONFINED_LINKS),
+           level=RELEASE_0_4),
     Option(DELETE_AFTER_KEY, "int", "0", "a whole number, 0 to 31536000000",
            "seconds, or a period like 7y, after which audit records and the history of transfers are deleted; 0 keeps "
            "them forever; setting or shortening the period requires two keepers", _whole(0, 31_536_000_000),
-           level=CONFINED_LINKS),
+           level=RELEASE_0_4),
 )}
 
 
@@ -448,7 +448,7 @@ class Options:
         An inline upload is acknowledged when a majority of the voters has it. The limit is therefore raised until that
         majority is as large as the write quorum of `replicas`.
         """
-        limit = self.get(VOTERS_KEY) if self._settings.level >= CONFINED_LINKS else 0
+        limit = self.get(VOTERS_KEY) if self._settings.level >= RELEASE_0_4 else 0
         return int(max(limit, self.get("replicas") // 2 * 2 + 1)) if limit else 0
 
     @property

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.lookups import scope_of
 from raftmft.core.members.commands import ClusterPause, ClusterResume
 from raftmft.core.outcome import Code
@@ -96,7 +96,7 @@ class RestorePause:
             if not self._retention.keepers.agree(PAUSE, request, command.actor):
                 return {"done": False, "more": False, "dropped": 0}
             self._store(replace(pause, approved=request))
-        limit = MAX_RETRIED if self._settings.level >= CONFINED_LINKS else AT_ONCE
+        limit = MAX_RETRIED if self._settings.level >= RELEASE_0_4 else AT_ONCE
         dropped = self._drop_events(pause, command.actor, limit) if command.drop_events else 0
         if dropped == limit:
             return {"done": False, "more": True, "dropped": dropped}

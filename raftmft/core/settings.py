@@ -6,7 +6,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TypeVar
 
-from raftmft.core.levels import BASELINE, CONFINED_LINKS, LEVEL
+from raftmft.core.levels import BASELINE, LEVEL, RELEASE_0_4
 from raftmft.core.members.commands import Bootstrap
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -113,7 +113,7 @@ class Settings:
 
         From level 13 it is the entry's timestamp, because the state's time stands still after a clock was ahead.
         """
-        return self._state.stamp_ms if self.level >= CONFINED_LINKS else self._state.now_ms
+        return self._state.stamp_ms if self.level >= RELEASE_0_4 else self._state.now_ms
 
     def raise_level(self, level: int) -> None:
         """Stores a new feature level."""

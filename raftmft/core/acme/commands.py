@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, Command, Frees, command
+from raftmft.core.command import RELEASE_0_4, Command, Frees, command
 
 
-@command(635, CONFINED_LINKS, Frees.NEVER)
+@command(635, RELEASE_0_4, Frees.NEVER)
 class AcmeSet(Command):
     """Sets the settings to `spec`, which is JSON without secrets, and retries a failed order. Value: {}.
 
@@ -17,7 +17,7 @@ class AcmeSet(Command):
     actor: str = ""
 
 
-@command(636, CONFINED_LINKS, Frees.NEVER)
+@command(636, RELEASE_0_4, Frees.NEVER)
 class AcmeRenew(Command):
     """Requests a certificate before the current one is due, optionally for a new account. Value: {}."""
 
@@ -25,7 +25,7 @@ class AcmeRenew(Command):
     actor: str = ""
 
 
-@command(637, CONFINED_LINKS, Frees.NEVER)
+@command(637, RELEASE_0_4, Frees.NEVER)
 class AcmeAssign(Command):
     """Begins the next job if an order is due, or moves the running one. `attempt` is the new number. Value: {}."""
 
@@ -34,7 +34,7 @@ class AcmeAssign(Command):
     member: str
 
 
-@command(638, CONFINED_LINKS, Frees.NEVER)
+@command(638, RELEASE_0_4, Frees.NEVER)
 class AcmeSave(Command):
     """Stores what another member needs to continue the job. Empty fields are left unchanged. Value: {}.
 
@@ -50,7 +50,7 @@ class AcmeSave(Command):
     challenges: tuple[tuple[str, str], ...] = ()
 
 
-@command(639, CONFINED_LINKS, Frees.NEVER)
+@command(639, RELEASE_0_4, Frees.NEVER)
 class AcmeIssued(Command):
     """Ends the job with the PEM chain for the order's key, which the member has checked. Value: {}."""
 
@@ -61,7 +61,7 @@ class AcmeIssued(Command):
     end_ms: int
 
 
-@command(640, CONFINED_LINKS, Frees.NEVER)
+@command(640, RELEASE_0_4, Frees.NEVER)
 class AcmeFailed(Command):
     """Ends the job with an error. `kind` is REFUSED, UNUSABLE or "" (state.py). Value: {}."""
 

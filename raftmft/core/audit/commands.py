@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EXPECTED_FILES, Command, Frees, command
+from raftmft.core.command import AUTOMATION, EXPECTED_FILES, RELEASE_0_4, Command, Frees, command
 from raftmft.core.manifest import Manifest
 
 
@@ -95,12 +95,12 @@ class RecordFailures(Command):
     failures: tuple[FailedOperation, ...]
 
 
-@command(380, CONFINED_LINKS, Frees.NEVER)
+@command(380, RELEASE_0_4, Frees.NEVER)
 class AuditTick(Command):
     """Advances the retention clock, and marks how far the log has come if a mark is due (DESIGN.md). Value: {}."""
 
 
-@command(381, CONFINED_LINKS)
+@command(381, RELEASE_0_4)
 class AuditExpire(Command):
     """Removes the oldest packs, up to the one with the version `through`. `carried` is for removed.py.
 

@@ -6,7 +6,7 @@ hash chain and its number of records, which are both in `clock`, represent it.
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, BASELINE, CONFINED_LINKS, EXPECTED_FILES
+from raftmft.core.command import AUTOMATION, BASELINE, EXPECTED_FILES, RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -43,5 +43,5 @@ LAYOUTS = {
     AUTOMATION: Layout(_LEVEL_5, [
         Table("audit_packs", "version", 8), Table("audit_blooms", "version", 9), Table("syslog", "version", 10)]),
     EXPECTED_FILES: Layout(_LEVEL_10, [Table("failure_batches", "member"), Table("failed_uploads", "number")]),
-    CONFINED_LINKS: Layout(_LEVEL_13, [Table("audit_marks", "clock_ms")]),
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("audit_marks", "clock_ms")]),
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Command, Frees, command
+from raftmft.core.command import FULL_BACKUPS, RELEASE_0_4, Command, Frees, command
 
 
 @command(200, FULL_BACKUPS)
@@ -88,7 +88,7 @@ class BackupClaimed(Command):
     target: str
 
 
-@command(207, CONFINED_LINKS)
+@command(207, RELEASE_0_4)
 class BackupRewind(Command):
     """Follows a clock that was set back: the target's schedule continues from `due_ms` at the latest, and its other
     times are limited to the entry's timestamp. Value: {}.
@@ -98,7 +98,7 @@ class BackupRewind(Command):
     due_ms: int
 
 
-@command(208, CONFINED_LINKS)
+@command(208, RELEASE_0_4)
 class BackupPassphraseChange(Command):
     """Audits the start of a change of a target's passphrase, or with `sealed`, its end. Value: {}.
 
@@ -111,7 +111,7 @@ class BackupPassphraseChange(Command):
     actor: str = ""
 
 
-@command(219, CONFINED_LINKS, Frees.NEVER)
+@command(219, RELEASE_0_4, Frees.NEVER)
 class BackupVerified(Command):
     """Records that a run has read the packs that were due before `until_ms`, unless `attempt` is over. Value: {}."""
 

@@ -25,7 +25,7 @@ from raftmft.core.backup.commands import (
 )
 from raftmft.core.backup.jobs import CANCELLED, DONE, FAILED, KINDS, PRUNE, RUN, RUNNING, VERIFY, WAITING, Job
 from raftmft.core.backup.targets import NAME, NAME_RULE, Target, TargetSettings
-from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Handlers
+from raftmft.core.command import FULL_BACKUPS, RELEASE_0_4, Handlers
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
@@ -97,7 +97,7 @@ class Backups:
         state, name = self._state, command.name
         try:
             settings = TargetSettings.decode(command.settings)
-            if settings.verify_every_s and self._settings.level < CONFINED_LINKS:
+            if settings.verify_every_s and self._settings.level < RELEASE_0_4:
                 raise ValueError("earlier versions do not know this setting")
         except (ValueError, RecursionError):
             raise Refuse(Code.INVALID, "the settings of the backup target are malformed") from None
@@ -249,7 +249,7 @@ class Backups:
 
     def _update_health(self, target: Target, job: Job, command: BackupEnd, error: str) -> None:
         errors = {kind: text for kind in KINDS if (text := error if kind == job.kind else target.errors.get(kind))}
-        if job.kind == RUN and not error and command.damaged is not None and self._settings.level >= CONFINED_LINKS:
+        if job.kind == RUN and not error and command.damaged is not None and self._settings.level >= RELEASE_0_4:
             errors.pop(VERIFY, None)  # The run has verified the target again.
         changes: dict[str, object] = {"errors": json.dumps(errors), "failures": target.failures + bool(error)}
         if job.kind == RUN:

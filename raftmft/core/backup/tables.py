@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS
+from raftmft.core.command import FULL_BACKUPS, RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_9 = (
@@ -53,4 +53,4 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {FULL_BACKUPS: Layout(_LEVEL_9, [Table("backup_targets", "name"), Table("backup_jobs", "id")]),
-           CONFINED_LINKS: Layout(_LEVEL_13, [Table("content_stamps", "span")])}
+           RELEASE_0_4: Layout(_LEVEL_13, [Table("content_stamps", "span")])}

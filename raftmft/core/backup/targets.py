@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 """A name has no dot or slash, so that commands can tell it from a file or a location."""
@@ -117,4 +117,4 @@ _NAMES = [one.name for one in fields(Target)]
 
 def columns(level: int) -> str:
     """Returns the SQL that selects the fields of a Target at a feature level."""
-    return ", ".join("0" if name == "verified_ms" and level < CONFINED_LINKS else name for name in _NAMES)
+    return ", ".join("0" if name == "verified_ms" and level < RELEASE_0_4 else name for name in _NAMES)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Command, Frees, command
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Command, Frees, command
 
 
 @command(350, PULL_JOBS)
@@ -31,7 +31,7 @@ class ConnectionUsed(Command):
     error: str = ""
 
 
-@command(625, CONFINED_LINKS, Frees.RARELY)
+@command(625, RELEASE_0_4, Frees.RARELY)
 class PushHandOver(Command):
     """Makes `heir` the owner of an event that waits in this `turn` on `member`, which lacks the mount for its push.
     This is not an attempt, and the turn continues. Value: {}.

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Handlers
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers
 from raftmft.core.connections import rule_references
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed, PushHandOver
 from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing
@@ -103,7 +103,7 @@ class Connections(ConnectionStore):
 
     def _set(self, command: ConnectionSet) -> dict[str, Any]:
         name = command.name
-        limit = MAX_CONNECTIONS if self._settings.level >= CONFINED_LINKS else MAX_CONNECTIONS_BELOW_13
+        limit = MAX_CONNECTIONS if self._settings.level >= RELEASE_0_4 else MAX_CONNECTIONS_BELOW_13
         before = self.require(name) if command.version or not command.spec else self.get(name)
         if before is not None and before.version != command.version:
             raise (Refuse(Code.CONFLICT, f"the connection {name} was changed concurrently; try again")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -22,4 +22,4 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {PULL_JOBS: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")]),
-           CONFINED_LINKS: Layout(_LEVEL_13)}
+           RELEASE_0_4: Layout(_LEVEL_13)}

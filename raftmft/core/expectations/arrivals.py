@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from itertools import islice, product
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.deadlines import Deadlines
 from raftmft.core.expectations.records import Arrival, name_of
@@ -98,7 +98,7 @@ class Arrivals:
                         self._deadlines.arrive(watch, Arrival(location, user, size, digest, inode, time_ms))
 
     def _is_imported(self, tree: int, file: int) -> bool:
-        return self._namespace.profiles.catalog.level >= CONFINED_LINKS and ImportRecords(self._state).is_imported(
+        return self._namespace.profiles.catalog.level >= RELEASE_0_4 and ImportRecords(self._state).is_imported(
             tree, self._namespace.gate.path_of(file), file)
 
     def _trees(self, watch: Watch) -> list[tuple[int, int, str]]:

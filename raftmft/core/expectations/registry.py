@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.expectations.arrivals import Arrivals
 from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.commands import ExpectationSet, ExpectationsTick
@@ -71,7 +71,7 @@ class Expectations:
 
     def _set(self, command: ExpectationSet) -> dict[str, Any]:
         name, before = command.name, self.store.get(command.name)
-        limit = MAX_EXPECTATIONS if self._settings.level >= CONFINED_LINKS else MAX_EXPECTATIONS_BELOW_13
+        limit = MAX_EXPECTATIONS if self._settings.level >= RELEASE_0_4 else MAX_EXPECTATIONS_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing(name))
         if before is not None and before.version != command.version:

@@ -25,7 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.options import FTP_BLOCK_WAIT_KEY, FTP_UPLOAD_WAIT_KEY, MAX_FTP_WAIT_S, Options
@@ -107,7 +107,7 @@ class Blocks:
     @property
     def may_exist(self) -> bool:
         """False if there are certainly no rows."""
-        return self._state.cache.may_have_rows["ftp_uploads"] and self._settings.level >= CONFINED_LINKS
+        return self._state.cache.may_have_rows["ftp_uploads"] and self._settings.level >= RELEASE_0_4
 
     def at(self, parent: int, name: bytes) -> Sent | None:
         """Returns the last FTP upload to a name, or None."""
@@ -177,16 +177,16 @@ class Blocks:
                 is_first = is_first or not (file or opening.truncate or opening.append)
             elif before.upload == opening.id or (is_first and before.state != WAITING and self.of_file(file) == before):
                 return before.undo
-        is_first = is_first and self._settings.level >= CONFINED_LINKS and self.is_ftp(principal.session)
+        is_first = is_first and self._settings.level >= RELEASE_0_4 and self.is_ftp(principal.session)
         return self._save(file) if is_first and self._wait_ms(has_blocks=True) else 0
 
     def published(self, principal: Principal, opening: Opening, where: tuple[int, bytes], file: int, size: int, *,
                   is_fresh: bool, undo: int = 0) -> None:
         """Handles content that was published, or left pending, by any protocol. `where` is (parent, name)."""
         is_fresh = is_fresh or bool(undo)
-        if not is_fresh and self._state.cache.may_have_rows["share_links"] and self._settings.level >= CONFINED_LINKS:
+        if not is_fresh and self._state.cache.may_have_rows["share_links"] and self._settings.level >= RELEASE_0_4:
             is_fresh = self.is_ftp(principal.session) and self.is_shared(where[0])
-        if not (is_fresh or self.may_exist or self.is_observed()) or self._settings.level < CONFINED_LINKS:
+        if not (is_fresh or self.may_exist or self.is_observed()) or self._settings.level < RELEASE_0_4:
             return
         before, now_ms, version = self.at(*where), self._state.stamp_ms, self._state.index
         if before is not None and before.file == opening.id:  # inspection has released the pending file

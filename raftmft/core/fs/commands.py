@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from raftmft.core.command import (
     BASELINE,
-    CONFINED_LINKS,
     EVENT_ORDER,
+    RELEASE_0_4,
     SMALL_FILES,
     WEB_ACCESS,
     Attrs,
@@ -72,7 +72,7 @@ class ReadReport(Command):
     ends: tuple[tuple[int, int, int, int, str, tuple[tuple[int, int], ...]], ...]
 
 
-@command(450, CONFINED_LINKS, Frees.ENDS_READS)
+@command(450, RELEASE_0_4, Frees.ENDS_READS)
 class RecordReads(Command):
     """RecordOpens and a following ReadReport in one entry. Value: {}.
 
@@ -87,7 +87,7 @@ class RecordReads(Command):
     ends: tuple[EndedRead, ...]
 
 
-@command(451, CONFINED_LINKS, Frees.NEVER)
+@command(451, RELEASE_0_4, Frees.NEVER)
 class OpenJournalBegin(Command):
     """Lists a new open journal of `member` (open_journals.py). Value: {}."""
 
@@ -95,7 +95,7 @@ class OpenJournalBegin(Command):
     member: str
 
 
-@command(452, CONFINED_LINKS, Frees.ENDS_READS)
+@command(452, RELEASE_0_4, Frees.ENDS_READS)
 class OpenJournalReplay(Command):
     """Records opens from the journal of a process that has ended. Each item begins with its position. Value: {}."""
 
@@ -103,7 +103,7 @@ class OpenJournalReplay(Command):
     opens: tuple[tuple[int, DeferredOpen], ...]
 
 
-@command(453, CONFINED_LINKS, Frees.NEVER)
+@command(453, RELEASE_0_4, Frees.NEVER)
 class OpenJournalEnd(Command):
     """Removes a journal from the list. `problem` is "", or says why it was not replayed completely. Value: {}."""
 
@@ -139,7 +139,7 @@ class BeginUpload(Command):
     mode: int | None = None
 
 
-@command(492, CONFINED_LINKS, Frees.NEVER)
+@command(492, RELEASE_0_4, Frees.NEVER)
 class NoteSentName(Command):
     """Precedes an upload to a free `path` whose name was generated from `sent`. Value: {}."""
 
@@ -475,7 +475,7 @@ class ArchiveEnded(Command):
     is_delivered: bool
 
 
-@command(460, CONFINED_LINKS, Frees.NEVER)
+@command(460, RELEASE_0_4, Frees.NEVER)
 class NoteOverwrite(Command):
     """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value: {}.
     """
@@ -489,7 +489,7 @@ class NoteOverwrite(Command):
     fingerprint: bytes
 
 
-@command(475, CONFINED_LINKS, Frees.NEVER)
+@command(475, RELEASE_0_4, Frees.NEVER)
 class FinishBlocks(Command):
     """Ends the wait for further blocks of the user's FTP upload to a path, if there is one (blocks.py). Value: {}."""
 
@@ -497,7 +497,7 @@ class FinishBlocks(Command):
     path: Path
 
 
-@command(500, CONFINED_LINKS)
+@command(500, RELEASE_0_4)
 class ReserveSpace(Command):
     """Reserves quota for an upload that has reached `size` bytes, or has announced them (reservations.py).
 
@@ -512,7 +512,7 @@ class ReserveSpace(Command):
     is_announced: bool = False
 
 
-@command(501, CONFINED_LINKS)
+@command(501, RELEASE_0_4)
 class DiscardUpload(Command):
     """Discards one of the user's unfinished uploads (unfinished.py). Value: "revoked" if it was in progress."""
 
@@ -520,7 +520,7 @@ class DiscardUpload(Command):
     id: int
 
 
-@command(502, CONFINED_LINKS)
+@command(502, RELEASE_0_4)
 class AdminDiscardUpload(Command):
     """Like DiscardUpload, for an upload of any user."""
 

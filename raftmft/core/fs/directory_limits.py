@@ -10,7 +10,7 @@ not reached yet.
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH
+from raftmft.core.command import RELEASE_0_4, SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.options import DIRECTORIES_KEY, Options
@@ -45,7 +45,7 @@ class DirectoryLimits:
         limit = self._catalog.terms(kind, name).get("max_directories") or self._options.get(DIRECTORIES_KEY)
         if 0 < limit < self.count(tree) + more:
             free = max(0, limit - self.count(tree))
-            amounts = f": {more} needed, {free} free" if self._settings.level >= CONFINED_LINKS else ""
+            amounts = f": {more} needed, {free} free" if self._settings.level >= RELEASE_0_4 else ""
             raise Refuse(Code.QUOTA,
                          f"the limit of {limit} directories and links is reached{amounts}; remove some first")
 

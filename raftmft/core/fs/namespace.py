@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, TypeVar
 
-from raftmft.core.command import CONFINED_LINKS, Path
+from raftmft.core.command import RELEASE_0_4, Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
 from raftmft.core.fs.sent_names import SentNames
@@ -287,7 +287,7 @@ class Namespace:
             terms = self.profiles.catalog.terms(FOLDER, name)
             limit = terms.get("quota_bytes", 0)
         max_files, reserved = terms.get("max_files", 0), 0
-        is_current = bool(limit or max_files) and self.profiles.catalog.level >= CONFINED_LINKS
+        is_current = bool(limit or max_files) and self.profiles.catalog.level >= RELEASE_0_4
         if is_current and self._state.cache.may_have_rows["reservations"]:
             (reserved,) = db.execute("SELECT held FROM reserved_trees WHERE tree = ?", (tree,)).fetchone() or (0,)
             reserved -= sum(held for upload in without for held, in db.execute(_HELD, (upload, tree)))

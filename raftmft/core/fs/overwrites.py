@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Handlers
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers
 from raftmft.core.fs.commands import NoteOverwrite
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.identity.access.permissions import writer
@@ -53,7 +53,7 @@ class Overwrites:
         """Returns the user's unfinished overwrite of a file, if it began under this name."""
         if not self.may_exist():
             return None
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             query = "SELECT 0, 1, x'' FROM overwrites WHERE file = :file AND uid = :uid"
         else:
             query = ("SELECT coalesce((SELECT id FROM sessions WHERE id = session), 0), hides_size, fingerprint "
@@ -79,7 +79,7 @@ class Overwrites:
 
         `file` is the one that the upload is bound to, or 0. Another one may have taken the name since an inline open.
         """
-        if self._settings.level >= CONFINED_LINKS:
+        if self._settings.level >= RELEASE_0_4:
             self._state.db.execute(
                 "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, d.parent, d.name, s.id, 1, x'', ? "
                 "FROM dentries d JOIN inodes i ON i.id = d.inode JOIN sessions s ON s.id = ? "
@@ -116,7 +116,7 @@ class Overwrites:
 
         `base` is the version that the upload began with, or 0 for a new name.
         """
-        if self._settings.level >= CONFINED_LINKS:
+        if self._settings.level >= RELEASE_0_4:
             self._state.db.execute(
                 "INSERT OR IGNORE INTO overwrites SELECT i.id, ?, d.parent, d.name, 0, 0, x'', ? FROM dentries d JOIN "
                 "inodes i ON i.id = d.inode WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND i.version != +?",
@@ -131,7 +131,7 @@ class Overwrites:
 
     def displace_partials(self, uid: int, file: int, parent: int, name: bytes) -> None:
         """Guards the user's new file against the other users who had a partial upload to its name."""
-        if self._settings.level >= CONFINED_LINKS and self._state.cache.may_have_rows["partials"]:
+        if self._settings.level >= RELEASE_0_4 and self._state.cache.may_have_rows["partials"]:
             self._state.db.execute(
                 "INSERT INTO overwrites SELECT ?, uid, parent, name, 0, 0, x'', ? FROM partials "
                 "WHERE parent = ? AND name = ? AND uid != ?", (file, self._state.stamp_ms, parent, name, uid))
@@ -148,4 +148,4 @@ class Overwrites:
         return {}
 
     def _has_rows(self) -> bool:
-        return self.may_exist() and self._settings.level >= CONFINED_LINKS
+        return self.may_exist() and self._settings.level >= RELEASE_0_4

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.permissions import charge
 from raftmft.core.manifest import Manifest
@@ -66,7 +66,7 @@ class Partials:
 
     @property
     def _knows_short(self) -> bool:
-        return self._namespace.profiles.catalog.level >= CONFINED_LINKS
+        return self._namespace.profiles.catalog.level >= RELEASE_0_4
 
     def put(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int,
             before: Partial | None) -> None:

@@ -22,7 +22,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.commands import ReserveSpace
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -56,14 +56,14 @@ class Reservations:
 
     def is_required(self, number: int) -> bool:
         """Returns whether a live upload is in a tree with a quota of bytes, and must reserve its space."""
-        if self._settings.level < CONFINED_LINKS or (upload := self._uploads.get(number)) is None:
+        if self._settings.level < RELEASE_0_4 or (upload := self._uploads.get(number)) is None:
             return False
         tree = self._tree_of(upload)
         return bool(tree and self._namespace.quota(session_of(self._state, upload.session), tree).quota_bytes)
 
     def yielding_at(self, principal: Principal, parent: int, name: bytes) -> set[int]:
         """Returns the uploads whose reservations would give way to a new upload of the session to this name."""
-        if self._settings.level < CONFINED_LINKS or not self._state.cache.may_have_rows["reservations"]:
+        if self._settings.level < RELEASE_0_4 or not self._state.cache.may_have_rows["reservations"]:
             return set()
         file, _ = self._namespace.lookup(parent, name) or (0, None)
         idle = [number for number, in self._state.db.execute(f"SELECT upload {_IDLE}", (file,))]

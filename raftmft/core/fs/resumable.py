@@ -23,7 +23,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Attrs, Handler, Handlers
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Attrs, Handler, Handlers
 from raftmft.core.fs.attributes import check_attrs
 from raftmft.core.fs.commands import (
     BeginUpload,
@@ -255,7 +255,7 @@ class ResumableUploads:
             touched_ms=self._state.now_ms)
 
     def _limit_unfinished(self, principal: Principal, owner: Owner) -> None:
-        if principal.is_visitor and self._settings.level >= CONFINED_LINKS:
+        if principal.is_visitor and self._settings.level >= RELEASE_0_4:
             oldest = self._store.by_id(
                 self._namespace.visitors.add_resumable(principal, self._state.now_ms - REPLACEABLE_AFTER_MS))
         else:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -39,7 +39,7 @@ class SentNames:
     @property
     def is_on(self) -> bool:
         """Whether the cluster is at feature level 13 or above."""
-        return self._settings.level >= CONFINED_LINKS
+        return self._settings.level >= RELEASE_0_4
 
     @property
     def _may_exist(self) -> bool:

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, Path
+from raftmft.core.command import RELEASE_0_4, Path
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.identity.access.views import Mount, Rule, View
@@ -77,7 +77,7 @@ class Symlinks:
     @property
     def are_confined(self) -> bool:
         """Whether the feature level allows the checks of this module."""
-        return self._profiles.catalog.level >= CONFINED_LINKS
+        return self._profiles.catalog.level >= RELEASE_0_4
 
     # --- following -----------------------------------------------------------------------------------------------
     def check(self, link: Followed, follower: View, path: Path, *, is_directory: bool) -> None:

@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 from raftmft.core.command import (
     BASELINE,
-    CONFINED_LINKS,
     ENCRYPTION,
     EVENT_ORDER,
     PULL_JOBS,
+    RELEASE_0_4,
     SAFE_TRASH,
     SMALL_FILES,
     WEB_ACCESS,
@@ -352,7 +352,7 @@ LAYOUTS = {
     SMALL_FILES: Layout(_LEVEL_8),
     WEB_ACCESS: Layout(_RESUMABLE, [Table("resumable", "id")]),
     PULL_JOBS: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    CONFINED_LINKS: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
+    RELEASE_0_4: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
                         *_SENDER_VIEW), [
         Table("ftp_uploads", "parent, name"), Table("ftp_replaced", "id"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.commands import AdminDiscardUpload, DiscardUpload
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.resumable import ResumableUploads
@@ -69,8 +69,8 @@ class UnfinishedUpload:
 
 
 def _select(context: Context, condition: str, value: int, after: int = 0, limit: int = 1) -> list[_Row]:
-    if context.settings.level < CONFINED_LINKS:
-        raise Refuse(Code.CONFLICT, not_yet(CONFINED_LINKS, context.settings.level))
+    if context.settings.level < RELEASE_0_4:
+        raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_4, context.settings.level))
     rows = [_Row._make(row) for query in _KINDS for row in context.state.db.execute(
         f"SELECT * FROM ({query}) t WHERE {condition} AND +id > ? ORDER BY +id LIMIT ?", (value, after, limit))]
     return sorted(rows, key=lambda row: row.id)[:limit]

@@ -31,7 +31,7 @@ from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
-from raftmft.core.levels import AUTOMATION, CONFINED_LINKS, ENCRYPTION, WEB_ACCESS
+from raftmft.core.levels import AUTOMATION, ENCRYPTION, RELEASE_0_4, WEB_ACCESS
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
@@ -179,7 +179,7 @@ class Uploads:
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         about: dict[str, Any] = {}
-        if size and self._settings.level >= CONFINED_LINKS:
+        if size and self._settings.level >= RELEASE_0_4:
             earlier = self.overwrites.get(principal.uid, file, parent, name, self._state.stamp_ms)
             about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier)}
         if about and command.truncate and command.exclusive:
@@ -310,7 +310,7 @@ class Uploads:
         """
         row = self.live(upload, session)
         partial = self._partials.get(row.uid, row.parent, row.name)
-        is_reserved = self._settings.level >= CONFINED_LINKS and self._state.db.execute(
+        is_reserved = self._settings.level >= RELEASE_0_4 and self._state.db.execute(
             "SELECT 1 FROM reservations WHERE upload = ?", (upload,)).fetchone()
         if is_reserved or (partial is not None and partial.upload == upload):
             self.abandon(upload)
@@ -365,7 +365,7 @@ class Uploads:
     @property
     def _reserves(self) -> str:
         """SQL for the uploads that can keep others from a name. That of a link's visitor gets another name instead."""
-        return NOT_BY_VISITOR if self._settings.level >= CONFINED_LINKS else "1"
+        return NOT_BY_VISITOR if self._settings.level >= RELEASE_0_4 else "1"
 
     def check_settled(self, parent: int, name: bytes) -> None:
         """Raises Refuse(CONFLICT) if a file that is pending inspection has reserved this name."""

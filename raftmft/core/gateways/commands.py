@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, Command, Frees, command
+from raftmft.core.command import RELEASE_0_4, Command, Frees, command
 
 
-@command(600, CONFINED_LINKS, Frees.NEVER)
+@command(600, RELEASE_0_4, Frees.NEVER)
 class GatewayAdd(Command):
     """Adds a gateway that awaits its enrollment."""
 
@@ -18,7 +18,7 @@ class GatewayAdd(Command):
     actor: str = ""
 
 
-@command(601, CONFINED_LINKS, Frees.NEVER)
+@command(601, RELEASE_0_4, Frees.NEVER)
 class GatewayEnroll(Command):
     """Pins a gateway's certificate, and uses up its token. It changes nothing if this certificate is already pinned,
     because several members may receive the secret at the same time.
@@ -29,7 +29,7 @@ class GatewayEnroll(Command):
     certificate: bytes
 
 
-@command(602, CONFINED_LINKS, Frees.NEVER)
+@command(602, RELEASE_0_4, Frees.NEVER)
 class GatewayReset(Command):
     """Replaces the members' key and the token, and revokes the gateway's certificate."""
 
@@ -40,7 +40,7 @@ class GatewayReset(Command):
     actor: str = ""
 
 
-@command(603, CONFINED_LINKS, Frees.NEVER)
+@command(603, RELEASE_0_4, Frees.NEVER)
 class GatewaySet(Command):
     """Changes the address that members dial."""
 
@@ -50,7 +50,7 @@ class GatewaySet(Command):
     actor: str = ""
 
 
-@command(604, CONFINED_LINKS, Frees.NEVER)
+@command(604, RELEASE_0_4, Frees.NEVER)
 class GatewayRemove(Command):
     """Removes a gateway, which revokes its certificate and its token."""
 

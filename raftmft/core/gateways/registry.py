@@ -13,7 +13,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.gateways.commands import GatewayAdd, GatewayEnroll, GatewayRemove, GatewayReset, GatewaySet
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
@@ -72,7 +72,7 @@ class Gateways:
 
     def all(self) -> list[Gateway]:
         """Returns all gateways, sorted by name."""
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             return []
         return [Gateway(*row) for row in self._state.db.execute("SELECT * FROM gateways ORDER BY name")]
 

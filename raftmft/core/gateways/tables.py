@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_13 = (
@@ -12,4 +12,4 @@ _LEVEL_13 = (
         token_expires_ms INTEGER NOT NULL)""",
 )
 
-LAYOUTS = {CONFINED_LINKS: Layout(_LEVEL_13, [Table("gateways", "name")])}
+LAYOUTS = {RELEASE_0_4: Layout(_LEVEL_13, [Table("gateways", "name")])}

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from raftmft.core.command import (
     BASELINE,
-    CONFINED_LINKS,
     EXPECTED_FILES,
     FULL_BACKUPS,
     PULL_JOBS,
+    RELEASE_0_4,
     SAFE_TRASH,
     SHARING,
     WEB_ACCESS,
@@ -123,7 +123,7 @@ class ProtocolLogin(ClientLogin):
     source: str = ""
 
 
-@command(490, CONFINED_LINKS, Frees.NEVER)
+@command(490, RELEASE_0_4, Frees.NEVER)
 class VisitorLogin(ProtocolLogin):
     """A Login through a share link. The further fields are those of a Visitor (links/identities.py)."""
 
@@ -234,7 +234,7 @@ class PlanStart(Command):
     actor: str = ""
 
 
-@command(375, CONFINED_LINKS)
+@command(375, RELEASE_0_4)
 class PlanStartStaged(Command):
     """Like PlanStart, for `steps` lines that each end with a line break and are all in the `parts` staged as `plan`.
 

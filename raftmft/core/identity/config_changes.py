@@ -33,7 +33,7 @@ from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS, SAFE_TRASH, not_yet
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, SAFE_TRASH, not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.options import Options
@@ -212,7 +212,7 @@ class ConfigChanges:
         if kind == GROUP:
             self._managers.index(name)
         may_require_factor = (kind == USER and fields.get("groups")) or (kind == GROUP and fields.get(TOTP_REQUIRED))
-        if may_require_factor and not is_new and self._catalog.level >= CONFINED_LINKS:
+        if may_require_factor and not is_new and self._catalog.level >= RELEASE_0_4:
             self._ended += self.sign_out_unenrolled(kind, name)
 
     def _set_groups(self, user: str, groups: list[str]) -> None:

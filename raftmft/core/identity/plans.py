@@ -29,7 +29,7 @@ from typing import Any
 from raftmft.core.acme.commands import AcmeSet
 from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, Command, Handlers
+from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, Command, Handlers
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.identity.access.fields import Change
@@ -197,7 +197,7 @@ class Plans:
             self._state.db.execute("DELETE FROM plan_steps")
             self._state.db.execute("UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",
                                    (str(code), str(refusal), self._state.now_ms, plan))
-            if self._settings.level >= CONFINED_LINKS:
+            if self._settings.level >= RELEASE_0_4:
                 self._staging.stage(Stage(plan))
             self._audit.admin(f"changes stopped in step {done + 1} of {steps}: {cause}", actor=actor)
 

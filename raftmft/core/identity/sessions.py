@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from raftmft.core import paging
 from raftmft.core.audit.kinds import CLIENT, PROTOCOL
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES, WEB_ACCESS, Handlers
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4, WEB_ACCESS, Handlers
 from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
@@ -392,7 +392,7 @@ class Sessions:
         The member must not serve until nothing is left. A session remains until then, so `has_expired` is true.
         """
         sessions = self._ids_before(member, below_epoch, MAX_EXPIRED_AT_ONCE + 1)
-        if sessions and self._profiles.catalog.level >= CONFINED_LINKS:
+        if sessions and self._profiles.catalog.level >= RELEASE_0_4:
             if self._opens.end_some(member, MAX_EXPIRED_AT_ONCE):
                 return True
             if len(sessions) > MAX_EXPIRED_AT_ONCE:

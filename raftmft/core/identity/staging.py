@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.outcome import Code
@@ -31,7 +31,7 @@ class Staging:
     def stage(self, command: Stage) -> dict[str, Any]:
         """Stores one part or, if `data` is empty, drops all parts of the plan."""
         db = self._state.db
-        limit = MAX_PARTS if self._settings.level >= CONFINED_LINKS else MAX_PARTS_BELOW_13
+        limit = MAX_PARTS if self._settings.level >= RELEASE_0_4 else MAX_PARTS_BELOW_13
         if not command.data:
             self._drop("plan = ?", command.plan)
         elif db.execute("SELECT count(*) FROM staged").fetchone()[0] >= limit:
@@ -87,6 +87,6 @@ class Staging:
         return False
 
     def _drop(self, condition: str, value: object) -> None:
-        if self._settings.level >= CONFINED_LINKS:  # a plan in progress still needs its parts
+        if self._settings.level >= RELEASE_0_4:  # a plan in progress still needs its parts
             condition += " AND plan NOT IN (SELECT plan FROM plans WHERE done < steps AND code = '')"
         self._state.db.execute(f"DELETE FROM staged WHERE {condition}", (value,))

@@ -5,9 +5,9 @@ from __future__ import annotations
 from raftmft.core.command import (
     ADMIN_PANEL,
     BASELINE,
-    CONFINED_LINKS,
     EXPECTED_FILES,
     FULL_BACKUPS,
+    RELEASE_0_4,
     SAFE_TRASH,
     SHARING,
     WEB_ACCESS,
@@ -174,6 +174,6 @@ LAYOUTS = {
     WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
-    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES), [
+    RELEASE_0_4: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES), [
         Table("recovery_codes", "uid, number")]),
 }

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES, Handlers
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -292,7 +292,7 @@ def search_users(db: sqlite3.Connection, level: int, *, contains: str = "", afte
     They are ordered by name or by a key of ORDERS. This may read all users, so call it in a thread.
     """
     order = order_by(sort, ORDERS if level >= EXPECTED_FILES else {**ORDERS, "last_login": "NULL"}, "name")
-    person = _PERSON_CONTAINS if level >= CONFINED_LINKS else "0"
+    person = _PERSON_CONTAINS if level >= RELEASE_0_4 else "0"
     return [name for name, in db.execute(
         f"SELECT name FROM users WHERE name > ?1 AND (instr(lower(name), lower(?2)) OR {person}) {order} "
         "LIMIT ?4 OFFSET ?5", (after, contains, contains.title(), limit, offset))]

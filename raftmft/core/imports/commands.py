@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, Command, Frees, Path, Verdict, command
+from raftmft.core.command import RELEASE_0_4, Command, Frees, Path, Verdict, command
 from raftmft.core.manifest import EMPTY, Manifest
 
 
-@command(610, CONFINED_LINKS, Frees.NEVER)
+@command(610, RELEASE_0_4, Frees.NEVER)
 class ImportStart(Command):
     """Audits a run that copies the directory `source` to `path` (/USER/path or /:FOLDER/path). Value: {}."""
 
@@ -15,7 +15,7 @@ class ImportStart(Command):
     actor: str = ""
 
 
-@command(611, CONFINED_LINKS, Frees.RARELY)
+@command(611, RELEASE_0_4, Frees.RARELY)
 class ImportEntry(Command):
     """Imports one file, directory or link. Value: {"result": see handlers.py}, or {"refused": an inspector's reason}.
 

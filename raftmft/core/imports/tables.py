@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_13 = (
@@ -18,4 +18,4 @@ _LEVEL_13 = (
     "BEGIN UPDATE imports SET until_ms = 0 WHERE tree = old.id; END",
 )
 
-LAYOUTS = {CONFINED_LINKS: Layout(_LEVEL_13, [Table("imports", "tree"), Table("imported", "tree, path")])}
+LAYOUTS = {RELEASE_0_4: Layout(_LEVEL_13, [Table("imports", "tree"), Table("imported", "tree, path")])}

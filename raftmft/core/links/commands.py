@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command, Frees, Path, command
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Command, Frees, Path, command
 
 
 @command(300, WEB_ACCESS, Frees.NEVER)
@@ -30,7 +30,7 @@ class Addressee:
     sealed: bytes
 
 
-@command(570, CONFINED_LINKS, Frees.NEVER)
+@command(570, RELEASE_0_4, Frees.NEVER)
 class ShareLinkSend(ShareLinkCreate):
     """Creates a link with details (records.py), and queues a message for each recipient. Value: {"id": int}.
 
@@ -46,7 +46,7 @@ class ShareLinkSend(ShareLinkCreate):
     max_bytes: int = 0
 
 
-@command(571, CONFINED_LINKS)
+@command(571, RELEASE_0_4)
 class ShareLinkWithdraw(Command):
     """Locks one recipient out. `session` and `actor` are those of ShareLinkRevoke. Value: {"sessions": [ended]}."""
 
@@ -91,7 +91,7 @@ class ShareLinkDelivered(Command):
     span: tuple[int, int] | None = None
 
 
-@command(491, CONFINED_LINKS, Frees.NEVER)
+@command(491, RELEASE_0_4, Frees.NEVER)
 class ShareLinkCut(Command):
     """Reports that a request of ShareLinkDownload has ended without evidence of its delivery. Value: {}."""
 
@@ -127,7 +127,7 @@ class ShareLinkCodeIssue(Command):
     code_hash: str
 
 
-@command(572, CONFINED_LINKS, Frees.NEVER)
+@command(572, RELEASE_0_4, Frees.NEVER)
 class ShareLinkCodeSend(ShareLinkCodeIssue):
     """Like ShareLinkCodeIssue, and queues the message, for which `sealed` has the code. Value: {}."""
 

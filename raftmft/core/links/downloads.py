@@ -21,7 +21,7 @@ from collections import Counter
 from functools import partial
 from typing import Any, NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.ranges import Range, Ranges
 from raftmft.core.identity.access.fields import SHARE
@@ -62,7 +62,7 @@ class DownloadCounter:
 
     @property
     def _is_level_13(self) -> bool:
-        return self._settings.level >= CONFINED_LINKS
+        return self._settings.level >= RELEASE_0_4
 
     def unfinished(self, link: int, keys: tuple[str, str]) -> list[Unfinished]:
         """Returns the downloads that the visitor with these keys has not completed, newest first."""

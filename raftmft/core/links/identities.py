@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.commands import VisitorLogin
 from raftmft.core.identity.credentials.bans import parse_host
@@ -53,7 +53,7 @@ class Identities:
     @property
     def is_on(self) -> bool:
         """Whether the cluster is at feature level 13 or above."""
-        return self._settings.level >= CONFINED_LINKS
+        return self._settings.level >= RELEASE_0_4
 
     def visitor_of(self, session: int) -> Visitor | None:
         """Returns the visitor of a live or recently ended session, or None if it did not begin with VisitorLogin."""

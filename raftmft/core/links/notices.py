@@ -7,7 +7,7 @@ the facts of all links, so that no user can fill the queue.
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import EMAIL
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.links.records import ShareLink
@@ -50,7 +50,7 @@ class Notices:
 
     def removing_user(self, uid: int) -> None:
         """Withdraws the latest notices of a user who is about to be removed, and who still has their links."""
-        if self._profiles.catalog.level >= CONFINED_LINKS:
+        if self._profiles.catalog.level >= RELEASE_0_4:
             db = self._state.db
             for number, in db.execute("SELECT notice FROM share_links JOIN link_details ON link = id WHERE uid = ?1 "
                                       "UNION SELECT notice FROM link_notices WHERE uid = ?1 ORDER BY 1",

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import SHARE_LINK
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Path
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Path
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
 from raftmft.core.identity.access.fields import (
     CODE,
@@ -174,7 +174,7 @@ class ShareLinkRecords:
         return account.get(DISPLAY_NAME) or account.get(EMAIL) or link.user, account.get(EMAIL, "")
 
     def _rows(self, query: str, *values: Any) -> list[Any]:
-        return self._state.db.execute(query, values).fetchall() if self._settings.level >= CONFINED_LINKS else []
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= RELEASE_0_4 else []
 
     def active(self, now_ms: int, user: str | None = None, after: int = 0) -> Iterator[ShareLink]:
         """Yields the unexpired links of one user or of all, oldest first. The caller may pause between them."""
@@ -186,7 +186,7 @@ class ShareLinkRecords:
     def select(self, condition: str, *values: Any) -> Iterator[ShareLink]:
         """Yields the links that match an SQL condition."""
         if self._settings.level >= WEB_ACCESS:
-            select = _WITH_DETAILS if self._settings.level >= CONFINED_LINKS else _SELECT.format("")
+            select = _WITH_DETAILS if self._settings.level >= RELEASE_0_4 else _SELECT.format("")
             for row in self._state.db.execute(f"{select} WHERE {condition}", values):
                 fields, details = list(row[:17]), row[17:]
                 fields[5] = tuple(name for name in row[5].split(b"/") if name)
@@ -198,7 +198,7 @@ class ShareLinkRecords:
 
     def shares(self, directory: int) -> bool:
         """Returns whether a share link names the directory or one above it. It is False below feature level 13."""
-        if not self._state.cache.may_have_rows["share_links"] or self._settings.level < CONFINED_LINKS:
+        if not self._state.cache.may_have_rows["share_links"] or self._settings.level < RELEASE_0_4:
             return False
         return self._state.db.execute(
             "WITH RECURSIVE above(id) AS (SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = above.id) "
@@ -262,7 +262,7 @@ class ShareLinkRecords:
 
     def is_temporary(self, found: Resolved) -> bool:
         """Returns whether something is a file that no link shares, because its name is temporary."""
-        return (self._settings.level >= CONFINED_LINKS and found.kind != DIRECTORY
+        return (self._settings.level >= RELEASE_0_4 and found.kind != DIRECTORY
                 and has_temporary_name(self._namespace, found.parent, found.name))
 
     def status(self, link: ShareLink, now_ms: int) -> str:

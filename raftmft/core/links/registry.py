@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.namespace import FILE, VIRTUAL, Namespace, Resolved, not_found
 from raftmft.core.identity.access.fields import REQUEST
 from raftmft.core.identity.access.permissions import Principal, reader, writer
@@ -176,7 +176,7 @@ class ShareLinkRegistry:
 
     def _purge(self) -> bool:
         """Deletes about PURGE_AT_ONCE selected entries and uses of deleted links. Returns True if there may be more."""
-        if self._namespace.profiles.catalog.level < CONFINED_LINKS:
+        if self._namespace.profiles.catalog.level < RELEASE_0_4:
             return False
         db, deleted = self._state.db, 0
         links = db.execute("SELECT link FROM deleted_links ORDER BY link LIMIT ?", (EXPIRE_AT_ONCE,)).fetchall()
@@ -191,7 +191,7 @@ class ShareLinkRegistry:
         db = self._state.db
         for table, column in (("share_links", "id"), ("share_link_downloads", "link"), ("share_link_codes", "link")):
             db.execute(f"DELETE FROM {table} WHERE {column} = ?", (link.id,))
-        if self._namespace.profiles.catalog.level >= CONFINED_LINKS:
+        if self._namespace.profiles.catalog.level >= RELEASE_0_4:
             for message, in db.execute("SELECT message FROM link_recipients WHERE link = ? AND state != ?",
                                        (link.id, SENT)).fetchall():
                 self._outbox.withdraw(message)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_11 = (
@@ -81,7 +81,7 @@ LAYOUTS = {
     WEB_ACCESS: Layout(_LEVEL_11, [
         Table("share_links", "id"), Table("share_link_downloads", "id"), Table("share_link_codes", "link, email"),
         Table("share_link_mail", "uid")]),
-    CONFINED_LINKS: Layout(_LEVEL_13, [
+    RELEASE_0_4: Layout(_LEVEL_13, [
         Table("visitor_sessions", "session"), Table("visitor_uploads", "id"), Table("link_details", "link"),
         Table("link_recipients", "link, email"), Table("link_files", "link, name"),
         Table("link_uses", "link, number"), Table("deleted_links", "link"), Table("link_notices", "uid"),

@@ -14,7 +14,7 @@ from __future__ import annotations
 import hmac
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import Guessed
 from raftmft.core.links.commands import (
@@ -67,7 +67,7 @@ class Unlocking:
     def may_send(self, link: ShareLink, email: str, now_ms: int) -> bool:
         """Like `may_mail`, with the limits that ShareLinkCodeSend adds, so that a refused request needs no commit."""
         outbox, limits = self._mail.outbox, self._mail.limits
-        return self.may_mail(link, email, now_ms) and (self._settings.level < CONFINED_LINKS or not (
+        return self.may_mail(link, email, now_ms) and (self._settings.level < RELEASE_0_4 or not (
             outbox.is_full or limits.wait_ms(limits.of_address(TEMPLATE, email), now_ms)))
 
     def _try(self, command: ShareLinkTry) -> dict[str, Any]:

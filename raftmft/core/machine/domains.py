@@ -205,7 +205,7 @@ class Domains:
             more += [self.resumable.expire(), self.share_links.registry.sweep()]
         if self.settings.level >= levels.PULL_JOBS:
             more.append(self._pulls.records.sweep())
-        if self.settings.level >= levels.CONFINED_LINKS:
+        if self.settings.level >= levels.RELEASE_0_4:
             more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep(),
                      self.sessions.end_revoked()]
             more.append(self.imports.records.sweep())

@@ -243,7 +243,7 @@ class Machine(Domains):
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
         half = POINT_EVERY // 2
         if ((entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
-                and self.settings.level >= levels.CONFINED_LINKS):
+                and self.settings.level >= levels.RELEASE_0_4):
             self._outcomes.save()  # the cursors must not depend on how entries are batched
             self._end_series()
             advance_slices(self._db, self.tables)

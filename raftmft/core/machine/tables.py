@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import BASELINE, CONFINED_LINKS
+from raftmft.core.command import BASELINE, RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -30,5 +30,5 @@ _LEVEL_13 = (
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
         Table("clock", "one", 1), Table("settings", "key", 2), Table("outcomes", "member, seq", 9)]),
-    CONFINED_LINKS: Layout(_LEVEL_13, [Table("digest_cursors", "name"), Table("lookups", "kind, scope, prefix, name")]),
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("digest_cursors", "name"), Table("lookups", "kind, scope, prefix, name")]),
 }

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, Command, Frees, command
+from raftmft.core.command import RELEASE_0_4, Command, Frees, command
 
 
-@command(520, CONFINED_LINKS, Frees.NEVER)
+@command(520, RELEASE_0_4, Frees.NEVER)
 class MailServerSet(Command):
     """Sets the mail server to `spec`, which is JSON without secrets, or removes it if `spec` is "". Value: {}."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_13 = (
@@ -11,4 +11,4 @@ _LEVEL_13 = (
     "CREATE INDEX mail_limits_by_time ON mail_limits (full_ms)",
 )
 
-LAYOUTS = {CONFINED_LINKS: Layout(_LEVEL_13, [Table("mail_limits", "key")])}
+LAYOUTS = {RELEASE_0_4: Layout(_LEVEL_13, [Table("mail_limits", "key")])}

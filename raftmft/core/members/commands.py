@@ -5,9 +5,9 @@ from __future__ import annotations
 from raftmft.core.command import (
     AUTOMATION,
     BASELINE,
-    CONFINED_LINKS,
     ENCRYPTION,
     FULL_BACKUPS,
+    RELEASE_0_4,
     Command,
     MemberSpec,
     command,
@@ -277,7 +277,7 @@ class CertRevoke(Command):
     actor: str = ""
 
 
-@command(390, CONFINED_LINKS)
+@command(390, RELEASE_0_4)
 class AuthorityRotate(Command):
     """Replaces the CA whose PEM certificate is `base`, and deletes all join tokens (authorities.py). Value: {}.
 
@@ -296,7 +296,7 @@ class AuthorityRotate(Command):
     actor: str = ""
 
 
-@command(391, CONFINED_LINKS)
+@command(391, RELEASE_0_4)
 class AuthorityAdopt(Command):
     """Reports that the member has moved to the CA with this PEM `certificate`. Ignored for a former CA. Value: {}."""
 
@@ -304,7 +304,7 @@ class AuthorityAdopt(Command):
     certificate: str
 
 
-@command(392, CONFINED_LINKS)
+@command(392, RELEASE_0_4)
 class AuthorityFinish(Command):
     """Ends the overlap in which clients see a former CA. Value: {}."""
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from raftmft.core.ancestors import add_ancestor
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.members.authorities import ADOPTED, AUTHORITIES
 from raftmft.core.members.certificates import MAX_TIME_MS
 from raftmft.core.members.commands import Refound
@@ -53,7 +53,7 @@ class ClusterRecovery:
         self._state.db.execute("DELETE FROM outcomes")
         if command.how == "restore":  # The CA is new. These rows exist only from feature level 13.
             self._state.db.execute("DELETE FROM settings WHERE key IN (?, ?)", (AUTHORITIES, ADOPTED))
-        elif settings.level >= CONFINED_LINKS:  # A restore records this later, once it has raised the feature level.
+        elif settings.level >= RELEASE_0_4:  # A restore records this later, once it has raised the feature level.
             add_ancestor(settings, before, self._state.index - 2)  # The previous entry is the new configuration.
         values: dict[str, str | bytes] = {
             "cluster_id": command.cluster_id, "key": command.key,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, BASELINE, CONFINED_LINKS, ENCRYPTION, FULL_BACKUPS
+from raftmft.core.command import AUTOMATION, BASELINE, ENCRYPTION, FULL_BACKUPS, RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -49,5 +49,5 @@ LAYOUTS = {
     ENCRYPTION: Layout(_LEVEL_2),
     AUTOMATION: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
     FULL_BACKUPS: Layout(_LEVEL_9),
-    CONFINED_LINKS: Layout(_LEVEL_13),
+    RELEASE_0_4: Layout(_LEVEL_13),
 }

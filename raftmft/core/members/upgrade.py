@@ -54,7 +54,7 @@ class FeatureUpgrade:
         self._options.forget()  # a new level may change the defaults
         for lookup in self.lookups:
             lookup.forget()
-            if present < levels.CONFINED_LINKS <= wanted:
+            if present < levels.RELEASE_0_4 <= wanted:
                 lookup.fill()
         self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
         self._namespace.symlinks.scan()

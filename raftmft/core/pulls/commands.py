@@ -5,7 +5,7 @@ A command with `run` and `attempt` is rejected unless that attempt is the curren
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Command, Frees, command
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Command, Frees, command
 
 
 @command(360, PULL_JOBS)
@@ -129,7 +129,7 @@ class PullMark(Command):
     keys: tuple[bytes, ...]
 
 
-@command(370, CONFINED_LINKS)
+@command(370, RELEASE_0_4)
 class PullRewind(Command):
     """Follows a clock that was set back: the job's schedule continues from `due_ms` at the latest, and its other times
     are limited to the entry's timestamp. Value: {}.
@@ -139,7 +139,7 @@ class PullRewind(Command):
     due_ms: int
 
 
-@command(371, CONFINED_LINKS, Frees.RARELY)
+@command(371, RELEASE_0_4, Frees.RARELY)
 class PullObserve(Command):
     """Records that the job wants these files, with the `state` WAITING or READY, so that none can vanish unnoticed.
 
@@ -152,7 +152,7 @@ class PullObserve(Command):
     files: tuple[str, ...]
 
 
-@command(372, CONFINED_LINKS, Frees.RARELY)
+@command(372, RELEASE_0_4, Frees.RARELY)
 class PullLose(Command):
     """Records that the files with these keys have left the server without having been stored. Value: {}."""
 
@@ -162,7 +162,7 @@ class PullLose(Command):
     detail: str
 
 
-@command(373, CONFINED_LINKS, Frees.RARELY)
+@command(373, RELEASE_0_4, Frees.RARELY)
 class PullRecognize(Command):
     """Moves each record in `keys` to the corresponding one of `files`, which is the same file. Value: {}."""
 
@@ -172,7 +172,7 @@ class PullRecognize(Command):
     files: tuple[str, ...]
 
 
-@command(374, CONFINED_LINKS)
+@command(374, RELEASE_0_4)
 class PullAcknowledge(Command):
     """Acknowledges lost files whose records have a number up to `through`: those at `path`, or with b"" any.
 
@@ -185,7 +185,7 @@ class PullAcknowledge(Command):
     actor: str = ""
 
 
-@command(376, CONFINED_LINKS)
+@command(376, RELEASE_0_4)
 class PullSkip(Command):
     """Records that the job is not to take these files, which were listed with the settings of `version`.
 

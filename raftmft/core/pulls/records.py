@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.resumable_store import Owner
 from raftmft.core.outcome import Code
@@ -134,7 +134,7 @@ class FileRecords:
             case Mark.MARKER_REMOVED:
                 self._each("UPDATE pull_files INDEXED BY pull_files_by_marker SET marker = x'' "
                            "WHERE job = ? AND marker = ? AND marker != x''", job, keys)
-            case Mark.DIFFERENT if self._settings.level >= CONFINED_LINKS:  # comparing it may have used it up
+            case Mark.DIFFERENT if self._settings.level >= RELEASE_0_4:  # comparing it may have used it up
                 self._each(f"UPDATE pull_files SET state = '{READY}', number = {self._state.index}, marker = x'', "
                            f"detail = '', target = '', digest = '', time_ms = {self._settings.schedule_ms}, "
                            f"retry_ms = 0 WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
@@ -151,7 +151,7 @@ class FileRecords:
                            f"missing_ms BETWEEN 1 AND {now_ms - FORGET_AFTER_MS}", job, keys)
             case Mark.ABANDONED:
                 self.abandon(job, list(keys), "the remote file was changed or removed")
-            case Mark.DROPPED if self._settings.level >= CONFINED_LINKS:
+            case Mark.DROPPED if self._settings.level >= RELEASE_0_4:
                 self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state IN {OUTSTANDING}", job, keys)
             case _:
                 raise Refuse(Code.INVALID, "the mark is unknown")

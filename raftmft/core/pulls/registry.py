@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import Sessions
@@ -102,7 +102,7 @@ class PullJobs:
         try:
             settings = JobSettings.decode(text)
             settings.check()
-            if settings.needs_level_13 and self._settings.level < CONFINED_LINKS:
+            if settings.needs_level_13 and self._settings.level < RELEASE_0_4:
                 raise ValueError
         except InvalidSetting as error:
             raise Refuse(Code.INVALID, str(error)) from None
@@ -116,7 +116,7 @@ class PullJobs:
             raise Refuse(Code.INVALID, NAME_RULE)
         if self._store.job(name) is not None:
             raise Refuse(Code.EXISTS, f"the job {name} exists; change it with raftmft job set")
-        limit = MAX_JOBS if self._settings.level >= CONFINED_LINKS else MAX_JOBS_BELOW_13
+        limit = MAX_JOBS if self._settings.level >= RELEASE_0_4 else MAX_JOBS_BELOW_13
         if self._store.rows("SELECT count(*) FROM pull_jobs")[0][0] >= limit:
             raise Refuse(Code.LIMIT, f"a cluster can have at most {limit} jobs; remove one first")
 
@@ -140,7 +140,7 @@ class PullJobs:
         is_relocated = (uid, location, _placement(settings)) != (job.uid, job.location, _placement(old))
         if old.enabled and not settings.enabled:
             self._cancel_run(job, "the job was disabled", command.actor)
-        elif is_relocated or self._settings.level < CONFINED_LINKS:
+        elif is_relocated or self._settings.level < RELEASE_0_4:
             # Otherwise, the attempt first finishes its current file, which the server may not send twice.
             self._restart(job, "the job was changed")
         if is_relocated:

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
@@ -184,7 +184,7 @@ class PullStore:
 
     def lost_files(self, job: int) -> int:
         """Returns the number of the job's lost files that nobody has acknowledged."""
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             return 0
         return int(self.rows(f"SELECT count(*) FROM {LOST_FILES}", job)[0][0])
 

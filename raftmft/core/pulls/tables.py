@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -49,6 +49,6 @@ _LEVEL_12 = (
 
 LAYOUTS = {PULL_JOBS: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_runs", "id"),
                                        Table("pull_files", "job, key")]),
-           CONFINED_LINKS: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
+           RELEASE_0_4: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
                                    "CREATE INDEX pull_runs_by_end ON pull_runs (ended_ms)",
                                    "CREATE INDEX pull_files_lost ON pull_files (job, number) WHERE state = 'lost'"])}

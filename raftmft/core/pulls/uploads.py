@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import PULL, PullOrigin
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Handlers, Path
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers, Path
 from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
 from raftmft.core.fs.namespace import LINK, Resolved
 from raftmft.core.fs.resumable_store import Owner, ResumableStore
@@ -53,7 +53,7 @@ class PullUploads:
 
     def may_be_only_copy(self, session: int) -> bool:
         """Returns whether a session is a job's, whose server may hand out each file only once."""
-        return self._settings.level >= CONFINED_LINKS and self._job_of(session) is not None
+        return self._settings.level >= RELEASE_0_4 and self._job_of(session) is not None
 
     def _job_of(self, session: int) -> Job | None:
         """Returns the job whose session this is, or None for any other session."""
@@ -78,11 +78,11 @@ class PullUploads:
             self._records.abandon(job, [spec.key], "the file cannot be resumed, and is fetched again")
         elif row is not None:
             # The listed size admits a resumed upload too, because the quota may have been filled since it began.
-            is_admitted_again = self._settings.level >= CONFINED_LINKS and (spec.length or 0) > row.size
+            is_admitted_again = self._settings.level >= RELEASE_0_4 and (spec.length or 0) > row.size
             self._resumables.touch(row, name=resolved.name, metadata=spec.metadata,
                                    length=spec.length if is_admitted_again else row.length)
         value = self._inner[ResumableCreate](replace(command, spec=spec))
-        if self._settings.level >= CONFINED_LINKS and (row := self._resumables.get(owner, spec.key)) is not None:
+        if self._settings.level >= RELEASE_0_4 and (row := self._resumables.get(owner, spec.key)) is not None:
             self._resumables.touch(row, length=None)
             return value | {"length": None}
         return value
@@ -92,7 +92,7 @@ class PullUploads:
             return self._inner[ResumablePut](command)
         who, file = session_of(self._state, command.session), decoded(command.spec.metadata)
         spec, resolved = self._admit(job, who, file)
-        if self._settings.level >= CONFINED_LINKS:
+        if self._settings.level >= RELEASE_0_4:
             spec = replace(spec, length=command.manifest.size)
         value = self._inner[ResumablePut](replace(command, spec=spec))
         self._record(job, who, file, (resolved.parent, resolved.name), command)
@@ -110,7 +110,7 @@ class PullUploads:
         if job.settings.if_exists == RENAME and not self._is_free(upload.parent, name):
             name = self._free_name(who, upload.parent, file.name)
             self._resumables.touch(row, name=name)
-        if self._settings.level >= CONFINED_LINKS and row.length is None and command.manifest.size >= row.size:
+        if self._settings.level >= RELEASE_0_4 and row.length is None and command.manifest.size >= row.size:
             self._resumables.touch(row, name=name, length=command.manifest.size)
         publish = partial(self._inner[type(command)], command)
         value = self._renaming.publish_as(upload, name, [file.name], publish)

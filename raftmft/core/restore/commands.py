@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS, Command, command
+from raftmft.core.command import FULL_BACKUPS, RELEASE_0_4, Command, command
 
 
 @command(213, FULL_BACKUPS)
@@ -43,7 +43,7 @@ class RestoreAbandon(Command):
     actor: str = ""
 
 
-@command(510, CONFINED_LINKS)
+@command(510, RELEASE_0_4)
 class RestoreOrigin(Command):
     """Records that this cluster continues the cluster `cluster_id` after the Raft index `last_index`.
 

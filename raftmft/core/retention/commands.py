@@ -6,7 +6,7 @@ has approved.
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH, Command, Frees, Verdict, command
+from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, SAFE_TRASH, Command, Frees, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
@@ -35,7 +35,7 @@ class RetentionTick(Command):
     most: int = 100
 
 
-@command(415, CONFINED_LINKS, Frees.NEVER)
+@command(415, RELEASE_0_4, Frees.NEVER)
 class RetentionCheck(Command):
     """Replaces RetentionTick, which visits every tree. Advances the retention clock and examines up to 100 trees.
 
@@ -166,7 +166,7 @@ class RestoreRemove(Command):
     actor: str = ""
 
 
-@command(183, CONFINED_LINKS)
+@command(183, RELEASE_0_4)
 class KeptDrop(Command):
     """Removes a version or trash entry whose `content` the proposer has found to be lost. Value: {"path"}."""
 

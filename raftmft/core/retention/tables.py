@@ -6,7 +6,7 @@ times in milliseconds are on the retention clock (enforcement/policies.py).
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 FIRST_SYNTHETIC_VERSION = 1 << 52
@@ -107,5 +107,5 @@ LAYOUTS = {
     SAFE_TRASH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
     FULL_BACKUPS: Layout(_LEVEL_9, [Table("histories", "tree"), Table("past_names", "tree, parent, name, time_ms"),
                              Table("past_inodes", "tree, inode, time_ms")]),
-    CONFINED_LINKS: Layout(_LEVEL_13, [Table("protected_trash", "version"), Table("stale_histories", "tree")]),
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("protected_trash", "version"), Table("stale_histories", "tree")]),
 }

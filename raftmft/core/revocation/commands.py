@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, Command, command
+from raftmft.core.command import RELEASE_0_4, Command, command
 
 
-@command(555, CONFINED_LINKS)
+@command(555, RELEASE_0_4)
 class UserRevoke(Command):
     """Ends a user's sessions and sign-ins, and deletes their SSH keys, API keys, links, tokens and recovery codes.
 

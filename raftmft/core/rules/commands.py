@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EVENT_ORDER, EXPECTED_FILES, Command, command
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, RELEASE_0_4, Command, command
 
 
 @command(130, AUTOMATION)
@@ -90,7 +90,7 @@ class EventRetry(Command):
     actor: str = ""
 
 
-@command(136, CONFINED_LINKS)
+@command(136, RELEASE_0_4)
 class RuleRewind(Command):
     """Follows a clock that was set back: the rule's schedule continues from `due_ms` at the latest. The time of its
     last run is kept as the mark of the subject REWOUND (triggers.py). Value: {}.

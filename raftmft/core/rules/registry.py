@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, WEB_ACCESS, Handlers
+from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, WEB_ACCESS, Handlers
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.patterns import compiled
@@ -82,7 +82,7 @@ class RuleRegistry:
     @property
     def may_have_events(self) -> bool:
         """Whether there is any rule, or the feature level has the built-in rule MAIL."""
-        return self.exist or self._settings.level >= CONFINED_LINKS
+        return self.exist or self._settings.level >= RELEASE_0_4
 
     @property
     def may_have_work(self) -> bool:
@@ -91,7 +91,7 @@ class RuleRegistry:
 
     def of_events(self, name: str) -> Rule | None:
         """Like `all.get`, but also finds the built-in rule MAIL."""
-        return MAIL_RULE if name == MAIL and self._settings.level >= CONFINED_LINKS else self.all.get(name)
+        return MAIL_RULE if name == MAIL and self._settings.level >= RELEASE_0_4 else self.all.get(name)
 
     def on(self, trigger: str) -> list[Rule]:
         """Returns all enabled rules that have this trigger, by name. Where there are facts, use `candidates`."""
@@ -168,7 +168,7 @@ class RuleRegistry:
         if name == MAIL:
             return {count: self._settings.get(f"mail_{count}", 0) for count in COUNTS}
         source, values = ("rules", ()) if name is None else ("rules WHERE name = ?", (name,))
-        if name is None and self._settings.level >= CONFINED_LINKS:
+        if name is None and self._settings.level >= RELEASE_0_4:
             source = "rule_totals"
         rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM {source}", *values) if self.may_have_events else []
         return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
@@ -189,7 +189,7 @@ class RuleRegistry:
     def set(self, command: RuleSet) -> dict[str, Any]:
         """Applies RuleSet. A rule with unfinished events cannot be removed, so that no event is lost unnoticed."""
         state, name, before = self._state, command.name, self.all.get(command.name)
-        limit = MAX_RULES if self._settings.level >= CONFINED_LINKS else MAX_RULES_BELOW_13
+        limit = MAX_RULES if self._settings.level >= RELEASE_0_4 else MAX_RULES_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing("rule", name))
         if before is not None and before.version != command.version:
@@ -219,7 +219,7 @@ class RuleRegistry:
                                      "this one to a user, a group, a folder, or names with a fixed beginning")
 
     def _delete_unused_specs(self, replaced: int) -> None:
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             self._rows("DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
                        "(SELECT 1 FROM events WHERE version = rule_specs.version)")
             return
@@ -248,7 +248,7 @@ class RuleRegistry:
         self._rows("DELETE FROM rules WHERE name = ?", name)
         self._rows("DELETE FROM rule_marks WHERE rule = ?", name)
         # Finished events are limited in number, unlike the waiting events of all other rules.
-        finished = " AND state = 'done'" if self._settings.level >= CONFINED_LINKS else ""
+        finished = " AND state = 'done'" if self._settings.level >= RELEASE_0_4 else ""
         self._rows(f"DELETE FROM events WHERE rule = ?{finished}", name)
         self.lookup.put(name)
 

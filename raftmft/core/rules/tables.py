@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EVENT_ORDER, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
@@ -87,5 +87,5 @@ LAYOUTS = {
     EVENT_ORDER: Layout(_LEVEL_6,
                         [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
     SAFE_TRASH: Layout(_LEVEL_7),
-    CONFINED_LINKS: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
 }

@@ -6,7 +6,7 @@ Unless a docstring says otherwise, the value of an outcome is {"sessions": [ids 
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command, Frees, command
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Command, Frees, command
 
 
 @command(270, WEB_ACCESS)
@@ -111,7 +111,7 @@ class UserUnbind(Command):
     actor: str = ""
 
 
-@command(535, CONFINED_LINKS, Frees.NEVER)
+@command(535, RELEASE_0_4, Frees.NEVER)
 class UserInvite(Command):
     """Replaces a user's tokens (password_tokens.py) with an invitation. `member` mails it, unless `sealed` is empty.
 
@@ -126,7 +126,7 @@ class UserInvite(Command):
     actor: str = ""
 
 
-@command(536, CONFINED_LINKS, Frees.NEVER)
+@command(536, RELEASE_0_4, Frees.NEVER)
 class UserInvitationWithdraw(Command):
     """Ends a user's invitation and password resets. Value: {}."""
 
@@ -134,7 +134,7 @@ class UserInvitationWithdraw(Command):
     actor: str = ""
 
 
-@command(537, CONFINED_LINKS, Frees.NEVER)
+@command(537, RELEASE_0_4, Frees.NEVER)
 class PasswordResetRequest(Command):
     """Adds a token for a password reset that the client at `address` has asked for, and mails it. Value: {}."""
 
@@ -145,7 +145,7 @@ class PasswordResetRequest(Command):
     address: str
 
 
-@command(538, CONFINED_LINKS)
+@command(538, RELEASE_0_4)
 class PasswordTokenRedeem(Command):
     """Uses up a token, and sets its user's password, if the user's `credential` is still current.
 
@@ -162,7 +162,7 @@ class PasswordTokenRedeem(Command):
     ticket: str = ""
 
 
-@command(545, CONFINED_LINKS)
+@command(545, RELEASE_0_4)
 class UserEnroll(UserSignIn):
     """A UserSignIn that also stores the second factor that a group requires. Rejected if the user has one.
 
@@ -174,7 +174,7 @@ class UserEnroll(UserSignIn):
     recovery_hashes: tuple[str, ...] = ()
 
 
-@command(546, CONFINED_LINKS, Frees.NEVER)
+@command(546, RELEASE_0_4, Frees.NEVER)
 class OwnRecoveryCodesSet(Command):
     """Replaces the user's recovery codes with those that have these SHA-256 hashes. Value: {}."""
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, Handler, Handlers
+from raftmft.core.command import RELEASE_0_4, Handler, Handlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import EMAIL, USER, moment_ms
 from raftmft.core.identity.access.profiles import Profiles
@@ -245,7 +245,7 @@ class PasswordTokens:
             WAITING if event else "", event))
 
     def _end(self, condition: str, *values: object) -> int:
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             return 0
         db = self._state.db
         events = db.execute(f"SELECT event FROM password_tokens WHERE {condition}", values).fetchall()
@@ -259,7 +259,7 @@ class PasswordTokens:
                                (state, message.about.partition(":")[2]))
 
     def _rows(self, condition: str, *values: object) -> list[TokenRow]:
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             return []
         return [TokenRow(*row) for row in self._state.db.execute(
             "SELECT hash, kind, name, created_by, expires_ms, sent_to, mail_state FROM password_tokens "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_11 = (
@@ -34,7 +34,7 @@ _TOKENS = (
 )
 
 LAYOUTS = {
-    CONFINED_LINKS: Layout(_TOKENS, [Table("password_tokens", "hash")]),
+    RELEASE_0_4: Layout(_TOKENS, [Table("password_tokens", "hash")]),
     WEB_ACCESS: Layout(_LEVEL_11, [
         Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),
         Table("own_keys", "uid, fingerprint"), Table("own_totp", "uid")]),

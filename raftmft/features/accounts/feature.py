@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.features.accounts import access_document, export, group_policies
@@ -58,7 +58,7 @@ class AccountsFeature(Feature):
                           "create new ones with raftmft user api-key create", WEB_ACCESS),
                  Omission("recovery_codes", "recovery codes of users",
                           "SELECT DISTINCT name FROM recovery_codes JOIN users USING (uid)",
-                          "on another cluster, the users create new ones on their Account page", CONFINED_LINKS))
+                          "on another cluster, the users create new ones on their Account page", RELEASE_0_4))
     forms = {**MODELS, "grant": Grant, "directory": DirectoryModel}
     gauges = GAUGES
     omitted_secrets = staticmethod(export.secrets_of_tenants)

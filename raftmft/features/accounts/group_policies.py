@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from functools import cache
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import (
     DEFAULTS,
     GROUP,
@@ -55,7 +55,7 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
 
 def warn_in_plan(plan: Plan) -> None:
     """Warns about the logins and links that work before a plan, and not after it."""
-    if plan.stored.level < CONFINED_LINKS:
+    if plan.stored.level < RELEASE_0_4:
         return
     catalog, context = plan.stored.catalog, plan.stored.view.context
     changed: dict[tuple[str, str], Fields] = {}
@@ -104,7 +104,7 @@ def _unprotected_links(view: StateView, users: Iterable[str], lookup: Lookup, ti
              "WHERE users.name = ? AND +expires_ms > ?")
     found = set()
     for user in users:
-        if links := view.rows(query, user, time_ms, level=CONFINED_LINKS):
+        if links := view.rows(query, user, time_ms, level=RELEASE_0_4):
             required = [group[LINK_PROTECTION] for group in _groups(lookup, user) if group[LINK_PROTECTION]]
             found |= {(user, link) for link, *has in links if lacking_protection(required, *has)}
     return found

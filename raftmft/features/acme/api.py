@@ -10,7 +10,7 @@ from raftmft.core.acme.commands import AcmeRenew, AcmeSet
 from raftmft.core.acme.orders import IS_OFF
 from raftmft.core.acme.state import EAB_KEY, AcmeState
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.acme import model
@@ -77,8 +77,8 @@ class AcmeApi(Previews):
 
     async def _enable(self, call: Call) -> Any:
         before = await self._read()
-        if (level := self._machine.settings.level) < CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+        if (level := self._machine.settings.level) < RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         refuse_file_reference(call, "eab_key", "raftmft https acme enable")
         with validating():
             spec = model.changed(before.spec, read_resource(model.Acme, call.body))

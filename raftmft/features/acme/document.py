@@ -9,7 +9,7 @@ from typing import Any
 from raftmft.core.acme.commands import AcmeSet
 from raftmft.core.acme.state import EAB_KEY, AcmeState
 from raftmft.core.identity.access.fields import Fields, told
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.features.acme import model
 from raftmft.features.acme.api import DISABLING
 from raftmft.node.config.common.references import Reference
@@ -46,8 +46,8 @@ def plan_all(plan: Plan) -> None:
 
 
 def _plan_settings(plan: Plan, before: AcmeState, given: Fields) -> None:
-    if plan.stored.level < CONFINED_LINKS:
-        raise ValueError(not_yet(CONFINED_LINKS, plan.stored.level))
+    if plan.stored.level < RELEASE_0_4:
+        raise ValueError(not_yet(RELEASE_0_4, plan.stored.level))
     fields = model.AcmeInFile.read(given)
     secret = fields.pop("eab_key", None)
     spec = model.changed({}, fields)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from raftmft.core.acme.state import AcmeState
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.acme import document
@@ -34,7 +34,7 @@ class AcmeFeature(Feature):
 
     sections = {document.SECTION: Section(AcmeInFile, "the certificate for HTTPS and FTPS from an ACME server",
                                           document.export_settings, needs_admin=True, is_named=False,
-                                          level=CONFINED_LINKS)}
+                                          level=RELEASE_0_4)}
     panel = "acme"
     gauges = GAUGES
     plan = staticmethod(document.plan_all)

@@ -151,7 +151,7 @@ class BackupTargetsApi:
         body, name = call.body, call.body["name"]
         location = self._location(body)
         level = self._machine.settings.level
-        period_s = DEFAULT_VERIFY_EVERY_S if level >= levels.CONFINED_LINKS else 0
+        period_s = DEFAULT_VERIFY_EVERY_S if level >= levels.RELEASE_0_4 else 0
         settings = _changed(TargetSettings(location.url, location.options, verify_every_s=period_s), body, level)
         if len(body["passphrase"]) < LEAST_PASSPHRASE_CHARS:
             raise BadRequest(f"the passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters")
@@ -213,8 +213,8 @@ class BackupTargetsApi:
         old, new = call.body["passphrase"], call.body["new_passphrase"]
         _check_new_passphrase(old, new)
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < levels.CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, level))
+        if (level := self._machine.settings.level) < levels.RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
         target = self._access.require(call.path["name"])
         location, keys = self._access.unseal(target)
 
@@ -258,8 +258,8 @@ class BackupTargetsApi:
             raise BadRequest(f"the options and credentials are larger than {MAX_SETTINGS_BYTES >> 10} KiB")
         level = self._machine.settings.level
         for name in ("sse", "sse_kms_key_id", "credential_process"):  # older members refuse them
-            if level < levels.CONFINED_LINKS and name in options:
-                raise BadRequest(f"{name}: {levels.not_yet(levels.CONFINED_LINKS, level)}")
+            if level < levels.RELEASE_0_4 and name in options:
+                raise BadRequest(f"{name}: {levels.not_yet(levels.RELEASE_0_4, level)}")
         location = Location(body["location"], options, credentials)
         try:
             location.check()
@@ -365,8 +365,8 @@ def _changed(settings: TargetSettings, body: dict[str, Any], level: int) -> Targ
                        append_only=body.get("append_only", settings.append_only),
                        bandwidth=body.get("bandwidth", settings.bandwidth),
                        verify_every_s=body.get("verify_every_s", settings.verify_every_s))
-    if settings.verify_every_s and level < levels.CONFINED_LINKS:
-        raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, level))
+    if settings.verify_every_s and level < levels.RELEASE_0_4:
+        raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
     if 0 < settings.bandwidth < MIN_BANDWIDTH:
         raise BadRequest(f"the bandwidth must be at least {MIN_BANDWIDTH >> 10} KiB per second, or 0 for no limit")
     if settings.append_only and settings.keep:

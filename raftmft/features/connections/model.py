@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.features.connections import pins, urls
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
@@ -146,11 +146,11 @@ def changed(before: Fields, fields: Fields) -> Fields:
 
 def check_level(fields: Fields, level: int) -> None:
     """Raises ValueError if a field is set that members of an older version would ignore."""
-    if level < CONFINED_LINKS and urls.kind_of(fields["url"]) == DIRECTORY:
-        raise ValueError(f"a mounted directory: {not_yet(CONFINED_LINKS, level)}")
+    if level < RELEASE_0_4 and urls.kind_of(fields["url"]) == DIRECTORY:
+        raise ValueError(f"a mounted directory: {not_yet(RELEASE_0_4, level)}")
     for name in LEVEL_13_FIELDS:
-        if fields.get(name) and level < CONFINED_LINKS:
-            raise ValueError(f"{name}: {not_yet(CONFINED_LINKS, level)}")
+        if fields.get(name) and level < RELEASE_0_4:
+            raise ValueError(f"{name}: {not_yet(RELEASE_0_4, level)}")
 
 
 def lacks_host_key(spec: Fields) -> bool:

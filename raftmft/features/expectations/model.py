@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from pydantic import Field
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.expectations.records import DATE_PLACEHOLDERS, MAX_COUNT, PLACEHOLDER
 from raftmft.core.expectations.registry import MAX_PERIOD_S
 from raftmft.core.identity.credentials.saslprep import composed
@@ -172,8 +172,8 @@ def changed(before: Fields, given: Fields) -> Fields:
 def check_level(spec: Fields, level: int) -> None:
     """Raises ValueError if a member that supports only this feature level would compute other deadlines or names."""
     schedules.check_level(spec["schedule"], level)
-    if "offset_days" in spec and level < CONFINED_LINKS:
-        raise ValueError(f"offset_days: {not_yet(CONFINED_LINKS, level)}")
+    if "offset_days" in spec and level < RELEASE_0_4:
+        raise ValueError(f"offset_days: {not_yet(RELEASE_0_4, level)}")
 
 
 def _check(spec: Fields, defaults: Fields) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import trio
 
 from raftmft.core.gateways.commands import GatewayAdd, GatewayRemove, GatewayReset, GatewaySet
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.gateways import credentials
@@ -101,8 +101,8 @@ class GatewaysApi(Previews):
 
     async def _credentials(self, name: str) -> credentials.Credentials:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+        if (level := self._machine.settings.level) < RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         return await credentials.create(name, self._vault)
 
     def _shown(self, name: str) -> dict[str, Any]:

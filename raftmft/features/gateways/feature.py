@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Labeled, Node
@@ -25,7 +25,7 @@ class GatewaysFeature(Feature):
     """Each member keeps its own links to the gateways, and reports what it sees."""
 
     omissions = (Omission("gateways", "gateways", "SELECT name FROM gateways",
-                          "add them with raftmft gateway add, and enroll their hosts again", CONFINED_LINKS),)
+                          "add them with raftmft gateway add, and enroll their hosts again", RELEASE_0_4),)
     panel = "gateways"
     status_keys = {"gateways": [health.SHAPE]}
     gauges = health.GAUGES

@@ -157,8 +157,8 @@ class ImportsApi:
 
     async def _barrier(self) -> None:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < levels.CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, level))
+        if (level := self._machine.settings.level) < levels.RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
 
 
 @contextmanager

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.mail.server import stored_server
@@ -69,8 +69,8 @@ class MailApi:
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+        if (level := self._machine.settings.level) < RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         for name in model.SECRETS:
             refuse_file_reference(call, name, "raftmft mail set")
         before, fields = stored_server(self._machine.settings), read_resource(model.MailServer, call.body)

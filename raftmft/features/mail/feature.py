@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.mail.server import stored_server
 from raftmft.core.rules.events import DONE, FAILED, WAITING
 from raftmft.core.rules.store import MAIL
@@ -32,7 +32,7 @@ class MailFeature(Feature):
     """The feature of rules delivers the queued messages with `mailer`, and sets `rules_using`."""
 
     sections = {"mail": Section(MailServerInFile, "the cluster's mail server", document.export_server, needs_admin=True,
-                                is_named=False, level=CONFINED_LINKS)}
+                                is_named=False, level=RELEASE_0_4)}
     panel = "mail"
     gauges, counters = GAUGES, COUNTERS
     plan = staticmethod(document.plan_all)

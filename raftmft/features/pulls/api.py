@@ -11,7 +11,7 @@ from typing import Any
 from raftmft.core.connections.store import missing as no_connection
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS, not_yet
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
@@ -47,8 +47,8 @@ async def known_job(machine: Machine, epoch: Epoch, name: str) -> Job:
 
 def require_level_13(machine: Machine) -> None:
     """Raises Rejected(CONFLICT) below feature level 13."""
-    if machine.settings.level < CONFINED_LINKS:
-        raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, machine.settings.level))
+    if machine.settings.level < RELEASE_0_4:
+        raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, machine.settings.level))
 
 
 class PullJobsApi:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.pulls.jobs import KEEP, SKIP, Job, JobSettings
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.targets import Lookup, target_of
@@ -38,7 +38,7 @@ def of_change(before: Job | None, settings: JobSettings, level: int) -> list[str
         return []
     old = before.settings
     if (old.connection, old.source_path) != (settings.connection, settings.source_path):
-        if level >= CONFINED_LINKS and settings.if_unchanged == SKIP:
+        if level >= RELEASE_0_4 and settings.if_unchanged == SKIP:
             return ["the next run reads the files that it has taken under another connection or path, and does not "
                     "store those whose name and content are unchanged; check with raftmft job run --dry-run"]
         return ["files are recognized by their connection and remote path, so any that the job now finds under another "

@@ -9,7 +9,7 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS, not_yet
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, not_yet
 from raftmft.core.pulls.jobs import (
     DEFAULT_MAX_WAIT_S,
     DEFAULT_STABLE_FOR_S,
@@ -144,6 +144,6 @@ def changed(before: JobSettings | None, given: Fields, level: int) -> JobSetting
         settings.check()
     except InvalidSetting as error:
         raise ValueError(f"{_FIELD_OF.get(error.field, error.field)}: {error}") from None
-    if settings.needs_level_13 and level < CONFINED_LINKS:
-        raise ValueError(not_yet(CONFINED_LINKS, level))
+    if settings.needs_level_13 and level < RELEASE_0_4:
+        raise ValueError(not_yet(RELEASE_0_4, level))
     return settings

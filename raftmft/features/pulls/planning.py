@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
@@ -65,7 +65,7 @@ class Planner:
         self._sharing_as_of = -1
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
-        self.is_accounting = machine.settings.level >= CONFINED_LINKS
+        self.is_accounting = machine.settings.level >= RELEASE_0_4
         """Whether files are recorded before they are stored (core/pulls/accounting.py)."""
         self._predecessors: dict[bytes, list[FileRecord]] = {}
 

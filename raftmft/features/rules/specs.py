@@ -16,11 +16,11 @@ from typing import Any, NamedTuple
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.levels import (
-    CONFINED_LINKS,
     EVENT_ORDER,
     EXPECTED_FILES,
     FULL_BACKUPS,
     PULL_JOBS,
+    RELEASE_0_4,
     WEB_ACCESS,
     not_yet,
 )
@@ -97,8 +97,8 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
             raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
     if spec["protocols"] and level < (needed := max(WEB_ACCESS, level_of_protocols(spec["protocols"]))):
         raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
-    if level < CONFINED_LINKS and spec["restorable"] != OPTIONAL["restorable"]:
-        raise ValueError(f"the setting restorable: {not_yet(CONFINED_LINKS, level)}")
+    if level < RELEASE_0_4 and spec["restorable"] != OPTIONAL["restorable"]:
+        raise ValueError(f"the setting restorable: {not_yet(RELEASE_0_4, level)}")
     try:
         schedules.check_level(spec["schedule"], level)
     except ValueError as error:
@@ -119,15 +119,15 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the action report: {not_yet(EXPECTED_FILES, level)}")
     if level < WEB_ACCESS and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
         raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
-    if level < CONFINED_LINKS and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
-        raise ValueError(f"the placeholder sent_name: {not_yet(CONFINED_LINKS, level)}")
-    if level < CONFINED_LINKS and action.uses_cluster_mail:
-        raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(CONFINED_LINKS, level)}",
+    if level < RELEASE_0_4 and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
+        raise ValueError(f"the placeholder sent_name: {not_yet(RELEASE_0_4, level)}")
+    if level < RELEASE_0_4 and action.uses_cluster_mail:
+        raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(RELEASE_0_4, level)}",
                       "server")
-    if level < CONFINED_LINKS and action.name in ("zip", "unzip"):
-        raise ValueError(f"the action {action.name}: {not_yet(CONFINED_LINKS, level)}")
-    if level < CONFINED_LINKS and action.name == "command" and (newer := sorted(action.given.keys() & OUTPUT_OPTIONS)):
-        raise ValueError(f"command {newer[-1]}=: {not_yet(CONFINED_LINKS, level)}")
+    if level < RELEASE_0_4 and action.name in ("zip", "unzip"):
+        raise ValueError(f"the action {action.name}: {not_yet(RELEASE_0_4, level)}")
+    if level < RELEASE_0_4 and action.name == "command" and (newer := sorted(action.given.keys() & OUTPUT_OPTIONS)):
+        raise ValueError(f"command {newer[-1]}=: {not_yet(RELEASE_0_4, level)}")
     if level < PULL_JOBS and "connection" in action.given:
         raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
     if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import trio
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.links.commands import ShareLinkCodeIssue, ShareLinkCodeSend
 from raftmft.core.links.unlocking import TEMPLATE
 from raftmft.core.mail.outbox import SEALED_AS
@@ -97,7 +97,7 @@ class CodeIssuer:
         code = new_code()
         issue = (request.link, self._member, request.address, request.email,
                  code_hash(request.token, request.email, code))
-        if self._epoch.level >= CONFINED_LINKS:
+        if self._epoch.level >= RELEASE_0_4:
             await self._epoch.value(ShareLinkCodeSend(*issue, await self._vault.seal(SEALED_AS, code.encode())))
         else:
             await self._epoch.value(ShareLinkCodeIssue(*issue))

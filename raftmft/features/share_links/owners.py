@@ -10,7 +10,7 @@ import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.identity.access.fields import EMAIL, USER
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.links import notices
 from raftmft.core.links.commands import Addressee, ShareLinkCreate, ShareLinkRevoke, ShareLinkSend, ShareLinkWithdraw
 from raftmft.core.links.records import DAY_MS, ShareLink
@@ -63,8 +63,8 @@ class LinkOwners:
         emails = tuple(dict.fromkeys([*map(email_of, request.emails), *(recipients if request.needs_code else ())]))
         details = replace(request.details, message=_tidied(request.details.message))
         has_details = bool(recipients or request.names or any(astuple(details)))
-        if has_details and self._epoch.level < CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, self._epoch.level))
+        if has_details and self._epoch.level < RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, self._epoch.level))
         if is_allowed:
             self._check_mail(user, has_codes=bool(emails), has_recipients=bool(recipients), notifies=details.notifies)
         expires_ms, token = self._expiry_ms(request.expires), new_token()
@@ -84,7 +84,7 @@ class LinkOwners:
         await self._epoch.barrier()
         links = [self._shown(link, request.origin, is_brief=True)
                  async for link in Walk().over(records.active(now_ms(), user), QUERY_COST)]
-        has_details = self._epoch.level >= CONFINED_LINKS
+        has_details = self._epoch.level >= RELEASE_0_4
         can_mail = has_details and not self._mailer.obstacle(notices.TEMPLATE)
         return m.OwnLinks(links, records.kinds_of(user), records.max_age_ms // DAY_MS, not code_obstacle(self._mailer),
                           can_mail, can_mail and self._has_address(user), has_details, records.protections_of(user))

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core.fs.reference_log import Cursor, LogDamaged, LogGap
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe, log_sql_error
@@ -74,8 +74,8 @@ class ReferenceCounts:
     @property
     def obstacle(self) -> str:
         """Why the counts can be neither used nor built, or ""."""
-        if self._machine.settings.level < CONFINED_LINKS:
-            return f"reference counts need feature level {CONFINED_LINKS}; see raftmft member list"
+        if self._machine.settings.level < RELEASE_0_4:
+            return f"reference counts need feature level {RELEASE_0_4}; see raftmft member list"
         if self.is_distrusted:
             return "an audit has found wrong reference counts; run raftmft gc rebuild"
         if not self._is_running:

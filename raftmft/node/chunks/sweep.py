@@ -50,7 +50,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import Frees
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.reference_log import all_changes
-from raftmft.core.levels import CONFINED_LINKS, ENCRYPTION
+from raftmft.core.levels import ENCRYPTION, RELEASE_0_4
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
@@ -240,7 +240,7 @@ class Sweeper:
             try:
                 dropped = await self._look_at_queue(names)
             except CountsUnavailable as obstacle:
-                if str(obstacle) != self._obstacle and self._state.machine.settings.level >= CONFINED_LINKS:
+                if str(obstacle) != self._obstacle and self._state.machine.settings.level >= RELEASE_0_4:
                     log.warning("garbage collection reads all files for now: %s", obstacle)
                 self._obstacle = str(obstacle)
                 return await self._look_at_all(names)
@@ -342,7 +342,7 @@ class Sweeper:
 
         A long read transaction delays checkpoints, so it is used only if the log of references is missing or fails.
         """
-        if self._state.machine.settings.level >= CONFINED_LINKS:
+        if self._state.machine.settings.level >= RELEASE_0_4:
             with suppress(RaftmftError):
                 return await self._mark_with(self._mark_changes)
         return await self._mark_with(self._mark_contents)

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 import trio
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.command import CONFINED_LINKS, Command
+from raftmft.core.command import RELEASE_0_4, Command
 from raftmft.core.commands import Envelope
 from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change
@@ -82,7 +82,7 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
         plan = secrets.token_hex(16)
         staging = [Stage(plan, number, part) for number, part in enumerate(parts)]
         start: Start = PlanStart(plan, len(parts), rest, actor)
-        if parts and level >= CONFINED_LINKS:
+        if parts and level >= RELEASE_0_4:
             staging.append(Stage(plan, len(parts), rest + b"\n"))
             start = PlanStartStaged(plan, len(staging), count, actor)
         await trio.to_thread.run_sync(_rehearse, state.machine.path, staging, start)

@@ -10,7 +10,7 @@ from typing import Any
 from raftmft.core.identity.access.fields import DIRECTORY_ATTRIBUTES, TERMS, Change, Fields, encode, needs_level_7
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.identity.staging import PART_BYTES
-from raftmft.core.levels import CONFINED_LINKS, SAFE_TRASH, not_yet
+from raftmft.core.levels import RELEASE_0_4, SAFE_TRASH, not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import level_of_protocols
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
@@ -63,9 +63,9 @@ def _for_older_members(fields: Fields, level: int) -> Fields:
         if term is not None and term.level > max(level, SAFE_TRASH):
             if value != term.default:
                 raise Rejected(Code.CONFLICT, not_yet(term.level, level))
-        elif name in DIRECTORY_ATTRIBUTES and level < CONFINED_LINKS:  # older members would export it, but not apply it
+        elif name in DIRECTORY_ATTRIBUTES and level < RELEASE_0_4:  # older members would export it, but not apply it
             if value != DIRECTORY_ATTRIBUTES[name]:
-                raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+                raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         elif name != "max_directories" or level >= SAFE_TRASH:
             known[name] = _for_older_members(value, level) if name == "template" else value
     return known

@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.bans import covers, parse_host
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.options import FTP_PLAIN_KEY, FTP_ROUTING_KEY, ON
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.https_certificate import Certificate
@@ -92,5 +92,5 @@ class FtpRouting:
     def _is_on(self) -> bool:
         """Workers get their FTP settings only when the first epoch has begun."""
         machine = self._node.state.machine
-        return bool(self.audience and self._node.epoch.begun.is_set() and machine.settings.level >= CONFINED_LINKS
+        return bool(self.audience and self._node.epoch.begun.is_set() and machine.settings.level >= RELEASE_0_4
                     and machine.options.get(FTP_ROUTING_KEY) == ON)

@@ -15,7 +15,7 @@ from typing import Protocol
 
 import trio
 
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.database import digest, open_reader
 from raftmft.core.machine.divergence import Claim, Difference, DigestComparison, DigestSchedule, is_catching_up
 from raftmft.core.machine.row_slices import Tables, digest_slices
@@ -86,7 +86,7 @@ class Divergence:
         if self._pinned is not None or is_catching_up(point, self._raft.status().commit_index):
             return
         machine = self._state.machine
-        sliced = machine.tables if machine.settings.level >= CONFINED_LINKS else None
+        sliced = machine.tables if machine.settings.level >= RELEASE_0_4 else None
         if sliced is None and not self._pace.is_due(point, trio.current_time()):
             return
         try:

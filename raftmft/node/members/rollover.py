@@ -11,7 +11,7 @@ from raftmft.cluster import certificates
 from raftmft.cluster.certificates import BACKDATED, Issued, seal, succeed_authority
 from raftmft.cluster.renewing import utc
 from raftmft.core import commands as c
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import RaftmftError
 from raftmft.node.keys.authority import Authority
@@ -99,7 +99,7 @@ class Rollover:
         await self._propose(overlap_ms, actor)
 
     def _is_due(self) -> bool:
-        return self._machine.settings.level >= CONFINED_LINKS and self._clock_ms() >= due_ms(self._authority)
+        return self._machine.settings.level >= RELEASE_0_4 and self._clock_ms() >= due_ms(self._authority)
 
     async def _await_cluster_key(self) -> None:
         """Waits briefly for the rotation of the cluster key that follows the removal of a member."""

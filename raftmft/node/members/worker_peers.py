@@ -9,7 +9,7 @@ import trio
 
 from raftmft.cluster.certificates import CertificateFiles, trust_anchors
 from raftmft.core.commands import MemberBoot
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.options import DIRECT, TRANSPORT_KEY
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
@@ -94,7 +94,7 @@ class WorkerPeers:
     def _gather(self) -> Members:
         view, addresses, linked = self._view, self._roster.peer_addresses(), self._linked()
         peers = {row.id: Peer(*addresses[row.id], view.alive(row.id)) for row in view.members()
-                 if row.supports >= CONFINED_LINKS and row.id in linked and row.id in addresses}
+                 if row.supports >= RELEASE_0_4 and row.id in linked and row.id in addresses}
         return Members(self._seed.me, self._seed.cluster_id, view.replicas(), view.storing(), peers,
                        self._roster.directory(), self._state.machine.options.get(TRANSPORT_KEY) == DIRECT)
 

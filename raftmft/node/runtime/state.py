@@ -16,7 +16,7 @@ import trio
 
 from raftmft.cluster.certificates import write_file
 from raftmft.core.command import Command
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import Entry, Machine, discard
@@ -89,7 +89,7 @@ class ReplicatedState:
     @property
     def needs_snapshot_files(self) -> bool:
         """Whether the feature level still admits releases that have no checkpoints."""
-        return self.machine.settings.level < CONFINED_LINKS
+        return self.machine.settings.level < RELEASE_0_4
 
     def stop_flushing(self) -> None:
         """See Machine.stop_flushing."""

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
@@ -88,7 +88,7 @@ class Files:
 
     @handles
     async def _note_overwrite(self, worker: Worker, request: uploads.NoteOverwrite) -> bool:
-        if self._state.machine.settings.level < CONFINED_LINKS:
+        if self._state.machine.settings.level < RELEASE_0_4:
             return False
         old = request.overwritten
         await self._epoch.value(c.NoteOverwrite(own_session(worker, request.session), old.parent, old.name, old.file,
@@ -192,7 +192,7 @@ class Files:
 
     @handles
     async def _note_sent_name(self, worker: Worker, request: uploads.NoteSentName) -> None:
-        if self._epoch.level >= CONFINED_LINKS:
+        if self._epoch.level >= RELEASE_0_4:
             await self._epoch.value(c.NoteSentName(own_session(worker, request.session), request.path, request.sent))
 
     @handles

@@ -12,7 +12,7 @@ from raftmft.core.identity.access.fields import RAW_NAMES, UNCLEAN_CLOSE
 from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login, SessionClient
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.ftp_logins import transport_problem
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS
 from raftmft.node.auth.logins import Logins, OtherProtocol
@@ -82,7 +82,7 @@ class FtpLogins:
     @handles
     async def _wants_raw_names(self, _: Worker, request: WantsRawNames) -> bool:
         """Members of an older version would not understand an escaped name."""
-        return self._state.machine.settings.level < CONFINED_LINKS or self._has_setting(request.user, RAW_NAMES)
+        return self._state.machine.settings.level < RELEASE_0_4 or self._has_setting(request.user, RAW_NAMES)
 
     def _has_setting(self, user: str, name: str) -> bool:
         profile = self._state.machine.profiles.get(user)

@@ -30,7 +30,7 @@ from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, Path, PlanSt
 from raftmft.core.fs import downloads
 from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
 from raftmft.core.fs.ranges import Range
-from raftmft.core.levels import CONFINED_LINKS, EVENT_ORDER
+from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4
 from raftmft.core.outcome import Rejection
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.logs.lines import fields
@@ -275,7 +275,7 @@ class Reads:
         taken, left = self._waiting[:length], self._waiting[length:]
         oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in left]])
         positions = {one.journal: one.position for one in taken if one.position}
-        if is_combined := self._state.machine.settings.level >= CONFINED_LINKS:
+        if is_combined := self._state.machine.settings.level >= RELEASE_0_4:
             await self._epoch.value(RecordReads(self._member, tuple([one[:2] for one in taken]), oldest,
                                                 tuple(positions.items()), tuple([end[:] for end in ends if not left])))
         else:

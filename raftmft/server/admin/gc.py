@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import GC_AUDIT_KEY
 from raftmft.core.outcome import Code
@@ -42,8 +42,8 @@ class GcApi:
         return await self._ask(STATUS, None)
 
     async def _act(self, action: str, call: Call) -> Any:
-        if (level := self._machine.settings.level) < CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
+        if (level := self._machine.settings.level) < RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         return await self._ask(action, call.body.get("member"))
 
     async def _ask(self, action: str, name: str | None) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.cluster.renewing import utc
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.api.attention import Entry
 from raftmft.node.keys.authority import Authority
@@ -18,7 +18,7 @@ def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> 
     """Returns one entry, or none if there is nothing to do."""
     rows, sentences = authority.rows(), []
     if now_ms >= due_ms(authority):
-        advice = ("Upgrade all members, so that it can be replaced." if machine.settings.level < CONFINED_LINKS
+        advice = ("Upgrade all members, so that it can be replaced." if machine.settings.level < RELEASE_0_4
                   else "It has not been replaced yet; check the clocks and the leader's log.")
         end_ms = authority.end_ms()
         sentences.append(f"The cluster's CA {'expires' if now_ms < end_ms else 'expired'} on {_day(end_ms)}. {advice}")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
 from raftmft.core.identity.staging import MAX_CHANGES, MAX_PLANNED_CHANGES
@@ -35,7 +35,7 @@ def fill(plan: Plan) -> Plan:
     retention.plan_all(plan, policies)
     for feature in FEATURES:
         feature.plan(plan)
-    limit = MAX_PLANNED_CHANGES if plan.stored.level >= CONFINED_LINKS else MAX_CHANGES
+    limit = MAX_PLANNED_CHANGES if plan.stored.level >= RELEASE_0_4 else MAX_CHANGES
     if len(plan.changes) > limit:
         raise ValueError(f"one step makes at most {limit} changes; apply the file in parts")
     return plan

@@ -12,7 +12,7 @@ import trio
 
 from raftmft.core.identity.access.fields import EMAIL, FOLDER, GROUP, TOTP_REQUIRED, USER, Change, Fields, moment_ms
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
-from raftmft.core.levels import CONFINED_LINKS, not_yet
+from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
@@ -64,8 +64,8 @@ class Onboarding:
 
     async def _web_problem(self) -> str:
         """Returns why nobody can be invited, or ""."""
-        if self._epoch.level < CONFINED_LINKS:
-            return not_yet(CONFINED_LINKS, self._epoch.level)
+        if self._epoch.level < RELEASE_0_4:
+            return not_yet(RELEASE_0_4, self._epoch.level)
         if not await self._is_served(HTTPS):
             return f"nobody can sign in to the web client, because {closed_port(HTTPS)}; set it, and restart the node"
         return ""

@@ -8,7 +8,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.acme.state import HOUR_MS, REFUSED, UNUSABLE, WEEK_MS, AcmeState
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from tests.support.node.api_world import MEMBERS, World
 
 DAY_MS = 24 * HOUR_MS
@@ -21,8 +21,8 @@ class Orders(World):
     def __init__(self, folder):
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", CONFINED_LINKS))
-        self.ok(c.FeatureRaise(CONFINED_LINKS))
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", RELEASE_0_4))
+        self.ok(c.FeatureRaise(RELEASE_0_4))
         self.enable()
 
     @property

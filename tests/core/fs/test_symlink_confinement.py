@@ -3,7 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.fs import symlinks
 from raftmft.core.fs.namespace import LINK
 from raftmft.core.outcome import Code
@@ -20,7 +20,7 @@ class Exchange(World):
     Everyone sees a file at the same path.
     """
 
-    def __init__(self, layout, level=CONFINED_LINKS):
+    def __init__(self, layout, level=RELEASE_0_4):
         super().__init__(":memory:")
         self.rise(level)
         for words in ("add folder t", "add folder u", "add user clerk", "add user ann", "add user bob"):

@@ -16,7 +16,7 @@ from raftmft.cli.transfers.transfer import transfer
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.removed import SETTING
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.downloads import CLOSED
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.machine.state_machine import Entry
@@ -45,7 +45,7 @@ class Site(Node):
     now_ms = NOW_MS
 
     def __init__(self, folder):
-        super().__init__(folder, CONFINED_LINKS)
+        super().__init__(folder, RELEASE_0_4)
         for number, name in enumerate(("one", "two")):
             self.ok(c.AdminTokenAdd(name=name, token_hash=f"{number:064x}", role="admin"))
         self.ok(c.KeepersSet(("token:one", "token:two")))

@@ -14,7 +14,7 @@ import pytest
 from blake3 import blake3
 
 from raftmft.core.backup.tables import SPAN_BITS, STAMPED
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.commands import AdminDid
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
@@ -57,7 +57,7 @@ SPAN = 1 << SPAN_BITS
 class Site:
     """A state in which each entry has a span of its own, its chunks, and a target."""
 
-    def __init__(self, folder, level=CONFINED_LINKS):
+    def __init__(self, folder, level=RELEASE_0_4):
         self.folder, self.storage, self.world = folder, new_storage(), World(":memory:")
         self.world.rise(level)
         self.db, self.chunks, self.runs = self.world.machine._db, {}, 0
@@ -112,12 +112,12 @@ def site(request, tmp_path, monkeypatch):
     """Each position is a section of its own, so that no change is found by accident."""
     monkeypatch.setattr(content_list, "MIN_PIECE_IDS", 1)
     monkeypatch.setattr(content_list, "BOUNDARY", b"\xff" * 33)
-    made = Site(tmp_path, getattr(request, "param", CONFINED_LINKS))
+    made = Site(tmp_path, getattr(request, "param", RELEASE_0_4))
     with closing(made.world.machine), closing(made.repository):
         yield made
 
 
-@pytest.mark.parametrize("site", [PULL_JOBS, CONFINED_LINKS], indirect=True)
+@pytest.mark.parametrize("site", [PULL_JOBS, RELEASE_0_4], indirect=True)
 def test_the_list_is_exact_while_content_moves_between_all_kinds(site):
     steps = [scene(name) for name, scene in site.scenes.all.items()]
     site.check_run()

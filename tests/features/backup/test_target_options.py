@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.features.backup.api import BackupTargetsApi
 from raftmft.node.runtime.errors import BadRequest
 
@@ -20,5 +20,5 @@ def test_server_side_encryption_needs_level_13() -> None:
             "credentials": {"access_key": "a", "secret_key": "b"}}
     with pytest.raises(BadRequest, match="needs feature level 13"):
         api._location(body)
-    machine.settings.level = CONFINED_LINKS
+    machine.settings.level = RELEASE_0_4
     assert api._location(body).bucket().sse == "AES256"

@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from raftmft.core.levels import CONFINED_LINKS, FULL_BACKUPS
+from raftmft.core.levels import FULL_BACKUPS, RELEASE_0_4
 from raftmft.features.expectations.model import changed
 from raftmft.features.expectations.schedule import Schedule
 from raftmft.node.api.operations import V1
@@ -96,7 +96,7 @@ async def test_export_and_apply(tmp_path):
 
 
 async def test_business_days_need_feature_level_13(tmp_path):
-    cluster = Cluster(tmp_path, CONFINED_LINKS - 1)
+    cluster = Cluster(tmp_path, RELEASE_0_4 - 1)
     document = "expectations: {e: {user: ann, by: 06:00, names: '{{date}}', date_offset: -1, offset_days: DAYS}}"
     assert "feature level 13" in await cluster.refusal(document.replace("DAYS", "business"))
     await cluster.apply_file(document.replace("DAYS", "calendar"))

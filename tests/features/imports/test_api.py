@@ -1,7 +1,7 @@
 """What the start of an import reports."""
 
 from raftmft.core import commands as c
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.features.imports.api import ImportsApi
 from tests.support.core.tenant_world import change
 from tests.support.node.api_world import MEMBERS, Client, World
@@ -13,8 +13,8 @@ async def test_an_import_into_a_home_warns_if_a_mounted_folder_hides_the_destina
 
     world = World(tmp_path)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, member.id.encode(), "1", CONFINED_LINKS))
-    for command in (c.FeatureRaise(CONFINED_LINKS), c.UserAdd("ann"), change("add folder f"),
+        world.ok(c.MemberBoot(member.id, member.id.encode(), "1", RELEASE_0_4))
+    for command in (c.FeatureRaise(RELEASE_0_4), c.UserAdd("ann"), change("add folder f"),
                     change("grant user ann", folder="f", at="/in", path="/", rights="all")):
         world.ok(command)
     client = Client(ImportsApi(world.machine, world, None).operations())

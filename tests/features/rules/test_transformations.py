@@ -12,7 +12,7 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown
@@ -35,7 +35,7 @@ RULES = "/api/v1/rules"
 class Node(World):
     """`before_entry` is called before each file of an archive is committed."""
 
-    def __init__(self, folder, level=CONFINED_LINKS):
+    def __init__(self, folder, level=RELEASE_0_4):
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
@@ -282,7 +282,7 @@ async def test_a_step_that_would_send_the_archive_instead_of_its_files_gets_a_wa
 
 
 async def test_older_members_never_get_these_actions(tmp_path):
-    node = Node(tmp_path, CONFINED_LINKS - 1)
+    node = Node(tmp_path, RELEASE_0_4 - 1)
     for action in ("zip", "unzip", "command run=/bin/true to=a", "command run=/bin/true limit=1GiB"):
         assert "level 13" in (await node.api.refused("POST", RULES, {"name": "r", "on": ["upload"],
                                                                      "actions": [action]}))[1]

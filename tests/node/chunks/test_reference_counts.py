@@ -22,7 +22,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.fs import content_registry, reference_log
 from raftmft.core.fs.tables import REFERENCE_LOG_ROWS
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.errors import RaftmftError
@@ -53,11 +53,11 @@ def without_threads(monkeypatch):
 class Site:
     """One member whose passes are run by the test."""
 
-    def __init__(self, folder, level=CONFINED_LINKS):
+    def __init__(self, folder, level=RELEASE_0_4):
         self.folder, self.path = folder, folder / "references.db"
         self.world, self.disk, self.numbers = World(folder / "state.db"), Disk(), count()
         for member in self.world.machine.members.list():
-            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", CONFINED_LINKS))
+            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", RELEASE_0_4))
         with first_raise.remembered(self.world.machine):
             self.world.ok(c.FeatureRaise(level))
         self.machine, self.has_space, self.used, self.published = self.world.machine, True, set(), []
@@ -167,7 +167,7 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
 
     for scene in kinds:
         play(scene)
-    site.world.ok(c.FeatureRaise(CONFINED_LINKS))
+    site.world.ok(c.FeatureRaise(RELEASE_0_4))
     kinds.append(scenes.replaced)
     scanned_tables = []
     counts = ReferenceCounts(site.path, ReplicatedState(site.machine), AsyncMock(side_effect=site.read))

@@ -19,7 +19,7 @@ import trio.testing
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
 from raftmft.core.fs import content_registry
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import sweep
@@ -72,13 +72,13 @@ def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: 
 @pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, SEEDS + 2))])
 def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
     """Odd seeds use full sweeps, and even ones the queue."""
-    cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else CONFINED_LINKS)
+    cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else RELEASE_0_4)
     assert surplus_and_missing(cluster) == ([], [])
     assert min(cluster.counts[done] for done in ("upload", "read", "remove")) > 0
     assert any(member.sweeper.dropped_chunks for member in cluster.members)
 
 
-def play_references(folder: Path, seed: int, replicas: int, level: int = CONFINED_LINKS) -> ReferenceStorm:
+def play_references(folder: Path, seed: int, replicas: int, level: int = RELEASE_0_4) -> ReferenceStorm:
     """Content of every kind while members are replaced, and then quiet until all is settled."""
     trio._core._run._r = random.Random(seed)
     references = ReferenceStorm(folder, seed, replicas, level)
@@ -286,7 +286,7 @@ RARE = {
 def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, story, is_broken):
     if is_broken:
         monkeypatch.setattr(*RARE[story])
-    cluster = Cluster(tmp_path, 1, 1, CONFINED_LINKS)
+    cluster = Cluster(tmp_path, 1, 1, RELEASE_0_4)
     cluster.random.random = lambda: 0.5  # nothing fails
 
     async def main() -> None:

@@ -10,7 +10,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core import lookups
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.expectations import store as expectation_store
 from raftmft.core.expectations.records import Terms
 from raftmft.core.expectations.store import Watch
@@ -46,8 +46,8 @@ async def site(tmp_path):
 
 def upgrade(site):
     for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"again", "2", CONFINED_LINKS))
-    site.ok(c.FeatureRaise(CONFINED_LINKS))
+        site.ok(c.MemberBoot(member.id, b"again", "2", RELEASE_0_4))
+    site.ok(c.FeatureRaise(RELEASE_0_4))
 
 
 def rule(site, name, **fields):

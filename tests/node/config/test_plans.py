@@ -10,7 +10,7 @@ from raftmft.core.fs import tree_removal
 from raftmft.core.identity import plans, staging
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange, PlanStep
-from raftmft.core.levels import CONFINED_LINKS, EVENT_ORDER, SAFE_TRASH
+from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4, SAFE_TRASH
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
 from raftmft.core.retention.commands import RetentionSet
@@ -74,7 +74,7 @@ async def test_no_entry_makes_more_than_its_share_and_a_short_list_is_one_entry(
     assert [type(command) for command in w.commands] == [Arrange]
 
 
-@pytest.mark.parametrize("w", [CONFINED_LINKS], indirect=True)
+@pytest.mark.parametrize("w", [RELEASE_0_4], indirect=True)
 @pytest.mark.parametrize("part_bytes", [100, 500])
 async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expire(w, monkeypatch, part_bytes):
     def between():
@@ -110,7 +110,7 @@ async def test_a_dry_run_changes_nothing(w):
     assert w.commands == []
 
 
-@pytest.mark.parametrize("w", [SAFE_TRASH, CONFINED_LINKS], indirect=True)
+@pytest.mark.parametrize("w", [SAFE_TRASH, RELEASE_0_4], indirect=True)
 async def test_a_concurrent_change_stops_the_plan_and_says_how_far_it_came(w):
     w.between = lambda: w.apply(c.UserAdd("u25"))
     with pytest.raises(Rejected, match="u25 exists already.*concurrent change.*stopped in step 3 of 4"):

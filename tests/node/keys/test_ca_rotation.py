@@ -18,7 +18,7 @@ from raftmft.cluster.hello import LocalIdentity, nobody_else
 from raftmft.cluster.joining import check_member
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
-from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.members import renewal
@@ -51,12 +51,12 @@ class Member:
         return "".join(entry.text for entry in authority_attention(self.machine, self.authority, self.clock_ms()))
 
 
-async def cluster(folder: Path, days_left: int = 3000, level: int = CONFINED_LINKS,
+async def cluster(folder: Path, days_left: int = 3000, level: int = RELEASE_0_4,
                   age_of_b: timedelta = timedelta()) -> tuple[World, Member, Member]:
     world = World(folder, age_of_b, timedelta(days=certs.AUTHORITY_DAYS - 1 - days_left))
     await world.make()
     for member in "ab":
-        await world.epoch.value(c.MemberBoot(member, b"n", "1", CONFINED_LINKS))
+        await world.epoch.value(c.MemberBoot(member, b"n", "1", RELEASE_0_4))
     await world.epoch.value(c.FeatureRaise(level))
     return world, Member(world, "a"), Member(world, "b")
 
@@ -150,7 +150,7 @@ async def test_members_connect_with_an_expired_ca_and_replace_it_once_all_are_up
     await a.step()
     assert connects(a, b) and "Upgrade all members" in a.warning()
     assert a.files.authority.read_bytes() == world.authority.certificate
-    await world.epoch.value(c.FeatureRaise(CONFINED_LINKS))
+    await world.epoch.value(c.FeatureRaise(RELEASE_0_4))
     await a.step()
     assert connects(a, b) and certs.expires_at(a.authority.for_ports().certificate) > NOW + timedelta(days=3600)
 

@@ -12,7 +12,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.levels import CONFINED_LINKS, CURRENT, PULL_JOBS
+from raftmft.core.levels import CURRENT, PULL_JOBS, RELEASE_0_4
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
 from raftmft.features.backup.api import _changed
@@ -249,8 +249,8 @@ async def test_schedules_recover_as_soon_as_the_cluster_reaches_level_13(tmp_pat
     assert await site.runs(20 * DAY_MS, 0, 5 * MINUTE_MS) == [20 * DAY_MS]
     assert "until all members are upgraded" in clock_findings(site.machine, site.now_ms)[0].found
     for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"again", "2", CONFINED_LINKS))
-    site.ok(c.FeatureRaise(CONFINED_LINKS))
+        site.ok(c.MemberBoot(member.id, b"again", "2", RELEASE_0_4))
+    site.ok(c.FeatureRaise(RELEASE_0_4))
     assert await site.runs(6 * MINUTE_MS, 10 * MINUTE_MS) == [10 * MINUTE_MS]
 
 

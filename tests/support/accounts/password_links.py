@@ -7,7 +7,7 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import CONFINED_LINKS
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.mail.outbox import SEALED_AS, Message
 from raftmft.features.accounts.api.invitations import InvitationsApi
 from raftmft.features.accounts.web.password_links import PasswordLinks
@@ -28,7 +28,7 @@ OLD_HASH = hash_password("old")
 class Site(World):
     """ann has the password "old" and an address, and newcomer has only an address. Mail can be queued."""
 
-    def __init__(self, folder: Path, level: int = CONFINED_LINKS) -> None:
+    def __init__(self, folder: Path, level: int = RELEASE_0_4) -> None:
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"n", "1", level))
@@ -36,7 +36,7 @@ class Site(World):
         self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.ConfigSet("login.protocols", "all"))
         self.ok(c.UserAdd("ann", OLD_HASH))
-        if level >= CONFINED_LINKS:
+        if level >= RELEASE_0_4:
             self.ok(c.ConfigSet("https.public_url", PUBLIC_URL))
             self.ok(c.MailServerSet('{"server": "mail.example.org"}'))
             self.change("set", "user", "ann", email="ann@example.org")

@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, SHARING
+from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, SHARING
 from raftmft.core.identity.access.fields import DEFAULTS, GRANT, GROUP, SUBDIRECTORY, USER, Fields
 from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.outcome import Code
@@ -84,7 +84,7 @@ class Catalog:
 
     def users_with_email(self, address: str, limit: int = 10) -> list[str]:
         """Returns the first users who have this address, in any letter case. Several can share one."""
-        if self.level < CONFINED_LINKS or not address.isascii():
+        if self.level < RELEASE_0_4 or not address.isascii():
             return []
         return [name for name, in self.rows(
             "SELECT name FROM terms INDEXED BY terms_by_email WHERE lower(json_extract(fields, '$.email')) = ? AND "
@@ -98,7 +98,7 @@ class Catalog:
         """
         if self.has(USER, text):
             return text
-        if self.level < CONFINED_LINKS or not (address := folded_address(text)):
+        if self.level < RELEASE_0_4 or not (address := folded_address(text)):
             return None
         names = [name for name, in self.rows(
             "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) IN (?, ?) LIMIT 2",
@@ -158,7 +158,7 @@ class Catalog:
         return self._total("files"), self._total("file_bytes")
 
     def _total(self, column: str) -> int:
-        tables = ["clock"] if self.level >= CONFINED_LINKS else ["users",
+        tables = ["clock"] if self.level >= RELEASE_0_4 else ["users",
                                                                  "folders"] if self.level >= SHARING else ["users"]
         return sum(self._state.db.execute(f"SELECT sum({column}) FROM {table}").fetchone()[0] or 0 for table in tables)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, SHARING, WEB_ACCESS, Path
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, SHARING, WEB_ACCESS, Path
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
@@ -150,8 +150,8 @@ def _check_grants(grants: list[Fields]) -> None:
 _PEOPLE, _TREES = (USER, GROUP), (USER, FOLDER)
 TERMS = {
     "note": Term((USER, GROUP, FOLDER), "", "a free-form note"),
-    DISPLAY_NAME: Term((USER,), "", "the person's name, as other people see it", _check_display_name, CONFINED_LINKS),
-    EMAIL: Term((USER,), "", "the user's email address", _check_email, CONFINED_LINKS),
+    DISPLAY_NAME: Term((USER,), "", "the person's name, as other people see it", _check_display_name, RELEASE_0_4),
+    EMAIL: Term((USER,), "", "the user's email address", _check_email, RELEASE_0_4),
     "enabled": Term((USER,), True, "whether the user may log in"),
     "read_only": Term((USER,), False, "whether the user is read-only"),
     "expires": Term((USER,), "", "when the account expires", moment_ms),
@@ -174,14 +174,14 @@ TERMS = {
     "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, WEB_ACCESS),
     "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, WEB_ACCESS),
     LINK_PROTECTION: Term((GROUP,), "", "what each link of a member needs: password, code or password-or-code",
-                          _check_link_protection, CONFINED_LINKS),
-    TOTP_REQUIRED: Term((GROUP,), False, "whether each member needs a second factor", level=CONFINED_LINKS),
+                          _check_link_protection, RELEASE_0_4),
+    TOTP_REQUIRED: Term((GROUP,), False, "whether each member needs a second factor", level=RELEASE_0_4),
     CERTIFICATES: Term((USER,), "", "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
                        _check_fingerprints, PULL_JOBS),
     CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=PULL_JOBS),
     UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify",
-                        level=CONFINED_LINKS),
-    RAW_NAMES: Term(_PEOPLE, False, "whether FTPS lists names that are not UTF-8 unchanged", level=CONFINED_LINKS),
+                        level=RELEASE_0_4),
+    RAW_NAMES: Term(_PEOPLE, False, "whether FTPS lists names that are not UTF-8 unchanged", level=RELEASE_0_4),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}

@@ -15,7 +15,7 @@ from functools import cached_property
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.identity.tables import BAN_PREFIX_LENGTH
 from raftmft.core.outcome import Code
@@ -107,7 +107,7 @@ class Bans:
     @property
     def limit(self) -> int:
         """The maximum number of bans."""
-        return MAX_BANS if self._settings.level >= CONFINED_LINKS else MAX_BANS_BELOW_13
+        return MAX_BANS if self._settings.level >= RELEASE_0_4 else MAX_BANS_BELOW_13
 
     def active(self) -> Iterator[BanRow]:
         """Yields the bans that are in effect, ordered by the text of their network. The caller may pause."""
@@ -175,7 +175,7 @@ class Bans:
 
     @cached_property
     def _prefix_lengths(self) -> list[int]:
-        if self._settings.level < CONFINED_LINKS:
+        if self._settings.level < RELEASE_0_4:
             return sorted(length for length, in self._rows(f"SELECT DISTINCT {BAN_PREFIX_LENGTH} FROM bans"))
         lengths = [-1]
         while rows := self._rows(f"SELECT {BAN_PREFIX_LENGTH} FROM bans WHERE {BAN_PREFIX_LENGTH} > ? ORDER BY 1 "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import BASELINE, CONFINED_LINKS, WEB_ACCESS, Command, Frees, command
+from raftmft.core.command import BASELINE, RELEASE_0_4, WEB_ACCESS, Command, Frees, command
 
 
 @command(71, BASELINE)
@@ -82,7 +82,7 @@ class UserTotp(Command):
     actor: str = ""
 
 
-@command(547, CONFINED_LINKS)
+@command(547, RELEASE_0_4)
 class RecoveryCodesDelete(Command):
     """Deletes a user's recovery codes, and keeps the second factor. Value: {}."""
 

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.credentials.commands import RecoveryCodesDelete
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -32,7 +32,7 @@ class RecoveryCodes:
     @property
     def is_available(self) -> bool:
         """Whether the cluster's feature level has recovery codes."""
-        return self._settings.level >= CONFINED_LINKS
+        return self._settings.level >= RELEASE_0_4
 
     def count(self, uid: int) -> int:
         """Returns how many codes the user has left."""

@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import CONFINED_LINKS, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.credentials.commands import RecoveryCodesDelete, UserTotp, VaultMake
 from raftmft.core.identity.credentials.recovery_codes import RecoveryCodes
 from raftmft.core.outcome import Code
@@ -77,7 +77,7 @@ class Totp:
 
     def is_required_by_group(self, user: str) -> bool:
         """Returns whether one of the user's groups requires a second factor."""
-        return self._settings.level >= CONFINED_LINKS and self._state.db.execute(
+        return self._settings.level >= RELEASE_0_4 and self._state.db.execute(
             "SELECT 1 FROM memberships CROSS JOIN terms ON kind = 'group' AND name = of_group WHERE user = ? AND "
             "json_extract(fields, '$.totp_required')", (user,)).fetchone() is not None
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, SAFE_TRASH
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
@@ -89,7 +89,7 @@ class Policies:
     @property
     def is_level_13(self) -> bool:
         """Whether the cluster is at feature level 13 or above."""
-        return self._settings.level >= CONFINED_LINKS
+        return self._settings.level >= RELEASE_0_4
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""

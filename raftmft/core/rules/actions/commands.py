@@ -6,9 +6,9 @@ from dataclasses import field
 
 from raftmft.core.command import (
     AUTOMATION,
-    CONFINED_LINKS,
     EVENT_ORDER,
     EXPECTED_FILES,
+    RELEASE_0_4,
     Command,
     Frees,
     Path,
@@ -80,7 +80,7 @@ class EventFileAttempt(Command):
     answer: str = ""
 
 
-@command(650, CONFINED_LINKS, Frees.RARELY)
+@command(650, RELEASE_0_4, Frees.RARELY)
 class EventEntry(Command):
     """Publishes one entry of the archive that the event's step unpacks. Without `content`, `target` is a directory.
 

@@ -85,8 +85,8 @@ class InvitationsApi:
     async def _user(self, call: Call) -> str:
         """Returns the stored name of the requested user, after a barrier. Raises Rejected."""
         await self._epoch.barrier()
-        if self._epoch.level < levels.CONFINED_LINKS:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.CONFINED_LINKS, self._epoch.level))
+        if self._epoch.level < levels.RELEASE_0_4:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, self._epoch.level))
         given = str(call.path["name"])
         for name in (given, composed(given)):
             if self._machine.users.get(name) is not None:

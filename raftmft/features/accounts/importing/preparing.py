@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, FOLDER, GROUP, USER
 from raftmft.core.identity.credentials.password_policy import problem_of
-from raftmft.core.levels import CONFINED_LINKS, SAFE_TRASH
+from raftmft.core.levels import RELEASE_0_4, SAFE_TRASH
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Account, Fields, Findings
 from raftmft.features.accounts.importing.similar_names import match_groups, report_similar
@@ -79,10 +79,10 @@ def _check_level(cluster: Cluster, accounts: list[Account]) -> None:
 def _keep_people_in_notes(cluster: Cluster, found: Findings, accounts: list[Account]) -> None:
     """Moves display names and addresses into the notes if the cluster has no fields for them yet."""
     people = [account for account in accounts if account.fields.keys() & {DISPLAY_NAME, EMAIL}]
-    if people and cluster.level() < CONFINED_LINKS:
+    if people and cluster.level() < RELEASE_0_4:
         for account in people:
             account.add_note(account.fields.pop(DISPLAY_NAME, ""), account.fields.pop(EMAIL, ""))
-        found.remarks.append(f"display names and email addresses need feature level {CONFINED_LINKS}, and are kept "
+        found.remarks.append(f"display names and email addresses need feature level {RELEASE_0_4}, and are kept "
                              "only in the notes")
 
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from raftmft.cluster.limited_log import LimitedLog
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import EMAIL, USER, Change, Fields
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.saslprep import composed
@@ -152,7 +152,7 @@ class SingleSignOn:
         Nor does it give a user the address with which another one signs in.
         """
         catalog, user = self._state.machine.catalog, confirmed["user"]
-        if self._epoch.level < CONFINED_LINKS or self._uid(user) != confirmed["uid"]:
+        if self._epoch.level < RELEASE_0_4 or self._uid(user) != confirmed["uid"]:
             return
         terms = catalog.terms(USER, user)
         fields = {field: value for field, value in confirmed.get("person", {}).items() if not terms.get(field)}

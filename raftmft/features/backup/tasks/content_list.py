@@ -12,7 +12,7 @@ from operator import itemgetter
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.backup.stamps import Stamps
 from raftmft.core.backup.tables import STAMPED
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.content_registry import KINDS, ordered_contents
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest, split_ids
 from raftmft.repository.drafts import SnapshotDraft
@@ -43,7 +43,7 @@ class ContentList:
 
     def add_all(self, reader: sqlite3.Connection, info: SnapshotInfo) -> None:
         """Adds all references. The reader's view must not change meanwhile."""
-        stamps = Stamps(reader) if info.level >= CONFINED_LINKS else None
+        stamps = Stamps(reader) if info.level >= RELEASE_0_4 else None
         after: int | None = _BEFORE_ALL
         while after is not None:
             after = self._add_section(reader, stamps, f"section {info.cluster_id} after {after:+020}".encode(), after)

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from raftmft.core.audit.kinds import Failure, PullOrigin
-from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4
 from raftmft.core.fs.block_rollback import ROLLED_BACK
 from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.protocols import FTPS
@@ -276,7 +276,7 @@ class Uploads:
             session == record.session and self._writer.is_temporary(record.path))
         if session == record.session and 0 < opened.size == size and not delivery and self._db.execute(
                 "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone():
-            return self._writer.state.level >= CONFINED_LINKS
+            return self._writer.state.level >= RELEASE_0_4
         return is_unfinished and not delivery and record.time - time <= FRESH_MS
 
     def _absorb_placeholder(self, record: Record, no: int, location: str) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Command
+from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Command
 from raftmft.core.commands import ApiKeyRevoke, Arrange, ConfigSet, RecoveryCodesDelete, UserKeyAdd, UserKeyRemove
 from raftmft.core.identity.access.fields import (
     CERTIFICATE_REQUIRED,
@@ -241,7 +241,7 @@ def _fewer_protocols(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, .
 
 def _recovery_codes(state: SavedState, user: str) -> set[tuple[str]]:
     return set(state.rows("SELECT hash FROM recovery_codes JOIN users USING (uid) WHERE name = ?", user,
-                          level=CONFINED_LINKS))
+                          level=RELEASE_0_4))
 
 
 def _api_keys(state: SavedState, user: str) -> dict[tuple[int, str], str]:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from raftmft.core import commands as c
 from raftmft.core.acme.state import AcmeState
-from raftmft.core.command import ADMIN_PANEL, AUTOMATION, CONFINED_LINKS, WEB_ACCESS
+from raftmft.core.command import ADMIN_PANEL, AUTOMATION, RELEASE_0_4, WEB_ACCESS
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import DIRECTORY, OPTION
 from raftmft.core.mail.server import stored_server
@@ -144,10 +144,10 @@ def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revoc
 
 def _gateways(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     """Each new token comes with a new certificate of the members, which therefore identifies an enrollment."""
-    later = new.by_key("SELECT member_certificate, certificate FROM gateways", level=CONFINED_LINKS)
+    later = new.by_key("SELECT member_certificate, certificate FROM gateways", level=RELEASE_0_4)
     for name, enrollment, certificate in old.rows(
             "SELECT name, member_certificate, certificate FROM gateways WHERE certificate <> x'' OR "
-            "token_expires_ms > ? ORDER BY name", now_ms, level=CONFINED_LINKS):
+            "token_expires_ms > ? ORDER BY name", now_ms, level=RELEASE_0_4):
         if later.get(enrollment) != certificate:
             yield Revocation("gateway", name, "token used" if enrollment in later else "revoked", "remove it",
                              (c.GatewayRemove(name, ACTOR),))
@@ -162,10 +162,10 @@ def _links(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation
         if not later.get(token_hash):
             yield Revocation("link", f"{link} of {owner}", "used up" if token_hash in later else "revoked", "revoke it",
                              (c.ShareLinkRevoke(link, actor=ACTOR),))
-    withdrawn = new.by_key("SELECT token_hash, is_withdrawn FROM link_recipients", level=CONFINED_LINKS)
+    withdrawn = new.by_key("SELECT token_hash, is_withdrawn FROM link_recipients", level=RELEASE_0_4)
     for link, email, token_hash in old.rows(
             "SELECT link, email, token_hash FROM link_recipients WHERE NOT is_withdrawn ORDER BY link, email",
-            level=CONFINED_LINKS):
+            level=RELEASE_0_4):
         if withdrawn.get(token_hash):
             yield Revocation("link", f"{link} for {email}", "withdrawn", "withdraw it",
                              (c.ShareLinkWithdraw(link, email, actor=ACTOR),))

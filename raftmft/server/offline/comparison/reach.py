@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftmft.core.command import CONFINED_LINKS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.credentials import host_keys
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS
@@ -59,7 +59,7 @@ def _addresses(lost: SavedState, settings: Settings) -> Iterator[str]:
 
 
 def _gateways(restored: SavedState, lost: SavedState, has_lost_secrets: bool) -> Iterator[str]:
-    had, has = (state.by_key("SELECT name, certificate FROM gateways WHERE certificate <> x''", level=CONFINED_LINKS)
+    had, has = (state.by_key("SELECT name, certificate FROM gateways WHERE certificate <> x''", level=RELEASE_0_4)
                 for state in (restored, lost))
     kept = {name for name in has if had.get(name) == has[name] and not has_lost_secrets}
     if kept:

@@ -165,7 +165,7 @@ def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountCompari
 
 def _ended_invitations(restored: SavedState) -> Iterator[str]:
     rows = restored.rows("SELECT name FROM password_tokens CROSS JOIN users USING (uid) WHERE kind = ? AND "
-                         "expires_ms > ?", INVITATION, restored.state.now_ms, level=levels.CONFINED_LINKS)
+                         "expires_ms > ?", INVITATION, restored.state.now_ms, level=levels.RELEASE_0_4)
     if rows:
         yield (f"The invitations of these users no longer work: {some_of({name for name, in rows})}. Repeat them with "
                "raftmft user invite once the cluster is resumed.")

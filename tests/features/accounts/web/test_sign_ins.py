@@ -14,7 +14,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.totp import MAX_TRIES, NOT_ENROLLED
-from raftmft.core.levels import CONFINED_LINKS, EXPECTED_FILES, WEB_ACCESS
+from raftmft.core.levels import EXPECTED_FILES, RELEASE_0_4, WEB_ACCESS
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -147,7 +147,7 @@ async def test_a_code_that_is_not_checked_counts_like_a_wrong_password(tmp_path:
 
 
 async def test_an_address_signs_in_in_any_letter_case_where_it_is_unambiguous(tmp_path: Path) -> None:
-    node = Node(tmp_path, CONFINED_LINKS)
+    node = Node(tmp_path, RELEASE_0_4)
     node.ok(c.ConfigSet("guess.ban_after", "0"))
     emails = {"Bob@x.example": "", "job": "bob@x.example", "Eve@x.example": "", "eve@x.example": "",
               "eve": "eve@x.example", "a": "desk@x.example", "b": "Desk@x.example", "idn": "i@xn--mller-kva.example"}
@@ -163,7 +163,7 @@ async def test_an_address_signs_in_in_any_letter_case_where_it_is_unambiguous(tm
 
 
 async def test_all_spellings_of_an_address_count_together_whether_or_not_it_is_known(tmp_path: Path) -> None:
-    node = Node(tmp_path, CONFINED_LINKS)
+    node = Node(tmp_path, RELEASE_0_4)
     node.ok(c.ConfigSet("guess.ban_after", "100"))
     node.set("ann", email="ann@x.example")
     for typed in ("ann", "ann@x.example", "ANN@x.example", "nobody@x.example", "Nobody@X.example"):
@@ -268,7 +268,7 @@ async def test_single_sign_on_needs_a_verified_claim_that_names_a_user_and_the_u
 
 
 def with_required_factor(folder: Path) -> Node:
-    node = Node(folder, CONFINED_LINKS)
+    node = Node(folder, RELEASE_0_4)
     node.ok(c.Arrange(encode([Change("add", "group", "staff", {"totp_required": True})])))
     node.set("ann", groups=["staff"])
     return node
@@ -337,7 +337,7 @@ async def test_a_recovery_code_signs_in_once_in_any_spelling_and_uses_up_attempt
 
 
 async def test_the_provider_fills_in_a_name_and_a_verified_free_address_after_the_second_factor(tmp_path: Path) -> None:
-    node = Node(tmp_path, CONFINED_LINKS)
+    node = Node(tmp_path, RELEASE_0_4)
     node.ok(c.UserAdd("Bob@x.example"))
 
     async def returns(**claims: Any) -> Any:
