@@ -32,6 +32,7 @@ from raftmft.core.command import EXPECTED_FILES as EXPECTED_FILES
 from raftmft.core.command import FULL_BACKUPS as FULL_BACKUPS
 from raftmft.core.command import PULL_JOBS as PULL_JOBS
 from raftmft.core.command import RELEASE_0_4 as RELEASE_0_4
+from raftmft.core.command import RELEASE_0_5 as RELEASE_0_5
 from raftmft.core.command import SAFE_TRASH as SAFE_TRASH
 from raftmft.core.command import SHARING as SHARING
 from raftmft.core.command import SMALL_FILES as SMALL_FILES
@@ -129,6 +130,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
     _collect(RELEASE_0_4, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
+    _collect(RELEASE_0_5, "a minimum length for passwords that users choose"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

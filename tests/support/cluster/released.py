@@ -19,6 +19,8 @@ RELEASED_0_2 = "c2b6931"
 """Version 0.2.0, which reports itself as 0.1.0."""
 RELEASED_0_3 = "7fcee2e3"
 """Version 0.3.0."""
+RELEASED_0_4 = "70aa57cd"
+"""Version 0.4.0."""
 LIBRARIES = Path(sys.prefix) / "released"
 """The release of asyncssh that 0.1.0 and 0.2.0 need. `scripts/setup test-all` installs it."""
 _GIT = ("git", "-C", Path(__file__).parents[3], "--git-dir=.git")
@@ -41,7 +43,7 @@ def unpack(commit: str, program: Path) -> None:
 
 def libraries_of(commit: str) -> list[Path]:
     """The directories that the program of a commit needs on its PYTHONPATH."""
-    return [] if commit == RELEASED_0_3 else [LIBRARIES]
+    return [LIBRARIES] if commit in (RELEASED, RELEASED_0_2) else []
 
 
 def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
