@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from functools import cached_property
 from pathlib import Path
 
 from raftmft.core import commands as c
@@ -29,9 +30,13 @@ class _Reused(sqlite3.Connection):
 class Indexed(Ruled):
     """`check_batches` compares the index with one that was built a record at a time."""
 
-    def __init__(self, file):
-        super().__init__(file)
-        self.db = database.open_writer(Path(f"{file}.index"))
+    @cached_property
+    def db(self):
+        return self._open_index("index")
+
+    def _open_index(self, suffix):
+        assert Path(self.file).is_absolute(), "the index is built from the state's file, so put the state in tmp_path"
+        return database.open_writer(Path(f"{self.file}.{suffix}"))
 
     def indexed(self):
         assert builder.Builder(self.db, self.file, None).add_batch(1 << 30)[1]
@@ -42,7 +47,7 @@ class Indexed(Ruled):
         monkeypatch.setattr(builder, "MAX_RECORDS", 1)
         state = sqlite3.connect(self.file, isolation_level=None, factory=_Reused)
         monkeypatch.setattr(builder, "open_reader", lambda _: state)
-        with closing(database.open_writer(Path(f"{self.file}.other"))) as other:
+        with closing(self._open_index("other")) as other:
             while not builder.Builder(other, self.file, None).add_batch(1)[1]:
                 pass
             assert list(other.iterdump()) == list(self.indexed().iterdump())
