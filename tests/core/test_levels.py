@@ -82,6 +82,18 @@ def test_the_level_rises_once_all_that_are_listed_know_it(tmp_path: Path) -> Non
     assert world.state() == before, "said twice, and asked to fall: nothing changes"
 
 
+def test_an_upgrade_that_skips_releases_gives_the_same_layout_and_defaults() -> None:
+    direct = World(":memory:")
+    direct.rise(levels.PULL_JOBS)
+    direct.user()
+    stepwise = direct.copied(":memory:")
+    direct.rise()
+    for level in levels.CURRENT.between(levels.PULL_JOBS, levels.CURRENT.newest):
+        stepwise.rise(level.number)
+    for query in ("SELECT name, sql FROM sqlite_master", "SELECT * FROM settings"):
+        assert set(direct.machine._db.execute(query)) == set(stepwise.machine._db.execute(query))
+
+
 def test_a_host_that_was_admitted_and_never_ran_counts(tmp_path: Path) -> None:
     world = NextWorld(tmp_path / "s")
     world.ok(c.TokenCreate("ab" * 32, "active", HOUR_MS))

@@ -10,10 +10,11 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core import lookups
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4
+from raftmft.core.command import PULL_JOBS
 from raftmft.core.expectations import store as expectation_store
 from raftmft.core.expectations.records import Terms
 from raftmft.core.expectations.store import Watch
+from raftmft.core.levels import CURRENT
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import registry as jobs
 from raftmft.core.pulls.jobs import JobSettings
@@ -45,9 +46,10 @@ async def site(tmp_path):
 
 
 def upgrade(site):
+    """One entry passes level 13, which fills the indexes."""
     for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"again", "2", RELEASE_0_4))
-    site.ok(c.FeatureRaise(RELEASE_0_4))
+        site.ok(c.MemberBoot(member.id, b"again", "2", CURRENT.newest))
+    site.ok(c.FeatureRaise(CURRENT.newest))
 
 
 def rule(site, name, **fields):

@@ -215,7 +215,7 @@ def test_the_token_of_a_keeper_is_left_to_the_administrator(old: Site) -> None:
     assert old.revoke(new) == ["admin token one"]
 
 
-@pytest.mark.parametrize("level", [1, 3, 4, 9, LEVELS[-2].number])
+@pytest.mark.parametrize("level", [1, 3, 4, 9, 12, LEVELS[-2].number])
 def test_an_upgrade_between_the_states_is_no_revocation(level: int) -> None:
     old = Site(":memory:")
     if level > 1:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4
+from raftmft.core.levels import CURRENT
 
-RESTART = c.MemberBoot("id-n1", b"again", "1", RELEASE_0_4)
+RESTART = c.MemberBoot("id-n1", b"again", "1", CURRENT.newest)
 
 
 def login(r, user="ann"):

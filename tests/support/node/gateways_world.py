@@ -6,7 +6,7 @@ from unittest.mock import MagicMock
 
 from raftmft.core import commands as c
 from raftmft.core.gateways.registry import token_hash
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import CURRENT
 from raftmft.features.gateways.feature import GatewaysFeature
 from raftmft.features.gateways.link import LinkState
 from raftmft.node.host.clock import now_ms
@@ -20,7 +20,7 @@ GATEWAYS = "/api/v1/gateways"
 
 
 class GatewaysWorld(World):
-    def __init__(self, folder, level=RELEASE_0_4):
+    def __init__(self, folder, level=CURRENT.newest):
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import CURRENT
 from raftmft.core.mail.outbox import SEALED_AS, Message
 from raftmft.core.options import HOSTS_KEY, PUBLIC_URL_KEY, SITE_NAME_KEY
 from raftmft.features.mail.api import MailApi
@@ -37,8 +37,8 @@ class MailWorld(World):
     def __init__(self, folder, mailbox):
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", RELEASE_0_4))
-        self.ok(c.FeatureRaise(RELEASE_0_4))
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
         self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.UserAdd("ann"))
         for key, value in {HOSTS_KEY: "127.0.0.1", PUBLIC_URL_KEY: "https://files.example.org",
