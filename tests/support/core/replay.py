@@ -26,12 +26,16 @@ assert os.path.samefile(raftmft.__path__[0], "raftmft"), "this is not the older 
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_outcome
 results = []
-for log in msgpack.unpack(sys.stdin.buffer):
+for log, checkpoints in msgpack.unpack(sys.stdin.buffer):
     machine = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
     entries = [Entry(index, stamp, decode_envelope(body)) for index, stamp, body in log]
+    outcomes, digests = [], []
     # In the batch that raises the level, SQLite parses the whole schema again after each rejected command.
-    outcomes = [*machine.apply_batch(entries[:20]), *machine.apply_batch(entries[20:])]
-    results.append(([encode_outcome(outcome) for outcome in outcomes], machine.digest()))
+    for end in sorted({min(20, len(entries)), *checkpoints}):
+        outcomes += machine.apply_batch(entries[len(outcomes):end])
+        if end in checkpoints:
+            digests.append(machine.digest())
+    results.append(([encode_outcome(outcome) for outcome in outcomes], digests))
 msgpack.pack(results, sys.stdout.buffer)
 """
 NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
@@ -40,6 +44,7 @@ NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
 class AtLevel(Keeps):
     def __init__(self, level, file=":memory:"):
         self.outcomes, self.highest = [], level
+        self.digests = {}
         super().__init__(file)
 
     def rise(self):
@@ -48,6 +53,10 @@ class AtLevel(Keeps):
     def apply(self, command, **options):
         self.outcomes.append(encode_outcome(outcome := super().apply(command, **options)))
         return outcome
+
+    def record_state(self):
+        """Makes the replay compare the current state, which later entries may overwrite."""
+        self.digests[len(self.entries)] = self.machine.digest()
 
 
 def change_accounts(w):
@@ -85,15 +94,20 @@ def random_logs(level, use_newer_names):
 
 
 def assert_same_replay(commit, worlds, folder):
-    """The program of `commit` must get the same outcomes and the same final state from the log of each world."""
-    logs = [[(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries] for w in worlds]
+    """The program of `commit` must get the same outcomes and the same recorded and final states from each log."""
+    logs = []
+    for w in worlds:
+        w.record_state()
+        entries = [(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries]
+        logs.append((entries, list(w.digests)))
     unpack(commit, folder)
     replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=folder,
                               stdout=subprocess.PIPE, check=True)
-    for w, (outcomes, digest) in zip(worlds, msgpack.unpackb(replayed.stdout), strict=True):
+    for w, (outcomes, digests) in zip(worlds, msgpack.unpackb(replayed.stdout), strict=True):
         for entry, ours, theirs in zip(w.entries, w.outcomes, outcomes, strict=True):
             assert ours == theirs, entry
-        assert w.machine.digest() == digest
+        for (count, ours), theirs in zip(w.digests.items(), digests, strict=True):
+            assert ours == theirs, f"the states differ after {w.entries[count - 1]}"
 
 
 class OldPlay(Play):
