@@ -33,3 +33,9 @@ class Layout(NamedTuple):
 
     statements: Sequence[str]
     tables: Sequence[Table] = ()
+
+
+def upgraded_default(option: str, value: str) -> str:
+    """Returns the statement that gives an option another default, unless the cluster is just being created."""
+    return (f"INSERT INTO settings SELECT 'default.{option}', '{value}' WHERE EXISTS (SELECT 1 FROM users) "
+            "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))")

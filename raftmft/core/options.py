@@ -31,6 +31,7 @@ from raftmft.core.levels import (
     EXPECTED_FILES,
     PULL_JOBS,
     RELEASE_0_4,
+    RELEASE_0_5,
     SAFE_TRASH,
     SHARING,
     SMALL_FILES,
@@ -187,6 +188,7 @@ GC_AUDIT_KEY = "gc.audit_days"
 KEEPALIVE_KEY, SCRUB_KEY, REPAIR_KEY = "session.keepalive_s", "scrub.days", "repair.after_s"
 REPAIR_RATE_KEY = "repair.rate"
 LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
+CHOSEN_LENGTH_KEY, DEFAULT_CHOSEN_LENGTH = "password.min_chosen_length", 12
 QUEUE_KEY = "rules.max_queue"
 DIRECTORIES_KEY = "quota.max_directories"
 TEMPORARY_KEY = "upload.temporary_names"
@@ -293,8 +295,13 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "networks that brute-force protection never delays or bans",
            lambda text: _networks("" if text == "none" else text),
            lambda networks: ",".join(map(str, networks)) or "none", SHARING),
-    Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128", "minimum number of characters in a user's new password",
+    Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128",
+           "minimum number of characters in a user's new password, including one that an administrator sets",
            _whole(1, 128), level=SHARING),
+    Option(CHOSEN_LENGTH_KEY, "int", str(DEFAULT_CHOSEN_LENGTH), "a whole number, 1 to 128",
+           "minimum number of characters in a password that users choose themselves, for their account or a link; "
+           "password.min_length applies as well; the default is 1 in clusters that were created before feature level "
+           "14", _whole(1, 128), level=RELEASE_0_5),
     Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
            "minimum number of character classes in a user's new password; the classes are lowercase letters, "
            "uppercase letters, digits and other characters", _whole(1, 4), level=SHARING),
@@ -528,6 +535,8 @@ class Options:
     def _default(self, key: str) -> str:
         if key == "replicas":
             return str(self._settings.first_replicas)
+        if key == CHOSEN_LENGTH_KEY and self._settings.level < RELEASE_0_5:
+            return "1"  # as on the members that are not upgraded yet
         # see "default.*" in the tables.py files
         return self._settings.get(f"default.{key}", "") or OPTIONS[key].default
 

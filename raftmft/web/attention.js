@@ -25,6 +25,7 @@ const KINDS = {
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "banned-proxies": ["bad", page("options")],
   "password-reset": ["warn", page("options")],
+  "short-passwords": ["warn", page("options")],
   "gc-disagreements": ["bad", page("health")],
   clock: ["warn"],
   authority: ["warn", page("certificates")],

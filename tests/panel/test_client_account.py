@@ -56,12 +56,15 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         enter(page, Password="first")
         page.keyboard.press("Enter")
         expect(page.get_by_label("New password", exact=True)).to_be_focused()
-        enter(page, New_password="second", Repeat_the_new_password="second")
+        expect(page.get_by_text("Use at least 12 characters.")).to_be_visible()
+        enter(page, New_password="second password", Repeat_the_new_password="second password")
         page.keyboard.press("Enter")
 
         page.get_by_role("link", name="Account").click()
         button(page, "Change password").click()
-        enter(page, Current_password="second", New_password="third", Repeat_the_new_password="third")
+        expect(page.get_by_text("Use at least 12 characters.")).to_be_visible()
+        enter(page, Current_password="second password", New_password="third password",
+              Repeat_the_new_password="third password")
         confirm(page, "Change password")
 
         # The server asks for the password after ten minutes, which tests/core/web_accounts/test_web_accounts.py covers.
@@ -69,7 +72,7 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         enter(page, Public_key=key_line(comment="<b>laptop</b>"))
         page.route("**/ssh-keys", lambda route: route.fulfill(**NEEDS_CONFIRMATION), times=1)
         button(page, "Add key").click()
-        enter(page, Password="third")
+        enter(page, Password="third password")
         confirm(page, "Confirm")
         expect(page.get_by_role("rowheader")).to_contain_text("<b>laptop</b>")
 
@@ -118,7 +121,7 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         codes = enroll(page)
         assert not set(codes) & set(first_codes)
         button(page, "Sign out").click()
-        enter(page, User_name="ann", Password="third")
+        enter(page, User_name="ann", Password="third password")
         button(page, "Use a recovery code").click()
         page.keyboard.type(codes[0].upper())
         page.keyboard.press("Enter")
@@ -134,9 +137,9 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         lone.run("user", "totp", "disable", "ann")
         lone.run("user", "set", "ann", "--must-change-password")
         page.reload()
-        enter(page, User_name="ann", Password="third")
+        enter(page, User_name="ann", Password="third password")
         page.keyboard.press("Enter")
-        enter(page, New_password="fourth", Repeat_the_new_password="fourth")
+        enter(page, New_password="fourth password", Repeat_the_new_password="fourth password")
         page.keyboard.press("Enter")
         enroll(page, "phone")
         expect(button(page, "Sign out")).to_be_visible()

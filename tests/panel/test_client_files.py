@@ -343,6 +343,7 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
 
 def create_link(page, name, action, fields):
     dialog = act(page, name, action)
+    expect(dialog).to_contain_text("Use at least 12 characters.")
     for label, value in fields.items():
         dialog.get_by_label(label).fill(value)
     button(dialog, "Create link").click()
@@ -357,12 +358,12 @@ def test_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
     sent.write_bytes(b"from the visitor")
     owner = open_folder(tab, api, "/links", dict.fromkeys((quote(MARKUP), "inbox/offer.txt"), b"from the owner"))
     with client_tab(browser, api.url) as visitor:
-        visitor.goto(create_link(owner, MARKUP, "Share", {"Password": "sesame", "Maximum downloads": "1"}))
+        visitor.goto(create_link(owner, MARKUP, "Share", {"Password": "open, sesame", "Maximum downloads": "1"}))
         visitor.get_by_label("Password").fill("guess")
         button(visitor, "Open").click()
         expect(visitor.get_by_role("alert")).to_have_text("The password is wrong.")
         assert not faults(visitor)
-        visitor.get_by_label("Password").fill("sesame")
+        visitor.get_by_label("Password").fill("open, sesame")
         button(visitor, "Open").click()
         expect(visitor.get_by_text(MARKUP)).to_be_visible()
         assert not faults(visitor)

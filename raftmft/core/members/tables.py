@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, BASELINE, ENCRYPTION, FULL_BACKUPS, RELEASE_0_4
-from raftmft.core.layout import Layout, Table
+from raftmft.core.layout import Layout, Table, upgraded_default
 
 _LEVEL_1 = (
     """CREATE TABLE members (
@@ -38,10 +38,7 @@ _LEVEL_9 = (
 
 # An existing cluster keeps its behavior. A limit on voters would lower the number of tolerated failures, and routing
 # would send FTPS data connections over the network between the members.
-_LEVEL_13 = tuple(
-    f"INSERT INTO settings SELECT 'default.{option}', '{value}' WHERE EXISTS (SELECT 1 FROM users) "
-    "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))"
-    for option, value in (("raft.max_voters", "0"), ("ftp.routing", "off")))
+_LEVEL_13 = (upgraded_default("raft.max_voters", "0"), upgraded_default("ftp.routing", "off"))
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
-from raftmft.core.layout import Layout, Table
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, WEB_ACCESS
+from raftmft.core.layout import Layout, Table, upgraded_default
 
 _LEVEL_11 = (
     """CREATE TABLE user_sign_ins (
@@ -33,7 +33,11 @@ _TOKENS = (
     "CREATE INDEX password_tokens_by_expiry ON password_tokens (expires_ms)",
 )
 
+# An existing cluster keeps its behavior, because its users' programs may create links with shorter passwords.
+_LEVEL_14 = (upgraded_default("password.min_chosen_length", "1"),)
+
 LAYOUTS = {
+    RELEASE_0_5: Layout(_LEVEL_14),
     RELEASE_0_4: Layout(_TOKENS, [Table("password_tokens", "hash")]),
     WEB_ACCESS: Layout(_LEVEL_11, [
         Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),

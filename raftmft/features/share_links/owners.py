@@ -24,7 +24,8 @@ from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links.codes import code_obstacle
 from raftmft.features.share_links.proofs import email_of, new_token, token_hash
 from raftmft.features.share_links.warnings import warnings_of
-from raftmft.node.auth.logins import hash_password, password_problem
+from raftmft.node.auth.logins import hash_password
+from raftmft.node.auth.new_passwords import chosen_password_problem, password_requirements
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
@@ -87,7 +88,8 @@ class LinkOwners:
         has_details = self._epoch.level >= RELEASE_0_4
         can_mail = has_details and not self._mailer.obstacle(notices.TEMPLATE)
         return m.OwnLinks(links, records.kinds_of(user), records.max_age_ms // DAY_MS, not code_obstacle(self._mailer),
-                          can_mail, can_mail and self._has_address(user), has_details, records.protections_of(user))
+                          can_mail, can_mail and self._has_address(user), has_details, records.protections_of(user),
+                          password_requirements(self._machine.options, ""))
 
     @handles
     async def _show(self, worker: Worker, request: m.ShowLink) -> m.UsedLink:
@@ -135,7 +137,7 @@ class LinkOwners:
         return round(moment.timestamp() * 1000)
 
     async def _hashed(self, user: str, password: str) -> str:
-        if problem := password_problem(self._machine.options, "", password):
+        if problem := chosen_password_problem(self._machine.options, "", password):
             raise Rejected(Code.INVALID, problem)
         if self._hashing[user] >= MAX_HASHING_OF_USER:
             raise Rejected(Code.LIMIT, "too many links are being created at once; try again")

@@ -27,13 +27,12 @@ from raftmft.core.commands import ClientLogin, Command, Login, LoginRefused
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import PasswordChange, ProtocolLogin, ProtocolLoginRefused
 from raftmft.core.identity.credentials.bans import parse_host
-from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.totp import NOT_ENROLLED
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
 from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
-from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.core.web_accounts.sign_ins import OIDC
@@ -41,6 +40,7 @@ from raftmft.errors import OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.accounts import REMOVED, Directories, Vouched
 from raftmft.node.auth.failed_logins import BY_DIRECTORY, FailedLogins
+from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, chosen_password_problem, password_requirements
 from raftmft.node.auth.recent_passwords import RecentPasswords
 from raftmft.node.auth.session_policy import denial_reason
 from raftmft.node.auth.totp import DIGITS, Codes
@@ -69,7 +69,6 @@ so that a brute-force attack from one address does not lock others out.
 """
 MAX_REFUSALS_A_SECOND = 100
 MAX_REASON_CHARS = 256
-MAX_PASSWORD_BYTES = 1024
 CREDENTIAL_ATTEMPTS = 3
 NEWCOMER = -1
 """The credential number and uid of an LDAP user who has no account yet."""
@@ -330,8 +329,9 @@ class Logins:
         if machine.bans.match(parse_host(address), now_ms()):  # the prompt would reveal that the password was correct
             raise Rejected(Code.PERMISSION, "address banned")
         if new is None:
-            raise Rejected(MUST_CHANGE, "You must choose a new password.")
-        if problem := password_problem(machine.options, user, new):
+            requirements = password_requirements(machine.options, user)
+            raise Rejected(MUST_CHANGE, f"You must choose a new password. {requirements}".rstrip())
+        if problem := chosen_password_problem(machine.options, user, new):
             raise Rejected(MUST_CHANGE, f"Choose another: {problem}.")
         if await trio.to_thread.run_sync(verify, row.password_hash or "", new, limiter=self._threads):
             raise Rejected(MUST_CHANGE, "Choose another: this is the old password.")
@@ -379,13 +379,6 @@ class Logins:
 
 def _problem(vouched: Vouched) -> str:
     return vouched.entry.problem and BY_DIRECTORY + vouched.entry.problem
-
-
-def password_problem(options: Options, user: str, password: str) -> str | None:
-    """Returns why this cannot be the user's new password, or None."""
-    if len(password.encode()) > MAX_PASSWORD_BYTES:
-        return f"a password must have at most {MAX_PASSWORD_BYTES} bytes"
-    return problem_of(password, user, options.get(LENGTH_KEY), options.get(KINDS_KEY))
 
 
 def hash_password(password: str) -> str:

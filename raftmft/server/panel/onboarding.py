@@ -20,7 +20,8 @@ from raftmft.core.protocols import FTPS, HTTPS, PROTOCOLS, SFTP
 from raftmft.features.accounts.protocol_checks import closed_port, restriction
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, Call, Operation
-from raftmft.node.auth.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
+from raftmft.node.auth.logins import hash_password
+from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, password_problem
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import about, table
 from raftmft.node.config.plans import run_plan

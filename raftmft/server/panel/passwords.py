@@ -15,6 +15,7 @@ from starlette.responses import JSONResponse
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.identity.admins.accounts import AdminRow, actor_of
 from raftmft.core.identity.admins.commands import AdminSignIn, AdminTry
+from raftmft.core.identity.credentials.password_policy import length_of
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.outcome import Code
@@ -22,7 +23,8 @@ from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ANYBODY, TOO_OFTEN, Call, Operation
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth import totp
-from raftmft.node.auth.logins import DUMMY_HASH, MAX_PASSWORD_BYTES, hash_password, verify
+from raftmft.node.auth.logins import DUMMY_HASH, hash_password, verify
+from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES
 from raftmft.node.auth.sign_in_attempts import Attempts
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
@@ -105,7 +107,7 @@ class Passwords:
 
     async def _accept(self, call: Call) -> Any:
         password, seed = call.body["password"], totp.seed_of(call.body["seed"])
-        if len(password) < LEAST_PASSWORD_CHARS:
+        if length_of(password) < LEAST_PASSWORD_CHARS:
             raise BadRequest(f"the password must have at least {LEAST_PASSWORD_CHARS} characters")
         with self._attempts.one(call) as address:
             row = await self._invited(call)

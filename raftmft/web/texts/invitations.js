@@ -11,7 +11,10 @@ export const INVITATIONS = {
     pending: ({ mail, sent_to }) => `${sent_to ? `${MAIL[mail]} ${sent_to}` : "Given as a link"}, expires`,
   },
   labels: { as_link: "Show the link instead of mailing it", invitation: "Pending invitation", ttl: "Valid for" },
-  problems: { "password-reset": ["Password reset", "Show the options"] },
+  problems: {
+    "password-reset": ["Password reset", "Show the options"],
+    "short-passwords": ["Passwords", "Show the options"],
+  },
   actions: {
     userInvite: action("Invite", "Mails the user a link to choose a password. It works once, and replaces any earlier "
       + "link. An existing password remains valid until the link is used.", {

@@ -37,7 +37,7 @@ export function Password({ me, onChanged }) {
         </p>
         <input hidden readonly autocomplete="username" value=${me.user} />
         <${Field} label="Current password" name="password" type="password" autocomplete="current-password" required />
-        ${newPasswordFields()}
+        ${newPasswordFields(me.password_requirements)}
       <//>`}`;
 }
 

@@ -22,9 +22,9 @@ export function SignInCode({ hint = "The six digits from your authenticator app.
     ${!isRecovering && html`<button type="button" class="recover" onClick=${recover}>Use a recovery code</button>`}`;
 }
 
-export const newPasswordFields = (hint) => html`
-  <${Field} label="New password" name="new_password" type="password" autocomplete="new-password" hint=${hint}
-    required />
+export const newPasswordFields = (requirements) => html`
+  <${Field} label="New password" name="new_password" type="password" autocomplete="new-password"
+    hint=${requirements || undefined} required />
   <${Field} label="Repeat the new password" name="repeated" type="password" autocomplete="new-password" required />`;
 
 /** Throws an Error unless the two values of `newPasswordFields` are equal. */

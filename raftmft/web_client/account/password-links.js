@@ -58,12 +58,6 @@ function ForgotPassword() {
     <//>`;
 }
 
-function rulesOf({ min_length, kinds }) {
-  return [min_length > 1 && `Use at least ${min_length} characters.`,
-    kinds > 1 && `Use at least ${kinds} of these: small letters, capitals, digits, other characters.`,
-  ].filter(Boolean).join(" ");
-}
-
 function InvalidLink({ name }) {
   const mayAskAgain = useSite().hasPasswordReset && name === "reset";
   return html`
@@ -86,7 +80,7 @@ function ChoosePassword({ link, me, onSubmit }) {
         <p class="notice">This browser is signed in as ${text(me.user)}. If you continue, it switches accounts.</p>`}
       <form onSubmit=${attempt(onSubmit)}>
         <input hidden readonly autocomplete="username" value=${link.user} />
-        ${newPasswordFields(rulesOf(link) || undefined)}
+        ${newPasswordFields(link.password_requirements)}
         ${link.needs_code && html`<${SignInCode} required />`}
         ${errorNotice(error)}
         <button class="primary" aria-disabled=${isBusy}>Save password and sign in</button>

@@ -45,7 +45,8 @@ function PasswordStep({ credentials, oidcError, signIn }) {
     <//>`;
 }
 
-function NewPasswordStep({ entered, signIn, onCancel }) {
+/** `prompt` is the server's request for a new password, which includes the requirements. */
+function NewPasswordStep({ entered, prompt, signIn, onCancel }) {
   const { error, isBusy, attempt } = useAttempt();
   async function change(values) {
     checkRepeated(values);
@@ -54,10 +55,9 @@ function NewPasswordStep({ entered, signIn, onCancel }) {
   const needsNewCode = /^\s*(\d\s*){6}$/.test(entered.code ?? ""); // a recovery code is still valid
   return html`
     <${Card} title="Choose a new password">
-      <p class="intro">You must change your password before you can continue.</p>
       <${Form} onSubmit=${attempt(change)}>
         <input hidden readonly autocomplete="username" value=${entered.user} />
-        ${newPasswordFields()}
+        ${newPasswordFields(prompt)}
         ${needsNewCode && html`<${SignInCode} hint="Enter the code that your app shows now." required />`}
         ${errorNotice(error)}
         <button class="primary" aria-disabled=${isBusy}>Change password and sign in</button>
@@ -121,7 +121,7 @@ function RecoveryCodesStep({ codes, onSignedIn }) {
 
 /** `credentials`, which is `{user, password}`, is submitted at once. If it is refused, the form shows it. */
 export function SignIn({ credentials, onSignedIn }) {
-  const [{ oidc, given, entered, offered, codes }, setStep] =
+  const [{ oidc, given, entered, prompt, offered, codes }, setStep] =
     useState({ oidc: new URLSearchParams(location.search).get("oidc"), given: credentials });
   useEffect(() => history.replaceState(null, "", `/${location.hash}`), []);
   async function signIn(values) {
@@ -133,7 +133,7 @@ export function SignIn({ credentials, onSignedIn }) {
         return setStep({ entered: { user: values.user, password }, offered: refusal.details });
       }
       if (refusal.code !== "must_change_password" || values.new_password) throw refusal;
-      return setStep({ entered: values });
+      return setStep({ entered: values, prompt: refusal.details.error });
     }
     await onSignedIn();
   }
@@ -147,7 +147,7 @@ export function SignIn({ credentials, onSignedIn }) {
   if (offered || oidc === "enroll") {
     return html`<${EnrollmentStep} entered=${entered} offered=${offered} onEnrolled=${onEnrolled} ...${common} />`;
   }
-  if (entered) return html`<${NewPasswordStep} entered=${entered} ...${common} />`;
+  if (entered) return html`<${NewPasswordStep} entered=${entered} prompt=${prompt} ...${common} />`;
   if (oidc === "code") return html`<${CodeStep} ...${common} />`;
   return html`<${PasswordStep} oidcError=${OIDC_ERRORS.get(oidc)} credentials=${given} ...${common} />`;
 }

@@ -69,7 +69,7 @@ export function LinkFields({ kind, terms, isSingle, values = {} }) {
       value=${values.expires ?? `${Math.min(DEFAULT_DAYS, terms.max_days)}d`} />
     <${Field} label=${needs.password ? "Password" : "Password (optional)"} name="password" type="password"
       autocomplete="new-password" value=${values.password} required=${needs.password}
-      hint="Give it to the recipients separately, for example by phone." />
+      hint=${`${terms.password_requirements ?? ""} Give it to the recipients separately, for example by phone.`} />
     ${terms.can_mail && !needs.code && html`
       <${Field} label="Require a code that is sent to each recipient" name="require_code" type="checkbox"
         checked=${values.require_code ?? needs.either}

@@ -97,6 +97,7 @@ class Account:
     can_change_keys: bool
     has_trash: bool
     links: list[str]
+    password_requirements: str
     recovery_codes: int | None = None
     """How many are left, or None if the cluster's feature level has none."""
 

@@ -24,6 +24,7 @@ class PasswordLink:
     needs_code: bool
     min_length: int
     kinds: int
+    password_requirements: str
 
 
 @message("account.link_show")

@@ -94,6 +94,7 @@ class OwnLinks:
     can_notify: bool
     can_have_details: bool
     protections: list[str]
+    password_requirements: str
 
 
 @dataclass(slots=True)

@@ -146,7 +146,6 @@ def test_guesses_at_all_nodes_add_up_to_a_ban(p):
     ("password", [PASSWORD, PASSWORD, "short", "short", PASSWORD, "a better one", "a better one"]),
     ("keyboard-interactive", [PASSWORD, "one of two", "two of two", PASSWORD, PASSWORD, *["a better one"] * 2])])
 def test_openssh_is_asked_for_a_new_password(p, tmp_path, method, answers):
-    p.cluster.run("config", "set", "password.min_length", "10")
     p.cluster.run("user", "set", p.name, "--must-change-password")
     assert not p.rush([p.name], ["n1"]), "a client that cannot ask"
     (typed := tmp_path / "typed").write_text("".join(f"{answer}\n" for answer in answers))

@@ -73,6 +73,11 @@ def pre_stop(pods, ordinal, replicas):
     return output
 
 
+def test_a_cluster_of_pods_has_the_defaults_of_a_new_cluster(pods):
+    values = {row["key"]: row["value"] for row in pods.hosts.json(pods[2], "config", "list")}
+    assert (values["password.min_chosen_length"], values["raft.max_voters"]) == ("12", "5")
+
+
 def test_without_udp_nobody_is_dead_and_the_firewall_is_named(pods):
     def doctor():
         done = pods.hosts.run("doctor", "-ojson", f"--data-dir={pods[0].data_dir}")

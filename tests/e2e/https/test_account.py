@@ -82,12 +82,12 @@ def test_a_sign_in_is_valid_on_every_node_until_it_is_ended_on_any(cluster, tmp_
     survivor = "n3" if victim == "n1" else "n1"
     assert browser(cluster, victim, first.cookies).get("/api/me").ok
     cluster.kill(victim)
-    assert second.put(PASSWORD, json={"password": password, "new_password": "short"}).status_code == 400
-    assert second.put(PASSWORD, json={"password": "wrong", "new_password": "long enough"}).status_code == 403
-    changed = second.put(PASSWORD, json={"password": password, "new_password": "long enough"})
+    assert second.put(PASSWORD, json={"password": password, "new_password": "only eleven"}).status_code == 400
+    assert second.put(PASSWORD, json={"password": "wrong", "new_password": "twelve chars"}).status_code == 403
+    changed = second.put(PASSWORD, json={"password": password, "new_password": "twelve chars"})
     assert browser(cluster, survivor, first.cookies).get("/api/me").status_code == 401
     renewed = browser(cluster, survivor, changed.cookies)
-    assert renewed.get("/api/me").ok and Session(cluster, survivor, auth=(user, "long enough")).get("/api/me").ok
+    assert renewed.get("/api/me").ok and Session(cluster, survivor, auth=(user, "twelve chars")).get("/api/me").ok
     assert browser(cluster, "n2", changed.cookies).post("/api/sign-out").ok
     assert renewed.get("/api/me").status_code == 401
 

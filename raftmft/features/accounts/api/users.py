@@ -32,7 +32,8 @@ from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, limit_field, sort_fields, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
-from raftmft.node.auth.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
+from raftmft.node.auth.logins import hash_password
+from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, password_problem
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.proposing import arrange
 from raftmft.node.config.view import StateView, read_view

@@ -19,7 +19,7 @@ from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
 from raftmft.core.identity.users import UserRow
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.outbox import SEALED_AS
-from raftmft.core.options import KINDS_KEY, LENGTH_KEY, PASSWORD_RESET_KEY
+from raftmft.core.options import KINDS_KEY, PASSWORD_RESET_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
@@ -31,7 +31,8 @@ from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.node.api.attention import Entry
-from raftmft.node.auth.logins import Logins, hash_password, password_problem, verify
+from raftmft.node.auth.logins import Logins, hash_password, verify
+from raftmft.node.auth.new_passwords import chosen_password_problem, min_chosen_length, password_requirements
 from raftmft.node.auth.session_policy import denial_reason
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Sealer
@@ -107,7 +108,8 @@ class PasswordLinks:
     async def _show(self, _: Worker, request: m.ShowPasswordLink) -> m.PasswordLink:
         user, options = (await self._usable(request.token, request.address))[1], self._machine.options
         return m.PasswordLink(user.name, bool(user.password_hash), self._logins.codes.is_needed(user.name),
-                              options.get(LENGTH_KEY), options.get(KINDS_KEY))
+                              min_chosen_length(options), options.get(KINDS_KEY),
+                              password_requirements(options, user.name))
 
     @handles
     async def _redeem(self, _: Worker, request: m.RedeemPasswordLink) -> m.PasswordChosen:
@@ -115,7 +117,7 @@ class PasswordLinks:
         token, user = await self._usable(request.token, address)
         if not password:
             raise Rejected(Code.INVALID, "the new password is empty")
-        if problem := password_problem(machine.options, user.name, password):
+        if problem := chosen_password_problem(machine.options, user.name, password):
             raise Rejected(Code.INVALID, f"choose another password: {problem}")
         needs_code = self._logins.codes.is_needed(user.name)
         step = await self._step_of(user, address, request.code) if needs_code else 0

@@ -20,7 +20,8 @@ from raftmft.features.accounts.api.users import described_key, key_line
 from raftmft.features.accounts.web import seeds
 from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.node.auth import recovery_codes
-from raftmft.node.auth.logins import Logins, hash_password, password_problem
+from raftmft.node.auth.logins import Logins, hash_password
+from raftmft.node.auth.new_passwords import chosen_password_problem, password_requirements
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected, value_of
@@ -60,6 +61,7 @@ class SelfService:
             is_second_factor_required=rules.is_totp_required(user), has_self_service=is_permitted,
             recovery_codes=machine.totp.recovery.count(user.uid) if machine.totp.recovery.is_available else None,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
+            password_requirements=password_requirements(machine.options, user.name),
             has_trash=machine.user_trash.has_trash(user.name),
             can_change_keys=is_permitted and is_local, links=machine.share_links.records.kinds_of(user.name))
 
@@ -76,7 +78,7 @@ class SelfService:
             user, sign_in = self._machine.self_service.with_password(request.session)
         if not request.new_password:
             raise Rejected(Code.INVALID, "the new password is empty")
-        if problem := password_problem(self._machine.options, user.name, request.new_password):
+        if problem := chosen_password_problem(self._machine.options, user.name, request.new_password):
             raise Rejected(Code.INVALID, problem)
         if request.new_password == request.password:
             raise Rejected(Code.INVALID, "the new password must differ from the current one")

@@ -88,7 +88,7 @@ def routes(site: Site) -> list[Route]:
             "The unexpired links, oldest first, and what a new one may have.",
             object_of(links=array_of(object_of(**_LINK)), kinds=array_of(_KIND), max_days=INTEGER,
                       can_send_codes=BOOLEAN, can_mail=BOOLEAN, can_notify=BOOLEAN, can_have_details=BOOLEAN,
-                      required_protection=array_of(TEXT)))})),
+                      required_protection=array_of(TEXT), password_requirements=TEXT))})),
         Route("POST", "/api/links", create, operation(
             "Create a share link or a request link", body=NewLink,
             description="Give path, or the href of a listing. kind is share or request. expires is a time or a "
@@ -142,7 +142,8 @@ async def _list(site: Site, request: Request, files: FileSession) -> Response:
     own = await site.ask(m.ListLinks(files.user.id, request.origin))
     return json_response({"links": [_shown(link) for link in own.links], "kinds": own.kinds, "max_days": own.max_days,
                           "can_send_codes": own.can_send_codes, "can_mail": own.can_mail, "can_notify": own.can_notify,
-                          "can_have_details": own.can_have_details, "required_protection": own.protections})
+                          "can_have_details": own.can_have_details, "required_protection": own.protections,
+                          "password_requirements": own.password_requirements})
 
 
 async def _show(site: Site, request: Request, files: FileSession) -> Response:

@@ -58,7 +58,8 @@ async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(
     site.change("set", "user", "ann", must_change_password=True)
     await site.invite()
     token, before = site.mailed_token(), site.machine.applied
-    assert await site.ask(m.ShowPasswordLink(token, ADDRESS)) == m.PasswordLink("ann", True, False, 3, 1)
+    assert await site.ask(m.ShowPasswordLink(token, ADDRESS)) == m.PasswordLink(
+        "ann", True, False, 3, 1, "Use at least 3 characters. Do not include your user name.")
     assert [await redeem(site, token, refused) for refused in ("", "no", "old")] == ["invalid"] * 3
     assert await redeem(site, token[:-1]) == "not_found" and site.machine.applied == before
 
