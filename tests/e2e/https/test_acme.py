@@ -14,15 +14,13 @@ import pytest
 
 from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
-from tests.support.clients import https
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.gateways import gateway
 from tests.support.cluster.haproxy import add_settings
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.metrics import metric
-from tests.support.https.pebble import Pebble
+from tests.support.https.pebble import NAME, Pebble, serial
 
-NAME = "files.example"
 pytestmark = pytest.mark.timings({"features.acme.service.CHECK_DUE_S": 0.5})
 
 
@@ -30,12 +28,6 @@ def about(cluster: Cluster, node: str) -> dict:
     with suppress(RaftmftError):
         return Client(cluster.node(node)["data_dir"], None).get("/api/v1/https/acme")
     return {"state": "unknown", "order": None}
-
-
-def serial(cluster: Cluster, node: str, ca: Pebble) -> str | None:
-    with suppress(OSError), https.connect(cluster, node, str(ca.root), NAME) as connection:
-        return connection.getpeercert()["serialNumber"]
-    return None
 
 
 def ftps_serial(cluster: Cluster, node: str, ca: Pebble) -> str:

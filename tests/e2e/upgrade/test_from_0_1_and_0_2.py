@@ -23,7 +23,7 @@ OLD_VERSION = "0.1.0"
 FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(tiers.scaled(1, 3) * MIB + 1)}
 REFUSE_BYTES = 24 * MIB
 NODES = tiers.scaled(2, 3)
-"""Two are enough for a mixed cluster. The latest release is always tested with three (test_from_0_3.py)."""
+"""Two are enough for a mixed cluster. The latest release is always tested with three (test_from_0_4.py)."""
 
 
 def fetched(cluster, node, tmp_path, directory="d"):

@@ -9,20 +9,18 @@ import json
 import os
 import signal
 import sqlite3
-import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftmft.core.machine import database
 from tests.support import tiers
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 from tests.support.cluster.hosts import Hosts, refused
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.cluster.timeouts import run_with
+from tests.support.cluster.upgrades import Load, agree
 from tests.support.next_level import FEATURES, NEXT, VERSION
 from tests.support.suite import forked
 
@@ -66,50 +64,6 @@ def query(cluster: Cluster, name: str, sql: str) -> list[tuple[Any, ...]]:
         db.close()
 
 
-def agree(cluster: Cluster) -> bool:
-    """Whether all members are seen at the same index now. AssertionError if two have another state at one index."""
-    found: dict[int, set[str]] = {}
-    for name in cluster.names:
-        db = sqlite3.connect(f"file:{cluster.node(name)['data_dir']}/state/state.db?mode=ro", uri=True)
-        try:
-            db.execute("BEGIN")
-            (applied,) = db.execute("SELECT applied FROM clock").fetchone()
-            found.setdefault(applied, set()).add(database.digest(db, FEATURES))
-        finally:
-            db.close()
-    assert all(len(digests) == 1 for digests in found.values()), "members have different states"
-    return len(found) == 1
-
-
-class Load(threading.Thread):
-    """Puts one small file after another, each by a client of its own that takes whichever node answers; remembers when
-    each was acknowledged, and what was not.
-    """
-
-    def __init__(self, cluster: Cluster, source: Path) -> None:
-        super().__init__()
-        self._cluster, self._source, self._ended = cluster, source, threading.Event()
-        self.times: list[float] = []
-        self.names: list[str] = []
-
-    def run(self) -> None:
-        number = 0
-        while not self._ended.wait(tiers.scaled(0.2, 0)):
-            number += 1
-            for name in self._cluster.names:
-                done = self._cluster.sftp(name, f"put {self._source} load{number}\n", check=False)
-                if done.returncode == 0:
-                    self.times.append(time.monotonic())
-                    self.names.append(f"load{number}")
-                    break
-
-    def end(self) -> float:
-        """Stops; the longest time between two acknowledgements."""
-        self._ended.set()
-        self.join()
-        return max((b - a for a, b in zip(self.times, self.times[1:], strict=False)), default=0.0)
-
-
 def level(cluster: Cluster, name: str) -> int:
     document = cluster.status(name)
     return int(document.get("feature_level", 0))
@@ -127,7 +81,7 @@ def test_members_are_upgraded_one_by_one_under_load(
         wait_for("uploads", lambda: len(load.times) > 2)
         leader = cluster.leader()
         for number, name in enumerate([*[n for n in cluster.names if n != leader], leader]):
-            wait_for("equal states", lambda: agree(cluster))
+            wait_for("equal states", lambda: agree(cluster, FEATURES))
             assert {level(cluster, node) for node in cluster.names} == {BEFORE}, "one does not know the next one yet"
             cluster.sftp(cluster.names[0], f"mkdir before{number}\n")
             assert not query(cluster, name, "SELECT name FROM sqlite_master WHERE name = 'marks'")
@@ -152,7 +106,7 @@ def test_members_are_upgraded_one_by_one_under_load(
         cluster.sftp(name, f"mkdir after_{name}\n")
     cluster.settle()
     assert all(len(query(cluster, name, "SELECT * FROM marks")) == 3 for name in cluster.names)
-    wait_for("equal states", lambda: agree(cluster))
+    wait_for("equal states", lambda: agree(cluster, FEATURES))
     listed = cluster.sftp(cluster.names[0], "ls -1\n").stdout.decode().split()
     assert {*load.names, "before0", "before1", "before2"} <= set(listed), "nothing acknowledged is lost"
 
@@ -190,4 +144,4 @@ def test_an_upgrade_that_was_begun_can_be_taken_back(cluster: ForkedCluster, new
         cluster.sftp(name, "mkdir new\n" if words else "mkdir old\n")
         assert level(cluster, name) == BEFORE
     assert before == {m["version"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)}
-    wait_for("equal states", lambda: agree(cluster))
+    wait_for("equal states", lambda: agree(cluster, FEATURES))

@@ -42,13 +42,13 @@ class Gateway:
         return path
 
     def spawn(self, *options: object) -> None:
-        """Starts the process, and returns at once."""
+        """Starts the process, and returns at once. Within `released_commands`, it runs the released program."""
         words = ["gateway", "run", "--data-dir", self.data_dir, "--listen", HOST, "--sftp-port", self.sftp_port,
                  "--https-port", self.https_port, "--ftp-port", self.ftp_port,
                  "--ftp-implicit-port", self.implicit_port, "--member-port", self.member_port, *options]
         with open(self.data_dir.with_suffix(".log"), "ab") as log:
             self.process = forked.popen([*RAFTMFT, *map(str, words)], stdout=log, stderr=log, start_new_session=True,
-                                        prelude=prelude(self.data_dir, self._timings))
+                                        prelude=prelude(self.data_dir, self._timings) if self._timings else "")
 
     def start(self, *options: object) -> None:
         """Returns when all running members are connected, and the ports are open."""

@@ -4,12 +4,19 @@ from __future__ import annotations
 
 import os
 import signal
+import sqlite3
+import threading
+import time
+from pathlib import Path
 
 import pytest
 
+from raftmft.core.levels import CURRENT, Features
+from raftmft.core.machine import database
+from tests.support import tiers
 from tests.support.cluster.fixtures import timings_of
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
-from tests.support.cluster.released import is_in_history, libraries_of, start_released
+from tests.support.cluster.released import is_in_history, libraries_of, released_commands, start_released
 from tests.support.cluster.templates import ForkedCluster
 
 ENDS = (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)
@@ -41,9 +48,57 @@ def old(request, tmp_path):
         cluster.destroy()
 
 
-def restart(cluster, name, end):
-    """Ends a node with a signal, and starts the present version in its place."""
+def restart(cluster, name, end, *, release=None, copies=True):
+    """Ends a node with a signal, and starts the present version in its place, or the commit `release`."""
     os.kill(pid := cluster.pid(name), end)
     wait_for("its end", lambda: not process_is_alive(pid))
-    cluster.restart(name)
-    cluster.settle()
+    if release is None:
+        cluster.restart(name)
+    else:
+        with released_commands(cluster, release):
+            Cluster.start_node(cluster, name)
+    cluster.settle(copies=copies)
+
+
+def agree(cluster: Cluster, known: Features = CURRENT) -> bool:
+    """Whether all members are seen at the same index now. AssertionError if two have another state at one index."""
+    found: dict[int, set[str]] = {}
+    for name in cluster.names:
+        db = sqlite3.connect(f"file:{cluster.node(name)['data_dir']}/state/state.db?mode=ro", uri=True)
+        try:
+            db.execute("BEGIN")
+            (applied,) = db.execute("SELECT applied FROM clock").fetchone()
+            found.setdefault(applied, set()).add(database.digest(db, known))
+        finally:
+            db.close()
+    assert all(len(digests) == 1 for digests in found.values()), "members have different states"
+    return len(found) == 1
+
+
+class Load(threading.Thread):
+    """Puts one small file after another, each by a client of its own that takes whichever node answers; remembers when
+    each was acknowledged, and what was not.
+    """
+
+    def __init__(self, cluster: Cluster, source: Path) -> None:
+        super().__init__()
+        self._cluster, self._source, self._ended = cluster, source, threading.Event()
+        self.times: list[float] = []
+        self.names: list[str] = []
+
+    def run(self) -> None:
+        number = 0
+        while not self._ended.wait(tiers.scaled(0.2, 0)):
+            number += 1
+            for name in self._cluster.names:
+                done = self._cluster.sftp(name, f"put {self._source} load{number}\n", check=False)
+                if done.returncode == 0:
+                    self.times.append(time.monotonic())
+                    self.names.append(f"load{number}")
+                    break
+
+    def end(self) -> float:
+        """Stops; the longest time between two acknowledgements."""
+        self._ended.set()
+        self.join()
+        return max((b - a for a, b in zip(self.times, self.times[1:], strict=False)), default=0.0)

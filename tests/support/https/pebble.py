@@ -14,8 +14,10 @@ import pytest
 import requests
 import trustme
 
+from tests.support.clients import https
 from tests.support.cluster.harness import Cluster, wait_for
 
+NAME = "files.example"
 _PATH = f"{sys.prefix}/pebble/usr/bin:/usr/bin"
 EAB_KID, EAB_KEY = "kid-1", "c2l4dGVlbiBieXRlcyBhbmQgc2l4dGVlbiBtb3JlLi4"
 _DNS_PROGRAM = """#!/bin/sh
@@ -95,6 +97,13 @@ class Pebble:
             session.trust_env = False
             return session.request(method, url, verify=str(self.ca_file), timeout=60).content
         return None
+
+
+def serial(cluster: Cluster, node: str, ca: Pebble) -> str | None:
+    """The serial number of a node's HTTPS certificate, or None unless `ca` has issued it for NAME."""
+    with suppress(OSError), https.connect(cluster, node, str(ca.root), NAME) as connection:
+        return connection.getpeercert()["serialNumber"]
+    return None
 
 
 def _free_ports(count: int) -> list[int]:

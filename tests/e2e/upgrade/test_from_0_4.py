@@ -1,0 +1,216 @@
+"""The mail, invitations, gateways, ACME certificate, imports and backups of version 0.4.0 survive a rolling upgrade."""
+
+import json
+import os
+import signal
+from collections import Counter
+from contextlib import ExitStack, closing, nullcontext
+from http.client import HTTPConnection
+
+import pytest
+
+from raftmft import __version__
+from raftmft.cli.common.client import Client
+from raftmft.cli.server.dev import free_ports
+from raftmft.core.levels import CURRENT, RELEASE_0_4
+from raftmft.core.rules.store import MAIL
+from raftmft.protocols.https.http.messages import CLIENT_HEADER
+from tests.support.clients import https
+from tests.support.cluster.backups import Backups
+from tests.support.cluster.gateways import gateway
+from tests.support.cluster.harness import wait_for
+from tests.support.cluster.hosts import port_options
+from tests.support.cluster.released import RELEASED_0_4, released_commands
+from tests.support.cluster.share_links import listed
+from tests.support.cluster.upgrades import Load, agree, needs_release, old, restart
+from tests.support.https.pebble import NAME, Pebble, serial
+from tests.support.mailbox import Mailbox
+
+__all__ = ["old"]
+
+pytestmark = needs_release(RELEASED_0_4)
+OLD, NEW = "0.4.0", __version__
+STAGES = ("mixed", "rolled-back", "upgraded")
+"""For each stage, 0.4.0 has mailed an invitation to the user invited-STAGE, and has queued one for queued-STAGE."""
+PASSWORD = "short one"
+"""An upgrade must not begin to refuse it."""
+
+
+def address_of(user):
+    return f"{user}@example.org"
+
+
+class Installation:
+    """Sets up each feature in a cluster. `use` exercises them through one node, and tracks what must have happened."""
+
+    def __init__(self, cluster, folder, running):
+        self.cluster, self.folder, self.tree = cluster, folder, folder / "tree"
+        self.mailbox = running.enter_context(Mailbox())
+        self.mailbox.set_up(cluster)
+        cluster.run("config", "set", "https.public_url", f"https://{NAME}")
+        self.gateway = running.enter_context(gateway(cluster))
+        self.fingerprint = self.gateway.state()["fingerprint"]
+        self.ca = running.enter_context(Pebble(folder, self.gateway.https_port))
+        cluster.run(*self.ca.enable_words(NAME), "--key-type", "ecdsa")
+        self.serials = [wait_for("the certificate", lambda: serial(cluster, "n1", self.ca))]
+        self.users = [f"{kind}-{stage}" for stage in STAGES for kind in ("invited", "queued")]
+        self.mailbox.replies = {address_of(f"queued-{stage}"): "451 later" for stage in STAGES}
+        for user in self.users:
+            self.call("POST", "users", {"name": user, "email": address_of(user), "protocols": "all"})
+            self.call("POST", f"users/{user}/invitation", {})
+        self._wait_for_mail_queue()
+        self.tree.mkdir()
+        self.files = {}
+        self._import("n1", small=100, large=1_500_000)
+        self.backups = Backups(cluster, folder)
+        self.backups.add_directory()
+
+    def call(self, method, path, body):
+        return Client(self.cluster.node("n1")["data_dir"], None).call(method, f"/api/v1/{path}", body)
+
+    def _wait_for_mail_queue(self):
+        """Waits until only the messages that the mail server defers are queued, and each has been attempted."""
+        client = Client(self.cluster.node("n1")["data_dir"], None)
+        wait_for("the mail queue", lambda: [True] * len(self.mailbox.replies) == [
+            event["attempts"] > 0 for event in client.get("/api/v1/events")["events"] if event["state"] != "done"])
+
+    def restart_gateway(self, version):
+        self.gateway.kill()
+        with released_commands(self.cluster, RELEASED_0_4) if version == OLD else nullcontext():
+            self.gateway.start()
+
+    def assert_versions(self, *members, gateway):
+        status = self.cluster.status()
+        assert tuple(member["version"] for member in status["members"]) == members
+        assert status["feature_level"] == (RELEASE_0_4 if OLD in members else CURRENT.newest)
+        wanted = {"version": gateway, "fingerprint": self.fingerprint, "members": self.cluster.names}
+        wait_for("the gateway's links", lambda: self.gateway.state().items() >= wanted.items())
+
+    def use(self, stage, node):
+        # This resets the backoff. It precedes the end of the deferral, because a retry repeats a running delivery.
+        self.cluster.run("event", "retry", "--rule", MAIL, "--waiting", node=node)
+        self._wait_for_mail_queue()
+        del self.mailbox.replies[address_of(f"queued-{stage}")]
+        self._renew_certificate(node)
+        self._import(node)
+        self._import(node, **{stage: 100_000})
+        assert self.download_imported() == self.files
+        self._accept_invitation(f"invited-{stage}", self.cluster, node)
+        self._accept_invitation(f"queued-{stage}", self.gateway.front, node)
+        self._wait_for_mail_queue()
+        wait_for("equal states", lambda: agree(self.cluster))
+
+    def _renew_certificate(self, node):
+        """Pebble validates through the gateway."""
+        def served():
+            return {serial(self.cluster, name, self.ca) for name in self.cluster.names}
+
+        assert served() == {self.serials[-1]}
+        self.cluster.run("https", "acme", "renew", node=node)
+        wait_for("the new certificate", lambda: served().isdisjoint({None, *self.serials}))
+        self.serials += served()
+        assert (self.ca.count("Issued certificate"), self.ca.count("accounts in memory")) == (len(self.serials), 1)
+
+    def _import(self, node, **sizes):
+        """Adds files of these sizes to the source. The import must copy only them."""
+        for name, size in sizes.items():
+            self.files[name] = os.urandom(size)
+            (self.tree / name).write_bytes(self.files[name])
+        done = self.cluster.run("file", "import", str(self.tree), "/demo/old", "-o", "json", node=node)
+        report = json.loads(done.stdout)
+        assert (report["files"], report["bytes"], report["superseded"]) == (len(sizes), sum(sizes.values()), 0)
+
+    def download_imported(self):
+        (back := self.folder / os.urandom(4).hex()).mkdir()
+        self.gateway.front.sftp("n1", f"get old/* {back}\n")
+        return {file.name: file.read_bytes() for file in back.iterdir()}
+
+    def _accept_invitation(self, user, front, node):
+        token = self.mailbox.next_to(address_of(user)).url.rpartition("/")[2]
+        for status in (200, 404):  # it works once
+            with closing(HTTPConnection(NAME)) as connection:
+                connection.sock = https.connect(front, node, str(self.ca.root), NAME)
+                connection.request("PUT", "/api/password-link", json.dumps({"token": token, "new_password": PASSWORD}),
+                                   {CLIENT_HEADER: "1", "content-type": "application/json"})
+                with connection.getresponse() as response:
+                    assert response.status == status, response.read()
+        assert front.sftp_with_password(node, "ls\n", PASSWORD, user).returncode == 0
+
+    def restart_under_load(self, name, end, release=None):
+        """Uploads must continue, and none that was acknowledged may be lost."""
+        (load := Load(self.cluster, self.tree / "small")).start()
+        try:
+            wait_for("an upload", lambda: load.names)
+            restart(self.cluster, name, end, release=release, copies=False)
+            count = len(load.names)
+            wait_for("a further upload", lambda: len(load.names) > count)
+        finally:
+            load.end()
+        self.cluster.settle()
+        (back := self.folder / os.urandom(4).hex()).mkdir()
+        self.cluster.sftp(name, f"get load* {back}\nrm load*\n")
+        assert {(back / file).read_bytes() for file in load.names} == {self.files["small"]}
+
+
+@pytest.fixture
+def site(old, tmp_path):
+    old.start_release(RELEASED_0_4, nodes=3)
+    old.settle()
+    with ExitStack() as running:
+        with released_commands(old, RELEASED_0_4):
+            installation = Installation(old, tmp_path, running)
+        yield installation
+
+
+def assert_backup_is_restored(site, hosts, files):
+    """A new host replaces the lost cluster, and serves through the same gateway with the backup's certificate."""
+    site.cluster.destroy()
+    site.gateway.kill()  # otherwise it would still expect the lost members, and refuse another cluster
+    site.gateway.spawn()
+    host = hosts._made("restored", hosts.run(
+        "restore", "--from", *site.backups.where, "--data-dir", str(hosts.folder / "restored"), "--name", "restored",
+        "--advertise", "127.0.0.1", "--listen", "127.0.0.1", "--https-port", str(free_ports(1)[0]), *port_options()))
+    hosts.start(host)
+    hosts.wait_ready(host)
+    assert hosts.json(host, "status")["feature_level"] == CURRENT.newest
+    hosts.json(host, "resume", "--yes")
+    wait_for("the certificate", lambda: serial(site.gateway.front, "n1", site.ca) == site.serials[0])
+    assert site.download_imported() == files
+    assert hosts.json(host, "file", "import", str(site.tree), "/demo/old")["files"] == len(site.files) - len(files)
+    hosts.json(host, "user", "invite", site.users[0])
+    site.mailbox.next_to(address_of(site.users[0]))
+
+
+def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_features(old, site, hosts, tmp_path):
+    with released_commands(old, RELEASED_0_4):
+        site.backups.json("run", "t")
+        (exported := tmp_path / "cluster.yaml").write_bytes(old.run("export").stdout)
+        records, backed_up = old.run("audit", "export").stdout, dict(site.files)
+
+    site.restart_under_load("n1", signal.SIGTERM)
+    site.assert_versions(NEW, OLD, OLD, gateway=OLD)
+    site.use("mixed", "n1")
+
+    site.restart_under_load("n2", signal.SIGKILL)
+    site.restart_gateway(NEW)
+    site.restart_under_load("n1", signal.SIGTERM, RELEASED_0_4)
+    site.assert_versions(OLD, NEW, OLD, gateway=NEW)
+    site.use("rolled-back", "n1")
+
+    site.restart_gateway(OLD)
+    for name in ("n3", "n1"):
+        site.restart_under_load(name, signal.SIGTERM)
+    old.wait_upgraded()
+    site.assert_versions(NEW, NEW, NEW, gateway=OLD)
+    assert site.download_imported() == site.files
+    site.restart_gateway(NEW)
+    site.assert_versions(NEW, NEW, NEW, gateway=NEW)
+    site.use("upgraded", "n3")
+
+    assert Counter(message.to for message in site.mailbox.received) == Counter(map(address_of, site.users))
+    assert listed(old, "apply", "-f", str(exported), "--prune")["changes"] == []
+    assert old.run("audit", "export").stdout.startswith(records) and b'"import"' in records
+    old.run("audit", "verify")
+    assert_backup_is_restored(site, hosts, backed_up)
+    logs = [*tmp_path.glob("*.log"), *old.folder.glob("*.log")]
+    assert not [log.name for log in logs if "Traceback" in log.read_text()]
