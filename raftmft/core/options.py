@@ -299,9 +299,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "minimum number of characters in a user's new password, including one that an administrator sets",
            _whole(1, 128), level=SHARING),
     Option(CHOSEN_LENGTH_KEY, "int", str(DEFAULT_CHOSEN_LENGTH), "a whole number, 1 to 128",
-           "minimum number of characters in a password that users choose themselves, for their account or a link; "
-           "password.min_length applies as well; the default is 1 in clusters that were created before feature level "
-           "14", _whole(1, 128), level=RELEASE_0_5),
+           "minimum number of characters in a password that users choose themselves, for their account or for a link "
+           "in the web client; password.min_length applies as well; the default is 1 in clusters that were created "
+           "before feature level 14", _whole(1, 128), level=RELEASE_0_5),
     Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
            "minimum number of character classes in a user's new password; the classes are lowercase letters, "
            "uppercase letters, digits and other characters", _whole(1, 4), level=SHARING),

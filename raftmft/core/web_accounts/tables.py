@@ -33,7 +33,7 @@ _TOKENS = (
     "CREATE INDEX password_tokens_by_expiry ON password_tokens (expires_ms)",
 )
 
-# An existing cluster keeps its behavior, because its users' programs may create links with shorter passwords.
+# An existing cluster keeps its behavior until an administrator decides, and shows a warning.
 _LEVEL_14 = (upgraded_default("password.min_chosen_length", "1"),)
 
 LAYOUTS = {

@@ -25,7 +25,7 @@ from raftmft.features.share_links.codes import code_obstacle
 from raftmft.features.share_links.proofs import email_of, new_token, token_hash
 from raftmft.features.share_links.warnings import warnings_of
 from raftmft.node.auth.logins import hash_password
-from raftmft.node.auth.new_passwords import chosen_password_problem, password_requirements
+from raftmft.node.auth.new_passwords import chosen_password_problem, password_problem, password_requirements
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
@@ -69,7 +69,7 @@ class LinkOwners:
         if is_allowed:
             self._check_mail(user, has_codes=bool(emails), has_recipients=bool(recipients), notifies=details.notifies)
         expires_ms, token = self._expiry_ms(request.expires), new_token()
-        password_hash = await self._hashed(user, request.password) if is_allowed and request.password else ""
+        password_hash = await self._hashed(user, request) if is_allowed and request.password else ""
         terms = (request.session, request.kind, request.path, token_hash(token), expires_ms, password_hash,
                  emails[:MAX_EMAILS + 1], request.max_downloads)
         value = await self._epoch.value(ShareLinkCreate(*terms) if not has_details else ShareLinkSend(
@@ -136,14 +136,17 @@ class LinkOwners:
             raise Rejected(Code.INVALID, f"expires: {error}") from None
         return round(moment.timestamp() * 1000)
 
-    async def _hashed(self, user: str, password: str) -> str:
-        if problem := chosen_password_problem(self._machine.options, "", password):
+    async def _hashed(self, user: str, request: m.CreateLink) -> str:
+        # A program that logs in with each request may generate short codes, which only the general policy restricts.
+        is_person = self._machine.user_sign_ins.of_session(request.session) is not None
+        problem_of = chosen_password_problem if is_person else password_problem
+        if problem := problem_of(self._machine.options, "", request.password):
             raise Rejected(Code.INVALID, problem)
         if self._hashing[user] >= MAX_HASHING_OF_USER:
             raise Rejected(Code.LIMIT, "too many links are being created at once; try again")
         self._hashing[user] += 1
         try:
-            return await trio.to_thread.run_sync(hash_password, password, limiter=self._threads)
+            return await trio.to_thread.run_sync(hash_password, request.password, limiter=self._threads)
         finally:
             self._hashing -= Counter([user])
 

@@ -12,13 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients.https import Session, curl
+from tests.support.clients.https import Session, curl, demo_login
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.share_links import create, listed
 from tests.support.mailbox import Mailbox
 
 CONTENT = os.urandom(300_000)
-PASSWORD = "open, sesame"
 
 
 @pytest.fixture(scope="module")
@@ -52,20 +51,30 @@ def code_in(received):
     return re.search(r"\d{8}", received.text)[0]
 
 
+def test_a_person_needs_a_longer_link_password_than_a_program(nodes, owner):
+    user, password = demo_login(nodes)
+    short = {"path": "/out/a.bin", "password": "only eleven"}
+    with Session(nodes, "n1", auth=None) as person:
+        person.headers["X-Raftmft-Client"] = "1"
+        assert person.post("/api/sign-in", json={"user": user, "password": password}).ok
+        refused = person.post("/api/links", json=short)
+        assert (refused.status_code, refused.json()["error"]) == (400, "a password must have at least 12 characters")
+        assert person.post("/api/links", json=short | {"password": "twelve chars"}).ok
+    assert owner.post("/api/links", json=short).ok
+
+
 def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owner, visitor):
-    refused = owner.post("/api/links", json={"kind": "share", "path": "/out/a.bin", "password": PASSWORD[:11]})
-    assert (refused.status_code, refused.json()["error"]) == (400, "a password must have at least 12 characters")
-    link, number = create(owner, "/out/a.bin", max_downloads=4, password=PASSWORD)
+    link, number = create(owner, "/out/a.bin", max_downloads=4, password="sesame")
     assert visitor.get(link).status_code == 200 and visitor.get(f"{link}/info").json() == {
         "locked": True, "needs_password": True, "needs_code": False}
     assert [visitor.get(f"{link}/files", auth=auth).status_code for auth in (None, ("", "guess"))] == [401, 401]
-    curl(nodes, f"{link}/files", "--head", auth=("", PASSWORD))  # is not counted
-    halves = [curl(nodes, f"{link}/files/a.bin", "--range", part, node=node, auth=("", PASSWORD)).stdout
+    curl(nodes, f"{link}/files", "--head", auth=("", "sesame"))  # is not counted
+    halves = [curl(nodes, f"{link}/files/a.bin", "--range", part, node=node, auth=("", "sesame")).stdout
               for node, part in (("n1", "0-99999"), ("n2", "100000-"))]
     assert b"".join(halves) == CONTENT
 
     def download(node):
-        with Session(nodes, node, auth=("", PASSWORD)) as session:
+        with Session(nodes, node, auth=("", "sesame")) as session:
             answer = session.get(f"{link}/files")
             return answer.status_code, answer.content == CONTENT
 
@@ -143,7 +152,7 @@ def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mail
     audit = nodes.run("audit", "query", "-o", "json").stdout
     assert f"ok: link {number} upload by eve@example.org".encode() in audit and len(mailbox.received) == 1
     logs = b"".join(log.read_bytes() for log in Path(nodes.node("n1")["data_dir"]).parent.rglob("*.log"))
-    assert logs and not any(secret.encode() in audit + logs for secret in (link[3:], unlocking["code"], PASSWORD))
+    assert logs and not any(secret.encode() in audit + logs for secret in (link[3:], unlocking["code"], "sesame"))
     nodes.run("config", "set", "links.mail_rule", "")
 
 
