@@ -21,7 +21,7 @@ EXHAUSTED_PAUSE_S = 0.1
 """The pause when the process is out of file descriptors or memory."""
 VANISHED = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 60), (socket.TCP_KEEPCNT, 15))
 """Keepalive settings that detect a vanished peer after about 15 minutes, roughly as long as TCP retransmits."""
-_EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
+EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 _UNUSABLE = {errno.EBADF, errno.EINVAL, errno.ENOTSOCK, errno.EFAULT}
 
 
@@ -45,7 +45,7 @@ async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str
             if error.errno in _UNUSABLE:
                 raise
             says.say("%s: cannot accept a connection: %s", where, error.strerror)
-            await trio.sleep(EXHAUSTED_PAUSE_S if error.errno in _EXHAUSTED else PAUSE_S)
+            await trio.sleep(EXHAUSTED_PAUSE_S if error.errno in EXHAUSTED else PAUSE_S)
             continue
         bare = socket.socket(connection.family, connection.type, fileno=connection.detach())
         bare.setblocking(False)

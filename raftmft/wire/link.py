@@ -6,6 +6,8 @@
 
 Both sides can send requests. A frame is decoded in two steps. If it has none of these shapes, `parse` fails and the
 link must be closed. If only the message in it is malformed, that one request fails and the link stays usable.
+
+An oversized frame would end the link too, so the functions that create frames raise TooLarge instead.
 """
 
 from __future__ import annotations
@@ -15,12 +17,17 @@ from typing import TypeVar
 
 import msgpack
 
-from raftmft.errors import OutcomeUnknown
-from raftmft.wire.frames import FrameError
+from raftmft.errors import OutcomeUnknown, RaftmftError
+from raftmft.wire.frames import MAX_FRAME, FrameError
 from raftmft.wire.worker.codec import Malformed
 from raftmft.wire.worker.message import Message, Notification, Request, decode_message
 
 REQUEST, REPLY, NOTIFICATION = 0, 1, 2
+MAX_WORKER_FRAME = (1 << 20) + (64 << 10)
+"""The largest message from a worker is a chunk that does not fit on the local disk. The limit is tight because a
+decoded frame can use 70 times its size. The node's frames may have MAX_FRAME bytes.
+"""
+MAX_ERROR_BYTES = 64 << 10
 
 OK = "ok"
 REJECTED = "rejected"  # the value is [core.outcome.Code, one line]
@@ -33,6 +40,10 @@ RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
 
 _Reply = TypeVar("_Reply")
 _PACKER = msgpack.Packer()
+
+
+class TooLarge(RaftmftError):
+    """A message was not sent, because it exceeds the receiver's limit."""
 
 
 @dataclass(slots=True)
@@ -80,24 +91,25 @@ class Failure:
 
 
 def request(number: int, message: Request[object], operation_id: str = "",
-            trace: dict[str, str] | None = None) -> bytes:
+            trace: dict[str, str] | None = None, max_bytes: int = MAX_FRAME) -> bytes:
     """Returns the frame of a request."""
-    return _frame((REQUEST, number, message.NAME, message.CODEC.encode(message), operation_id, trace or {}))
+    return _frame((REQUEST, number, message.NAME, message.CODEC.encode(message), operation_id, trace or {}), max_bytes)
 
 
-def notification(message: Notification) -> bytes:
+def notification(message: Notification, max_bytes: int = MAX_FRAME) -> bytes:
     """Returns the frame of a notification."""
-    return _frame((NOTIFICATION, message.NAME, message.CODEC.encode(message)))
+    return _frame((NOTIFICATION, message.NAME, message.CODEC.encode(message)), max_bytes)
 
 
-def success(number: int, message: Message, value: object) -> bytes:
+def success(number: int, message: Message, value: object, max_bytes: int = MAX_FRAME) -> bytes:
     """Returns the frame that answers `message` with the value that its handler returned."""
-    return _frame((REPLY, number, OK, message.REPLY_CODEC.encode(value)))
+    return _frame((REPLY, number, OK, message.REPLY_CODEC.encode(value)), max_bytes)
 
 
 def failure(number: int, status: str, text: str, code: str = "") -> bytes:
-    """Returns the frame that answers a request with an error."""
-    return _frame((REPLY, number, status, (code, text) if status == REJECTED else text))
+    """Returns the frame that answers a request with an error. It accepts any text, which may quote a client."""
+    text = text.encode(errors="backslashreplace")[:MAX_ERROR_BYTES].decode(errors="ignore")
+    return _frame((REPLY, number, status, (code, text) if status == REJECTED else text), MAX_WORKER_FRAME)
 
 
 def parse(frame: object) -> Call | Success | Failure:
@@ -118,7 +130,9 @@ def parse(frame: object) -> Call | Success | Failure:
     raise FrameError("a message of no known shape")
 
 
-def _frame(value: object) -> bytes:
+def _frame(value: object, max_bytes: int) -> bytes:
     """Works like frames.encode, but reuses one packer, because creating one takes longer than packing a message."""
     body: bytes = _PACKER.pack(value)
-    return len(body).to_bytes(4, "big") + body
+    if (size := len(body)) > max_bytes:
+        raise TooLarge(f"the request or its result is too large ({size} bytes; the limit is {max_bytes})")
+    return size.to_bytes(4, "big") + body

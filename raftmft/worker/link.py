@@ -1,15 +1,14 @@
 """The worker's end of the link to its node (wire/link.py). Both sides send requests and notifications.
 
-At most MAX_REQUESTS of the worker's requests are in progress, and further ones wait. If a caller is cancelled, the
-reply to its request is dropped and the outcome is unknown. When the link is lost, all current and later requests fail
-with LinkLost, and the worker exits.
+A request waits for a slot in its lane (wire/worker/lanes.py). If a caller is cancelled, the reply to its request is
+dropped and the outcome is unknown. When the link is lost, all current and later requests fail with LinkLost, and the
+worker exits.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import TypeVar, cast
 
@@ -19,14 +18,10 @@ from raftmft.files.errors import Refused
 from raftmft.logs.lines import fields
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from raftmft.wire.worker.lanes import MAX_IN_PROGRESS, Lanes
 from raftmft.wire.worker.message import Message, Notification, Request, UnknownOperation
 
 log = logging.getLogger(__name__)
-
-MAX_REQUESTS = 384
-"""Lower than the node's limit on requests in progress, so that notifications never wait behind requests."""
-MAX_SERVED = 64
-"""Limits the node's concurrent requests. More than this indicates a bug in the node."""
 
 Handler = Callable[[Message], Awaitable[object]]
 _Reply = TypeVar("_Reply")
@@ -45,10 +40,8 @@ class Link(asyncio.Protocol):
         self._reader = frames.FrameReader()
         self._next_id = 0
         self._waiting: dict[int, asyncio.Future[wire.Success]] = {}
-        self._unsent: OrderedDict[int, bytes] = OrderedDict()
-        """The frames of those waiting requests that cannot be sent yet, oldest first. There is one for each caller."""
-        self._writable: asyncio.WriteTransport | None = None
-        """The transport, while the node is reading."""
+        self._lanes = Lanes(self._write, lambda number: self._waiting[number].cancelled())
+        self._lanes.pause()
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
         self.on_notification: Callable[[Message], None] = lambda message: None
@@ -58,39 +51,37 @@ class Link(asyncio.Protocol):
         """Sends a request and returns the node's reply.
 
         Raises Refused, NoQuorum (the request certainly had no effect), OutcomeUnknown or RaftmftError as the node
-        reports, and LinkLost if the node is gone.
+        reports, and LinkLost if the node is gone. After TooLarge or NotApplied, the request was not sent.
         """
         if self._is_lost:
             raise LinkLost("this node is shutting down: outcome unknown")
         number = self._next_id = self._next_id + 1
-        frame = wire.request(number, message, operation_id, None if traces.tracer is None else traces.carried({}))
+        trace = None if traces.tracer is None else traces.carried({})
+        frame = wire.request(number, message, operation_id, trace, wire.MAX_WORKER_FRAME)
         answer: asyncio.Future[wire.Success] = asyncio.get_running_loop().create_future()
         self._waiting[number] = answer
         try:
-            if self._writable is not None and not self._unsent and len(self._waiting) <= MAX_REQUESTS:
-                self._writable.write(frame)
-            else:
-                self._unsent[number] = frame
+            self._lanes.send(message.LANE, number, frame)
             return (await answer).value(message)
+        except asyncio.CancelledError:
+            self._lanes.withdraw(message.LANE, number)
+            raise
         finally:
             del self._waiting[number]
-            if self._unsent:
-                self._unsent.pop(number, None)
-                self._send_unsent()
-
-    def _send_unsent(self) -> None:
-        while self._unsent and self._writable is not None and len(self._waiting) - len(self._unsent) < MAX_REQUESTS:
-            number, frame = self._unsent.popitem(last=False)
-            if not self._waiting[number].cancelled():
-                self._writable.write(frame)
 
     def notify(self, message: Notification) -> None:
         """Sends a notification, which is lost if the node is gone.
 
         Notifications need no flow control, because their number is limited by the requests that precede them.
         """
+        try:
+            self._write(wire.notification(message, wire.MAX_WORKER_FRAME))
+        except wire.TooLarge as error:
+            log.error("could not send %s to the node: %s", message.NAME, error, extra=fields(request=message.NAME))
+
+    def _write(self, frame: bytes) -> None:
         if self._transport is not None and not self._is_lost:
-            self._transport.write(wire.notification(message))
+            self._transport.write(frame)
 
     # --- asyncio.Protocol ------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -100,12 +91,12 @@ class Link(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Makes new requests wait while the node is not reading."""
-        self._writable = None
+        self._lanes.pause()
 
     def resume_writing(self) -> None:
         """Lets requests continue when the node is reading again."""
-        self._writable = None if self._is_lost else self._transport
-        self._send_unsent()
+        if not self._is_lost:
+            self._lanes.resume()
 
     def data_received(self, data: bytes) -> None:
         """Delivers replies and serves the node's requests. Invalid data ends the link."""
@@ -125,7 +116,7 @@ class Link(asyncio.Protocol):
         if self._is_lost:
             return
         self._is_lost = True
-        self._writable = None
+        self._lanes.pause()
         for answer in self._waiting.values():
             if not answer.done():
                 answer.set_exception(LinkLost("this node went down: outcome unknown"))
@@ -135,6 +126,7 @@ class Link(asyncio.Protocol):
     # --- incoming messages -----------------------------------------------------------------------
     def _take(self, arrived: wire.Call | wire.Success | wire.Failure) -> None:
         if not isinstance(arrived, wire.Call):
+            self._lanes.answered(arrived.id)
             answer = self._waiting.get(arrived.id)
             if answer is not None and not answer.done():
                 if isinstance(arrived, wire.Success):
@@ -142,8 +134,8 @@ class Link(asyncio.Protocol):
                 else:
                     answer.set_exception(_error_of(arrived))
         elif arrived.id is not None:
-            if len(self._served) >= MAX_SERVED:
-                raise frames.FrameError("too many concurrent requests from the node")
+            if len(self._served) >= MAX_IN_PROGRESS:
+                return self._write(wire.failure(arrived.id, wire.FAILED, "too many concurrent requests from the node"))
             task = asyncio.get_running_loop().create_task(self._serve(arrived.id, arrived))
             self._served.add(task)
             task.add_done_callback(self._served.discard)
@@ -154,15 +146,14 @@ class Link(asyncio.Protocol):
         message = None
         try:
             message = call.message()
-            reply = wire.success(number, message, await self._handler(message))
+            reply = wire.success(number, message, await self._handler(message), wire.MAX_WORKER_FRAME)
         except RaftmftError as error:
             reply = wire.failure(number, wire.FAILED, str(error))
-        except frames.NONSENSE as error:
+        except Exception as error:  # without a reply, the request would occupy its slot forever
             log.exception("the node's request %s failed", call.name, extra=fields(
                 request=call.name, session=getattr(message, "session", None), upload=getattr(message, "upload", None)))
             reply = wire.failure(number, wire.FAILED, f"{call.name} failed inside the worker ({type(error).__name__})")
-        if self._transport is not None and not self._is_lost:
-            self._transport.write(reply)
+        self._write(reply)
 
 
 def _error_of(reply: wire.Failure) -> RaftmftError:

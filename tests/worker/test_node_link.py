@@ -14,12 +14,14 @@ from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.worker.chunks import LocateChunks
+from raftmft.wire.worker.chunks import LocateChunks, OfferChunk
 from raftmft.wire.worker.control import Drain, Load
+from raftmft.wire.worker.lanes import LOGINS, MAX_IN_PROGRESS
+from raftmft.wire.worker.logins import CheckKey, LoginRefused
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.names import Remove
 from raftmft.wire.worker.uploads import RevokeUpload
-from raftmft.worker.link import MAX_REQUESTS, Link, LinkLost
+from raftmft.worker.link import Link, LinkLost
 
 ASK, LOAD = Remove(1, (b"a",)), Load(1, 0, 0, 0, [])
 
@@ -49,6 +51,8 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
         lost: list[str] = []
 
         async def handler(message: Message) -> None:
+            if message == Drain(0.0):
+                raise OSError("too many open files")
             if message != Drain(1.5):
                 raise RaftmftError("it cannot")
 
@@ -99,8 +103,8 @@ def test_a_cancelled_request_is_forgotten() -> None:
 
 def test_requests_in_progress_are_bounded() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        asked = [asyncio.create_task(link.request(ASK)) for _ in range(MAX_REQUESTS + 10)]
-        requests = [await node.next() for _ in range(MAX_REQUESTS)]
+        asked = [asyncio.create_task(link.request(ASK)) for _ in range(ASK.LANE.slots + 10)]
+        requests = [await node.next() for _ in range(ASK.LANE.slots)]
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(node.next(), 0.1)
         for request in requests[:10]:
@@ -166,4 +170,55 @@ def test_requests_wait_in_order_while_the_node_is_not_reading() -> None:
         assert [(await node.next()).message() for _ in range(3)] == [LOAD, Remove(0, ()), Remove(2, ())]
         for task in asked:
             task.cancel()
+    run(test)
+
+
+def test_a_cancelled_request_keeps_its_slot_until_the_node_has_answered() -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(ASK.LANE.slots + 1)]
+        sent = [await node.next() for _ in range(ASK.LANE.slots)]
+        asked[0].cancel()
+        await asyncio.wait(asked[:1])
+        link.notify(LOAD)
+        assert (await node.next()).message() == LOAD
+        await node.send(wire.success(sent[0].id, ASK, []))
+        assert (await node.next()).message() == Remove(ASK.LANE.slots, ())
+    run(test)
+
+
+def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        logins, others = [CheckKey("ann", b"", "")] * LOGINS.slots, [OfferChunk(1, bytes(32)), ASK]
+        asked = [asyncio.create_task(link.request(message)) for message in (*logins, *logins, *others)]
+        await asyncio.sleep(0)
+        link.notify(LOAD)
+        for expected in (*logins, *others, LOAD):
+            assert (await node.next()).message() == expected
+        assert not any(task.done() for task in asked)
+    run(test)
+
+
+def test_a_message_that_is_too_large_for_the_node_is_not_sent(caplog) -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        link.notify(LoginRefused("a" * wire.MAX_WORKER_FRAME, "", ""))
+        assert "could not send auth.refused" in caplog.text
+        with pytest.raises(RaftmftError, match="too large"):
+            await link.request(CheckKey("ann", bytes(wire.MAX_WORKER_FRAME), ""))
+        link.notify(LOAD)
+        assert (await node.next()).message() == LOAD
+    run(test)
+
+
+def test_an_excess_request_of_the_node_fails_alone() -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        link.data_received(b"".join(wire.request(n, Drain(1.5)) for n in range(MAX_IN_PROGRESS + 1)))
+        assert not lost
+        assert [type(await node.next()) for _ in range(2)] == [wire.Failure, wire.Success]
+    run(test)
+
+
+def test_a_request_is_answered_whatever_its_handler_raises() -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        await node.send(wire.request(1, Drain(0.0)) + wire.request(2, Drain(1.5)))
+        assert await node.next() == wire.Failure(1, wire.FAILED, "drain failed inside the worker (OSError)")
     run(test)

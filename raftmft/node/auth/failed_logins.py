@@ -31,7 +31,7 @@ BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
 REPORT_DELAY_S, MAX_UNREPORTED = 0.1, 1000
 MAX_DELAYED, MAX_DELAYED_OF_ONE = 96, 16
-"""Each delayed login occupies a request slot on a worker's link, which sessions need too."""
+"""Each delayed login occupies a request slot on a worker's link, which other logins need too."""
 
 
 class FailedLogins:

@@ -2,12 +2,14 @@
 
 Messages are handled in a callback of the poller (polling.py), and a request has a task only if its handler needs one
 (responder.py). Handlers begin in the order in which their messages arrived, and a notification ends before the next
-message begins, so that the end of a read precedes the end of its session. At most MAX_REQUESTS of the worker's requests
-are in progress. A message that must wait for one of these reasons stays in the *backlog*. While there is a backlog, the
-link is not read, which slows the worker down.
+message begins, so that the end of a read precedes the end of its session. A message that must wait for this stays in
+the *backlog*, and the link is not read meanwhile.
+
+The requests of both sides wait at their sender for a slot (wire/worker/lanes.py). Only a faulty worker can therefore
+have MAX_IN_PROGRESS requests in progress. Its further ones stay in the backlog too.
 
 The frames of one batch of the poller share a write, and any other frame is written immediately. A background task sends
-what the kernel does not accept. The worker's own limit on requests and STALL_LIMIT_S bound the size of that remainder.
+what the kernel does not accept. The slots of both sides and STALL_LIMIT_S bound the size of that remainder.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from typing import Any, TypeVar
 
 import trio
 
+from raftmft.cluster.accepting import EXHAUSTED
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.errors import Rejected
@@ -27,17 +30,15 @@ from raftmft.node.workers.responder import Responder
 from raftmft.polling import Poller, Watch
 from raftmft.wire import frames
 from raftmft.wire import link as wire
+from raftmft.wire.worker.lanes import MAX_IN_PROGRESS, Lanes
 from raftmft.wire.worker.message import Notification, Request, decode_message
 
 log = logging.getLogger(__name__)
 
-MAX_REQUESTS = 512
 READ_BYTES = 64 << 10
-STALL_LIMIT_S = 10.0
-"""The link is closed if the worker reads nothing for this long while data is waiting."""
-MAX_FRAME_BYTES = (1 << 20) + (64 << 10)
-"""The largest message from a worker is a chunk that does not fit on the local disk. The limit is tight because a
-decoded frame can use 70 times its size.
+STALL_LIMIT_S = 120.0
+"""The link is closed if the worker reads nothing for this long while data is waiting. It equals the time after which a
+worker counts as hung (workers.py), because many handshakes can keep a healthy one from reading for seconds.
 """
 
 Handler = Callable[[Responder[Any]], None]
@@ -57,7 +58,7 @@ class Link:
         self.stall_limit_s = stall_limit_s
         self._sock, self._poller = sock, poller or Poller()
         self._watch: Watch | None = None
-        self._reader = frames.FrameReader(MAX_FRAME_BYTES)
+        self._reader = frames.FrameReader(wire.MAX_WORKER_FRAME)
         self._backlog: deque[object] = deque()
         self._is_blocked = False  # the backlog waits for `_may_continue`
         self._may_continue = trio.Event()
@@ -66,6 +67,7 @@ class Link:
         self._starting = 0  # the tasks that have not run yet; trio would run them in any order
         self._unsent, self._has_unsent = bytearray(), trio.Event()
         self._next_id = 0
+        self._lanes = Lanes(self._send)
         self._replies: dict[int, wire.Success | wire.Failure] = {}
         self._arrived: dict[int, trio.Event] = {}
         self._gone = False
@@ -101,9 +103,10 @@ class Link:
             self._sock.close()
 
     async def request(self, message: Request[_Reply]) -> _Reply:
-        """Sends a request and returns the worker's reply. If the call is cancelled, the reply is dropped.
+        """Sends a request when its lane has a free slot, and returns the worker's reply.
 
-        Raises trio.BrokenResourceError if the worker is gone, and RaftmftError if the request failed.
+        Raises trio.BrokenResourceError if the worker is gone, and RaftmftError if the request failed. If the call is
+        cancelled, the reply is dropped, and the lane decides whether a request that is still waiting is sent.
         """
         if self._gone:
             raise trio.BrokenResourceError("the worker is gone")
@@ -111,7 +114,7 @@ class Link:
         number = self._next_id
         event = self._arrived[number] = trio.Event()
         try:
-            self._send(wire.request(number, message))
+            self._lanes.send(message.LANE, number, wire.request(number, message))
             await event.wait()
             if number not in self._replies:
                 raise trio.BrokenResourceError("the worker is gone")
@@ -120,13 +123,17 @@ class Link:
                 raise RaftmftError(reply.text)
             return reply.value(message)
         finally:
+            self._lanes.withdraw(message.LANE, number)
             self._arrived.pop(number, None)
             self._replies.pop(number, None)
 
     def notify(self, message: Notification) -> None:
         """Sends a notification, in order with other messages. It is lost if the worker is gone."""
-        if not self._gone:
-            self._send(wire.notification(message))
+        try:
+            if not self._gone:
+                self._send(wire.notification(message))
+        except wire.TooLarge as error:
+            log.error("could not send %s to a worker: %s", message.NAME, error, extra=fields(request=message.NAME))
 
     # --- for responders -----------------------------------------------------------------------------------------------
     def answer(self, responder: Responder[Any]) -> None:
@@ -181,17 +188,18 @@ class Link:
                 watch.resume()
 
     def _take_backlog(self, watch: Watch) -> None:
-        """Handles the frames that have arrived, as far as their order and MAX_REQUESTS allow."""
+        """Handles the frames that have arrived, as far as their order and MAX_IN_PROGRESS allow."""
         backlog, self._is_blocked = self._backlog, False
         while backlog and not (self._starting or self._awaited or watch.is_stopped):
             arrived = wire.parse(backlog[0])
             if not isinstance(arrived, wire.Call):
                 del backlog[0]
+                self._lanes.answered(arrived.id)
                 if arrived.id in self._arrived:
                     self._replies[arrived.id] = arrived
                     self._arrived[arrived.id].set()
                 continue
-            if len(self._in_progress) >= MAX_REQUESTS:
+            if len(self._in_progress) >= MAX_IN_PROGRESS:
                 break
             del backlog[0]
             responder: Responder[Any] = Responder(self, arrived)
@@ -246,7 +254,7 @@ def _frame_of(responder: Responder[Any]) -> bytes:
     if error is None:
         try:
             return b"" if call.id is None else wire.success(number, responder.message, responder.value)
-        except frames.NONSENSE as unencodable:
+        except (wire.TooLarge, *frames.NONSENSE) as unencodable:
             error = unencodable
     if isinstance(error, Rejected):
         return wire.failure(number, wire.REJECTED, str(error), error.code)
@@ -256,9 +264,10 @@ def _frame_of(responder: Responder[Any]) -> bytes:
         return wire.failure(number, wire.UNKNOWN, str(error))
     if isinstance(error, RaftmftError):
         return wire.failure(number, wire.FAILED, str(error))
-    if not isinstance(error, frames.NONSENSE):
+    is_shortage = isinstance(error, OSError) and error.errno in EXHAUSTED
+    if not is_shortage and not isinstance(error, frames.NONSENSE):
         raise error
-    # This is a malformed request or a bug. Log it and fail only this request.
+    # This is a malformed request, a bug, or a shortage of descriptors or memory. Log it and fail only this request.
     message = getattr(responder, "message", None)
     log.error("request %s from a worker failed", call.name, exc_info=error, extra=fields(
         request=call.name, op=call.operation_id, session=getattr(message, "session", None),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 OIDC_CALLBACK = "/api/oidc/callback"
@@ -18,7 +19,7 @@ MUST_ENROLL = "must_enroll"
 """The code of the rejection of a sign-in that lacks only the second factor that a group requires."""
 
 
-@message("account.sign_in")
+@message("account.sign_in", LOGINS)
 class SignInByPassword(Request[str]):
     """Verifies a password and a one-time code, and returns the cookie of a new sign-in."""
 
@@ -29,14 +30,14 @@ class SignInByPassword(Request[str]):
     new_password: str | None = field(repr=False)
 
 
-@message("account.sign_out")
+@message("account.sign_out", LOGINS)
 class SignOut(Request[None]):
     """Ends a sign-in and its sessions, if it exists."""
 
     cookie: str = field(repr=False)
 
 
-@message("account.has_provider")
+@message("account.has_provider", LOGINS)
 class HasProvider(Request[bool]):
     """Returns whether users can use single sign-on."""
 
@@ -54,7 +55,7 @@ class OidcStep:
     """Whether the next step is EnrollByOidc instead of EnterOidcCode."""
 
 
-@message("account.oidc_begin")
+@message("account.oidc_begin", LOGINS)
 class BeginOidc(Request[OidcStep]):
     """Starts single sign-on. The browser returns to `origin`, unless the cluster has a public URL."""
 
@@ -62,7 +63,7 @@ class BeginOidc(Request[OidcStep]):
     origin: str
 
 
-@message("account.oidc_finish")
+@message("account.oidc_finish", LOGINS)
 class FinishOidc(Request[OidcStep]):
     """Verifies the provider's response, which is in `query`. Signs in, unless the user also needs a one-time code."""
 
@@ -71,7 +72,7 @@ class FinishOidc(Request[OidcStep]):
     query: dict[str, str] = field(repr=False)
 
 
-@message("account.oidc_code")
+@message("account.oidc_code", LOGINS)
 class EnterOidcCode(Request[OidcStep]):
     """Completes single sign-on with a one-time code."""
 
@@ -188,14 +189,14 @@ class CreateRecoveryCodes(Request[list[str]]):
     session: int
 
 
-@message("account.first_seed")
+@message("account.first_seed", LOGINS)
 class OfferFirstSeed(Request[OfferedSeed]):
     """Like OfferSeed, after a sign-in was rejected with MUST_ENROLL. `user` is only the label in the app."""
 
     user: str
 
 
-@message("account.oidc_seed")
+@message("account.oidc_seed", LOGINS)
 class OfferOidcSeed(Request[OfferedSeed]):
     """Like OfferSeed, after single sign-on has returned `must_enroll`."""
 
@@ -210,7 +211,7 @@ class Enrolled:
     recovery_codes: list[str] = field(repr=False)
 
 
-@message("account.enroll")
+@message("account.enroll", LOGINS)
 class EnrollByPassword(Request[Enrolled]):
     """Signs in, and stores the seed `secret` as the user's first second factor. The sign-in's code must be for it."""
 
@@ -218,7 +219,7 @@ class EnrollByPassword(Request[Enrolled]):
     secret: str = field(repr=False)
 
 
-@message("account.oidc_enroll")
+@message("account.oidc_enroll", LOGINS)
 class EnrollByOidc(Request[Enrolled]):
     """Like EnrollByPassword, for single sign-on."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 
@@ -20,7 +21,7 @@ class Branding:
     """Whether the sign-in page offers to reset a password."""
 
 
-@message("https.branding")
+@message("https.branding", LOGINS)
 class GetBranding(Request[Branding]):
     """Reads the node's own copy of the state, without a barrier, so it also works without a quorum."""
 

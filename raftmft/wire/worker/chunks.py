@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from raftmft.wire.worker.lanes import BACKGROUND, CHUNKS, CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 
 Place = tuple[str, int, int]
 """The segment, offset and length of a chunk on this node, as in store/format.py's Location."""
 
 
-@message("chunk.put")
+@message("chunk.put", CHUNKS)
 class PutChunk(Request[None]):
     """Replicates a chunk that the worker has appended to its segment. The reply means that a write quorum stores it."""
 
@@ -20,7 +21,7 @@ class PutChunk(Request[None]):
     is_index: bool = False
 
 
-@message("chunk.pass")
+@message("chunk.pass", CHUNKS)
 class PassChunk(Request[None]):
     """Stores a chunk on other members only, because this node's disk is full."""
 
@@ -30,7 +31,7 @@ class PassChunk(Request[None]):
     is_index: bool = False
 
 
-@message("chunk.offer")
+@message("chunk.offer", CHUNKS)
 class OfferChunk(Request[bool]):
     """Returns whether a write quorum already stores the chunk and the user may know that. If so, no put is needed."""
 
@@ -38,19 +39,19 @@ class OfferChunk(Request[bool]):
     id: bytes
 
 
-@message("chunk.locate")
+@message("chunk.locate", CONTROL)
 class LocateChunks(Request[list[Place | None]]):
     """Returns the place of each chunk, or None for a chunk that this node does not store."""
 
     ids: list[bytes]
 
 
-@message("chunk.places")
+@message("chunk.places", CONTROL)
 class SharePlaces(Request[None]):
     """Asks the node to hand over the shared cache of chunk locations."""
 
 
-@message("chunk.fetch")
+@message("chunk.fetch", CHUNKS)
 class FetchChunk(Request[Place | bytes]):
     """Fetches a chunk from another member. Returns its new place, or its verified content if this disk is full."""
 
@@ -66,7 +67,7 @@ class BadChunk(Notification):
     offset: int
 
 
-@message("store.roll")
+@message("store.roll", BACKGROUND)
 class TidySegment(Request[None]):
     """Asks a worker to release the space that it allocated ahead, and with `finish` to finish its segment."""
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.ftp import FtpConfig
+from raftmft.wire.worker.lanes import CONTROL, LOGINS
 from raftmft.wire.worker.message import Notification, Request, message
 
 EXIT_DISK_FAILED = 3
 """The exit code of a worker after a failed write or sync."""
 
 
-@message("settings")
+@message("settings", CONTROL)
 class Settings(Request[None]):
     """Gives a worker the settings for new connections and new chunks. Existing connections keep theirs."""
 
@@ -38,12 +39,12 @@ class Settings(Request[None]):
     allows_old_tls_ciphers: bool = False
 
 
-@message("tls.rsa_certificate")
+@message("tls.rsa_certificate", LOGINS)
 class GetRsaCertificate(Request[bytes]):
     """Returns the RSA counterpart of `Settings.https_certificate`, or b"". It is valid until the next `Settings`."""
 
 
-@message("tls.acme_challenges")
+@message("tls.acme_challenges", LOGINS)
 class GetAcmeChallenges(Request[dict[str, bytes]]):
     """Returns the SHA-256 of the key authorization for each name that a CA may be validating by TLS-ALPN-01."""
 
@@ -67,7 +68,7 @@ class Greeting:
     """The state's SQLite file, which the worker may read while the board says so."""
 
 
-@message("hello")
+@message("hello", CONTROL)
 class Hello(Request[Greeting]):
     """A worker's first message."""
 
@@ -98,14 +99,14 @@ class Load(Notification):
     lag_ms: int = 0
 
 
-@message("drain")
+@message("drain", CONTROL)
 class Drain(Request[None]):
     """Asks a worker to take no more connections, checkpoint its uploads and end its sessions within the time."""
 
     timeout_s: float
 
 
-@message("end-idle")
+@message("end-idle", CONTROL)
 class EndIdle(Request[int]):
     """Asks a worker to end idle connections: all, or those from `addresses`. Returns how many of them it still has."""
 

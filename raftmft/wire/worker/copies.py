@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from raftmft.wire.worker.chunks import Place
+from raftmft.wire.worker.lanes import CHUNKS, CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 
 COPIES = ".copies"
 """The suffix that is added to a worker's writer name for the segments of the copies that it receives."""
 
 
-@message("chunk.put_held")
+@message("chunk.put_held", CHUNKS)
 class PutHeldChunk(Request[bool]):
     """Like PutChunk, for a chunk that is only in the worker's memory. It stays there until ReleaseChunk or an error.
 
@@ -46,7 +47,7 @@ class ChunksSent(Notification):
     """The orders whose remaining results will never be known, with the reason."""
 
 
-@message("copies.read")
+@message("copies.read", CONTROL)
 class ReadHeldChunk(Request[bytes]):
     """Returns a chunk from the worker's outbox."""
 
@@ -60,14 +61,14 @@ class ReleaseChunk(Notification):
     number: int
 
 
-@message("copies.touch")
+@message("copies.touch", CONTROL)
 class TouchChunks(Request[list[bool]]):
     """Returns for each received chunk whether a durable copy on this node takes its place (`dedup.scope`)."""
 
     ids: list[bytes]
 
 
-@message("copies.stored")
+@message("copies.stored", CONTROL)
 class CopiesStored(Request[None]):
     """Reports received copies that are verified and synced. The reply means that they are in the index."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import Path
+from raftmft.wire.worker.lanes import CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 
 UPLOAD, DOWNLOAD, MKDIR = "upload", "download", "mkdir"
@@ -23,6 +24,6 @@ class OperationFailed(Notification):
     upload: int = 0
 
 
-@message("failure.confirm")
+@message("failure.confirm", CONTROL)
 class ConfirmFailures(Request[None]):
     """The reply confirms that the node has read all earlier reports."""

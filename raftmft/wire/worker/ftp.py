@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.text.passive import DEFAULT_PORTS
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.logins import LoggedIn
 from raftmft.wire.worker.message import Notification, Request, message
 
@@ -33,7 +34,7 @@ class FtpConfig:
     ascii_allows_nul: bool = False
 
 
-@message("ftp.login")
+@message("ftp.login", LOGINS)
 class LogInByFtp(Request[LoggedIn]):
     """Checks a password and commits the login. The text of a rejection may be shown to the client."""
 

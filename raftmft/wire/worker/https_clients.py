@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 
@@ -16,14 +17,14 @@ class AdmitForwarded(Request[float]):
     is_new_connection: bool
 
 
-@message("https.unlisted_proxy")
+@message("https.unlisted_proxy", LOGINS)
 class ReportUnlistedProxy(Request[None]):
     """Reports a refused login with X-Forwarded-For from an address that is not a trusted reverse proxy."""
 
     address: str
 
 
-@message("https.unread_challenge")
+@message("https.unread_challenge", LOGINS)
 class ReportUnreadChallenge(Request[None]):
     """Reports a client that was disconnected while it sent a body without credentials, for the audit log."""
 
@@ -31,7 +32,7 @@ class ReportUnreadChallenge(Request[None]):
     reason: str
 
 
-@message("https.note_challenge")
+@message("https.note_challenge", LOGINS)
 class NoteChallenge(Request[None]):
     """Reports that an upload gets a Basic challenge, or has passed it. `key` is a hash of the client and the path."""
 

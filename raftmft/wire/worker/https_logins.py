@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 PASSWORD, API_KEY, SIGN_IN, LINK = "password", "api-key", "sign-in", "link"
@@ -29,7 +30,7 @@ class HttpsLogin:
     """How long the session may accept new requests before the credential must be verified again."""
 
 
-@message("https.login")
+@message("https.login", LOGINS)
 class LogInByCredential(Request[HttpsLogin]):
     """Verifies a credential and commits a login. `user` may be "" if the secret identifies the user."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.wire.worker.lanes import KILLS, LOGINS, LOGOUTS, REVOCATIONS
 from raftmft.wire.worker.message import Notification, Request, message
 
 
@@ -25,7 +26,7 @@ class Verdict:
     """The reason why a key is not accepted, or ""."""
 
 
-@message("auth.key")
+@message("auth.key", LOGINS)
 class CheckKey(Request[Verdict]):
     """Checks whether a public key or certificate is accepted for the user. The worker verifies the signatures."""
 
@@ -34,7 +35,7 @@ class CheckKey(Request[Verdict]):
     address: str
 
 
-@message("auth.check")
+@message("auth.check", LOGINS)
 class CheckPassword(Request[Verdict]):
     """Checks a password without logging in."""
 
@@ -62,7 +63,7 @@ class LoggedIn:
     uid: int
 
 
-@message("auth.login")
+@message("auth.login", LOGINS)
 class LogIn(Request[LoggedIn]):
     """Commits a login whose password or key has been checked."""
 
@@ -73,7 +74,7 @@ class LogIn(Request[LoggedIn]):
     client: str = ""
 
 
-@message("auth.password")
+@message("auth.password", LOGINS)
 class LogInByPassword(Request[LoggedIn]):
     """Checks a password and commits the login. A one-time code, if the user needs one, is appended to the password."""
 
@@ -101,7 +102,7 @@ class ConnectionEnded(Notification):
     connection: int
 
 
-@message("session.end")
+@message("session.end", LOGOUTS)
 class EndSession(Request[None]):
     """Commits the logout of a session whose files are all closed."""
 
@@ -109,7 +110,7 @@ class EndSession(Request[None]):
     reason: str
 
 
-@message("conn.kill")
+@message("conn.kill", REVOCATIONS)
 class KillConnections(Request[None]):
     """Asks a worker to close those of these connections that have not logged in."""
 
@@ -117,7 +118,7 @@ class KillConnections(Request[None]):
     reason: str
 
 
-@message("session.kill")
+@message("session.kill", KILLS)
 class KillSession(Request[None]):
     """Asks a worker to disconnect a session."""
 

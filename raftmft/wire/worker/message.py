@@ -12,6 +12,7 @@ from typing import ClassVar, Generic, TypeVar, dataclass_transform, get_args
 
 from raftmft.errors import RaftmftError
 from raftmft.wire.worker.codec import Codec, codec_of
+from raftmft.wire.worker.lanes import SESSIONS, Lane
 
 Reply = TypeVar("Reply", covariant=True)
 _Message = TypeVar("_Message", bound="Message")
@@ -32,6 +33,8 @@ class Message:
     __slots__ = ()
     NAME: ClassVar[str]
     """Identifies the class on the link, in log lines and in traces."""
+    LANE: ClassVar[Lane]
+    """Where a request waits for a slot."""
     REPLY: ClassVar[object]
     """The type that its handler returns."""
     CODEC: ClassVar[Codec]
@@ -51,13 +54,13 @@ class Notification(Message):
 
 
 @dataclass_transform(field_specifiers=(field,))
-def message(name: str) -> Callable[[type[_Message]], type[_Message]]:
+def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type[_Message]]:
     """Turns a direct subclass of `Request[...]` or `Notification` into a dataclass, and registers it under `name`."""
     def define(declared: type[_Message]) -> type[_Message]:
         if name in _BY_NAME:
             raise TypeError(f"two messages are named {name}")
         kind = dataclass(slots=True)(declared)
-        kind.NAME = name
+        kind.NAME, kind.LANE = name, lane
         kind.REPLY = get_args(vars(kind)["__orig_bases__"][0])[0] if issubclass(kind, Request) else type(None)
         kind.CODEC, kind.REPLY_CODEC = codec_of(kind), codec_of(kind.REPLY)
         _BY_NAME[name] = kind

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 
-@message("account.reset_request")
+@message("account.reset_request", LOGINS)
 class RequestReset(Request[None]):
     """Asks for a password reset for a user name or an email address. The reply is the same for any text."""
 
@@ -27,7 +28,7 @@ class PasswordLink:
     password_requirements: str
 
 
-@message("account.link_show")
+@message("account.link_show", LOGINS)
 class ShowPasswordLink(Request[PasswordLink]):
     """Describes a token, without using it up."""
 
@@ -43,7 +44,7 @@ class PasswordChosen:
     access: dict[str, int]
 
 
-@message("account.link_redeem")
+@message("account.link_redeem", LOGINS)
 class RedeemPasswordLink(Request[PasswordChosen]):
     """Uses up a token, and sets the password. `code` is needed if the user has a second factor."""
 

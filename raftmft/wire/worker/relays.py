@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.wire.worker.lanes import CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 
 
@@ -19,7 +20,7 @@ class CutRelay(Notification):
     relay: int
 
 
-@message("relay.sign")
+@message("relay.sign", CONTROL)
 class SignDataLink(Request[bytes]):
     """Returns the preface for the next data link of a relayed FTPS session. Only the node has the key."""
 

@@ -14,6 +14,7 @@ from raftmft.core.command import Path
 from raftmft.core.fs.commands import DeferredOpen
 from raftmft.core.manifest import Manifest
 from raftmft.wire.frames import FrameError, unpack
+from raftmft.wire.worker.lanes import CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 from raftmft.wire.worker.reads import ReadEnded
 
@@ -61,7 +62,7 @@ class RecordedId(Request[int]):
     open: int
 
 
-@message("report.confirm")
+@message("report.confirm", CONTROL)
 class ConfirmReports(Request[None]):
     """Allows or forbids local opens. The reply confirms that all opens that have read the state are in the pipe."""
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from raftmft.core.command import Path
 from raftmft.core.fs.commands import ResumableSpec
+from raftmft.wire.worker.lanes import UPLOADS
 from raftmft.wire.worker.message import Request, message
 from raftmft.wire.worker.uploads import Begun
 
@@ -44,7 +45,7 @@ class CreateResumable(Request[Resumed]):
     has_content: bool
 
 
-@message("resumable.put")
+@message("resumable.put", UPLOADS)
 class PutResumable(Request[Progress | None]):
     """Creates and publishes a small upload in one entry. `stored` is its chunk in the stored form.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from raftmft.core.command import Path
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 WRONG_GUESS = "wrong_guess"
@@ -199,7 +200,7 @@ class RevokeLink(Request[None]):
     link: int
 
 
-@message("share_links.open")
+@message("share_links.open", LOGINS)
 class OpenLink(Request[OpenedLink]):
     """Looks up the link of a request. `proof` is the cookie that unlocks it, and `password` that of Basic
     authentication. `cookie` is the one that identifies the visitor, or "", and `software` is the User-Agent.
@@ -215,7 +216,7 @@ class OpenLink(Request[OpenedLink]):
     name: str
 
 
-@message("share_links.send_code")
+@message("share_links.send_code", LOGINS)
 class SendCode(Request[None]):
     """Mails a code if the address is listed and the limits allow it. The reply does not depend on either."""
 
@@ -225,7 +226,7 @@ class SendCode(Request[None]):
     email: str
 
 
-@message("share_links.unlock")
+@message("share_links.unlock", LOGINS)
 class UnlockLink(Request[str]):
     """Checks the password and the code, as far as the link has them, and returns a proof."""
 

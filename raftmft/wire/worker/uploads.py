@@ -13,6 +13,7 @@ from raftmft.core.fs.commands import Precondition, UploadTarget
 from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.manifest import Manifest
 from raftmft.wire.worker.chunks import Place
+from raftmft.wire.worker.lanes import BACKGROUND, REVOCATIONS, UPLOADS
 from raftmft.wire.worker.message import Notification, Request, message
 
 PING_LIMIT_S = 2.0
@@ -82,7 +83,7 @@ class BeginUpload(Request[Begun]):
     mode: int | None = None
 
 
-@message("fs.note_overwrite")
+@message("fs.note_overwrite", UPLOADS)
 class NoteOverwrite(Request[bool]):
     """Commits the row of an unfinished overwrite. Returns False if the cluster's feature level is too low."""
 
@@ -100,14 +101,14 @@ class ProbeWriter(Request[bool]):
     writer: int
 
 
-@message("session.ping")
+@message("session.ping", BACKGROUND)
 class PingClient(Request[bool]):
     """From the node: returns whether the session's client is connected. It has PING_LIMIT_S to prove that."""
 
     session: int
 
 
-@message("fs.reserve")
+@message("fs.reserve", UPLOADS)
 class ReserveSpace(Request[int]):
     """Reserves quota, like the command of this name. Returns the size up to which the upload may write."""
 
@@ -119,7 +120,7 @@ class ReserveSpace(Request[int]):
     is_announced: bool
 
 
-@message("fs.note_sent_name")
+@message("fs.note_sent_name", UPLOADS)
 class NoteSentName(Request[None]):
     """Commits NoteSentName. Below feature level 13, it does nothing."""
 
@@ -128,7 +129,7 @@ class NoteSentName(Request[None]):
     sent: bytes
 
 
-@message("fs.checkpoint")
+@message("fs.checkpoint", UPLOADS)
 class Checkpoint(Request[None]):
     """Commits a prefix of the upload. The worker must have synced its own copies of the chunks."""
 
@@ -149,7 +150,7 @@ class Published:
     reports_close: bool = False
 
 
-@message("fs.publish")
+@message("fs.publish", UPLOADS)
 class Publish(Request[Published | None]):
     """Publishes the upload. The worker must have synced its own copies of the chunks.
 
@@ -196,7 +197,7 @@ class Synced:
     has_quota: bool = False
 
 
-@message("fs.put")
+@message("fs.put", UPLOADS)
 class PutFile(Request[Synced | int | None]):
     """Publishes an inline upload. `stored` is its chunk in the stored form.
 
@@ -224,7 +225,7 @@ class Registered:
     has_quota: bool = False
 
 
-@message("fs.register")
+@message("fs.register", UPLOADS)
 class RegisterUpload(Request[Registered]):
     """Turns an inline upload into a live one without content. With `is_synced`, it continues from `bound_to.base`."""
 
@@ -234,7 +235,7 @@ class RegisterUpload(Request[Registered]):
     is_synced: bool
 
 
-@message("fs.end")
+@message("fs.end", UPLOADS)
 class EndUpload(Request[None]):
     """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload."""
 
@@ -252,7 +253,7 @@ class ReleaseUpload(Notification):
     upload: int
 
 
-@message("fs.base")
+@message("fs.base", UPLOADS)
 class CurrentBase(Request[Base]):
     """Returns the current version of the file to which an upload appends."""
 
@@ -260,7 +261,7 @@ class CurrentBase(Request[Base]):
     upload: int
 
 
-@message("fs.copy")
+@message("fs.copy", UPLOADS)
 class CopyData(Request[None]):
     """Allows an upload to share the chunks of a file that is open for reading. `count` bytes will be copied."""
 
@@ -271,7 +272,7 @@ class CopyData(Request[None]):
     count: int
 
 
-@message("upload.revoked")
+@message("upload.revoked", REVOCATIONS)
 class RevokeUpload(Request[None]):
     """Informs a worker that another session has taken over one of its uploads, or that it was discarded."""
 

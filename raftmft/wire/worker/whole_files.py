@@ -10,6 +10,7 @@ from raftmft.core.fs.search import Matches
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
+from raftmft.wire.worker.lanes import UPLOADS
 from raftmft.wire.worker.message import Request, message
 from raftmft.wire.worker.names import Entry
 
@@ -118,7 +119,7 @@ class FindKept(Request[KeptContent]):
     version: int
 
 
-@message("kept.copy")
+@message("kept.copy", UPLOADS)
 class CopyFromKept(Request[None]):
     """Allows an upload to share the chunks of a deleted file or previous version."""
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import socket
 from types import SimpleNamespace
 from typing import Any
@@ -12,13 +13,14 @@ import trio.testing
 
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.workers.link import MAX_FRAME_BYTES, MAX_REQUESTS, Link
+from raftmft.node.workers.link import Link
 from raftmft.node.workers.responder import Responder
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.chunks import FetchChunk
 from raftmft.wire.worker.control import Drain
-from raftmft.wire.worker.logins import EndSession
+from raftmft.wire.worker.lanes import KILLS, MAX_IN_PROGRESS
+from raftmft.wire.worker.logins import EndSession, KillSession
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.names import Stat
 from raftmft.wire.worker.reads import ReadEnded
@@ -48,6 +50,8 @@ async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
         (NoQuorum("no quorum"), "no_quorum", "no quorum"),
         (OutcomeUnknown("outcome unknown"), "unknown", "outcome unknown"),
         (RaftmftError("broken"), "failed", "broken"),
+        (RaftmftError("a\udcff"), "failed", "a\\udcff"),
+        (OSError(errno.EMFILE, "Too many open files"), "failed", None),
         (KeyError("x"), "failed", None),
         (OverflowError("cannot convert float infinity to integer"), "failed", None),
     ],
@@ -89,7 +93,7 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
 
 @pytest.mark.parametrize(
     "garbage", [b"\xff" * 8, frames.encode([9, 9]), frames.encode({"a": 1}), frames.encode([0, "x", 1, {}]),
-                (MAX_FRAME_BYTES + 1).to_bytes(4, "big")]
+                (wire.MAX_WORKER_FRAME + 1).to_bytes(4, "big")]
 )
 async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
     link, worker = pair()
@@ -202,17 +206,17 @@ async def test_requests_in_progress_are_bounded_and_are_released_when_the_worker
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.run, handler)
-            for numbers in (range(MAX_REQUESTS + 1), [MAX_REQUESTS + 1]):
+            for numbers in (range(MAX_IN_PROGRESS + 1), [MAX_IN_PROGRESS + 1]):
                 await worker.send_all(b"".join(wire.request(n, EndSession(n, "")) for n in numbers))
                 await trio.testing.wait_all_tasks_blocked()
-                assert len(begun) == MAX_REQUESTS
+                assert len(begun) == MAX_IN_PROGRESS
             for number in (0, 1):
                 begun[number].send(None)
                 assert await answers(worker, 1) == [[1, number, "ok", None]]
                 await trio.testing.wait_all_tasks_blocked()
-                assert len(begun) == MAX_REQUESTS + 1 + number
+                assert len(begun) == MAX_IN_PROGRESS + 1 + number
             await worker.aclose()
-    assert released == [type(None)] * 2 + [OutcomeUnknown] * MAX_REQUESTS
+    assert released == [type(None)] * 2 + [OutcomeUnknown] * MAX_IN_PROGRESS
 
 
 async def test_a_bug_in_a_step_stops_the_node_and_is_not_raised_in_the_raft_driver() -> None:
@@ -249,3 +253,42 @@ async def test_a_failing_release_prevents_neither_the_others_nor_the_reply(caplo
             assert await answers(worker, 1) == [[1, 1, "ok", None]]
             await worker.aclose()
     assert released and "ZeroDivisionError" in caplog.text
+
+
+async def test_orders_wait_for_a_slot_even_after_a_timeout_and_delay_nothing_else(nursery) -> None:
+    link, worker = pair()
+    nursery.start_soon(link.run, lambda reply: reply.send(None))
+    with trio.fail_after(GUARD_S):
+        for session in range(KILLS.slots + 2):
+            with trio.move_on_after(0):
+                await link.request(KillSession(session))
+        with trio.move_on_after(0):
+            await link.request(Drain(1.0))
+        sent = [wire.parse(frame) for frame in await answers(worker, KILLS.slots + 1)]
+        assert [call.message() for call in sent] == [*map(KillSession, range(KILLS.slots)), Drain(1.0)]
+
+        await worker.send_all(wire.request(1, EndSession(0, "killed")))  # the first order waits for this
+        assert await answers(worker, 1) == [[1, 1, "ok", None]]
+        await worker.send_all(wire.success(sent[0].id, KillSession(0), None))
+        assert [wire.parse(frame).message() for frame in await answers(worker, 1)] == [KillSession(KILLS.slots)]
+
+
+async def test_a_reply_that_is_too_large_for_the_worker_fails_only_its_request(nursery) -> None:
+    link, worker = pair()
+    nursery.start_soon(link.run, lambda reply: reply.send(bytes(frames.MAX_FRAME)))
+    with trio.fail_after(GUARD_S):
+        await worker.send_all(wire.request(1, FetchChunk(b"a")))
+        [[_, _, status, text]] = await answers(worker, 1)
+    assert status == "failed" and "too large" in text and not link.is_gone
+
+
+def test_a_worker_that_is_busy_for_a_minute_keeps_its_link() -> None:
+    async def main() -> None:
+        link, worker = pair()
+        async with trio.open_nursery() as nursery, worker:
+            nursery.start_soon(link.run, lambda reply: reply.send(bytes(4 << 20)))
+            await worker.send_all(wire.request(1, FetchChunk(b"a")))
+            await trio.sleep(60)
+            assert not link.is_gone
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
