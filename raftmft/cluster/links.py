@@ -5,9 +5,9 @@ isolated member also dials out of turn (dialling.py). If two members dial each o
 link that was dialed in turn.
 
 `send` never blocks. On an idle link, a message goes directly to the kernel, and messages sent inside `with together`
-are combined into one write per member. Data that the kernel does not accept is queued for the link's writer. A link
-whose queue exceeds MAX_BUFFER_BYTES is dropped, because Raft and requests tolerate lost messages and memory must stay
-bounded.
+are combined into one write per member. Data that the kernel does not accept is queued for the link's writer. While that
+queue exceeds CONGESTED_BYTES, large messages are refused, because clients can cause them faster than a slow line
+carries them. A link whose queue still reaches MAX_BUFFER_BYTES is dropped. Raft and requests tolerate lost messages.
 
 Messages are received in callbacks of the poller (polling.py), so a message costs no task switch.
 
@@ -60,6 +60,9 @@ SILENCE_LIMIT_S = 2.5
 HEARD_WITHIN_S = 3 * PING_PERIOD_S
 """A member that has been silent for this long counts as unreachable, although its link may stay open."""
 MAX_BUFFER_BYTES = 64 << 20
+CONGESTED_BYTES = 16 << 20
+SMALL_BYTES = 1400
+"""A congested link still accepts frames of this size, such as heartbeats, votes and acknowledgments."""
 MAX_WRITE_BYTES = 1 << 20
 BACKOFF_MIN_S = 0.05
 MEMBERS_PERIOD_S = 0.5
@@ -151,7 +154,8 @@ class PeerLinks:
     def send(self, member: str, kind: str, body: bytes) -> bool:
         """Sends or queues a message, in order and without blocking.
 
-        Returns False if there is no link or it has just been dropped. True does not guarantee delivery.
+        Returns False if there is no link, or it is congested or has just been dropped. True does not guarantee
+        delivery.
         """
         link = self._links.get(member)
         if link is None:
@@ -171,7 +175,8 @@ class PeerLinks:
         link = self._links.get(member)
         seq, self._next_seq = self._next_seq, self._next_seq + 1
         if link is None or not link.send(peer.encode_control(peer.ASK, peer.encode_ask(seq, op, args or {}))):
-            raise PeerUnreachable(f"{member} is not connected: see `raftmft status`")
+            problem = "behind a congested link" if link is not None and link.is_congested else "not connected"
+            raise PeerUnreachable(f"{member} is {problem}: see `raftmft status`")
         done, answer = trio.Event(), list[Any]()
         self._asked[seq] = (link, done, answer)
         try:
@@ -400,7 +405,7 @@ class PeerLinks:
         handler = self._handlers.get(op)
         if handler is None:
             self._answer(link, seq, peer.FAILED, f"{UNKNOWN_REQUEST} {op!r}")
-        elif link.requests >= MAX_REQUESTS:
+        elif link.requests >= MAX_REQUESTS + (op == SUCCEED):  # refusing that one would interrupt the link
             self.counts["busy"] += 1
             self._answer(link, seq, peer.BUSY, "too many concurrent requests; try again")
         else:
@@ -421,7 +426,9 @@ class PeerLinks:
 
     @staticmethod
     def _answer(link: _Link, seq: int, status: str, value: Any) -> None:
-        link.send(peer.encode_control(peer.ANSWER, peer.encode_answer(seq, status, value)))
+        if not link.send(peer.encode_control(peer.ANSWER, peer.encode_answer(seq, status, value))):
+            refusal = peer.encode_answer(seq, peer.FAILED, "the link is too congested for the response; try again")
+            link.send(peer.encode_control(peer.ANSWER, refusal))
 
 
 class _Together:
@@ -470,6 +477,10 @@ class _Link:
         self._queued_bytes = 0
         self._wake = trio.Event()
 
+    @property
+    def is_congested(self) -> bool:
+        return self._queued_bytes > CONGESTED_BYTES
+
     def hand_over(self, heir: _Link, linger_s: float) -> None:
         """Switches to the successor `heir`. Only responses and pings continue to use this link."""
         self.heir, heir.older = heir, self
@@ -491,7 +502,7 @@ class _Link:
         return True
 
     def add(self, frame: bytes) -> bool:
-        if self.down or self._failing:
+        if self.down or self._failing or (len(frame) > SMALL_BYTES and self.is_congested):
             return False
         self._queued_bytes += len(frame)
         self._queue.append(frame)

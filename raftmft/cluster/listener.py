@@ -38,7 +38,7 @@ _TLS_RECORD = b"\x16"
 log = logging.getLogger(__name__)
 
 Serve = Callable[[str, TlsStream], Awaitable[None]]
-TakeRelay = Callable[[socket.socket], Awaitable[None]]
+TakeRelay = Callable[[socket.socket, Callable[[], object]], Awaitable[None]]
 
 
 def open_port(host: str, port: int, kind: socket.SocketKind = socket.SOCK_STREAM, *,
@@ -71,13 +71,15 @@ class PeerListener:
 
     `on_control` and `on_bulk` receive (member, stream) and run for the lifetime of the connection. `on_relay` takes
     ownership of a raw socket with the preface unread, and must hand it over or close it within HANDSHAKE_TIMEOUT_S.
+    It calls its second argument once the preface is verified.
+
     `directory` is called for each connection. `join_door` answers joining hosts, and `on_secret` answers hosts that
     present a join secret. `on_data` passes a copy of a data connection's socket to a worker.
     """
 
     def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
                  on_relay: TakeRelay, join_server: JoinServer | None = None,
-                 on_secret: TakeRelay | None = None,
+                 on_secret: Callable[[socket.socket], Awaitable[None]] | None = None,
                  on_data: Callable[[socket.socket, str], Awaitable[None]] | None = None,
                  handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S) -> None:
         self._on_data = on_data
@@ -85,9 +87,8 @@ class PeerListener:
         self._join_server, self._on_secret = join_server, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
-        self._undecided: dict[int, trio.CancelScope] = {}
+        self._undecided: dict[trio.CancelScope, None] = {}
         self._members: dict[str, dict[trio.CancelScope, str]] = {}
-        self._next = 0
         self._logged_at, self._unlogged = float("-inf"), 0
         self._unaccepted = LimitedLog(log)
         self.counts: Counter[str] = Counter()
@@ -134,7 +135,7 @@ class PeerListener:
                 if first == preface.MAGIC[:1]:
                     self.counts["relay"] += 1
                     ours = False
-                    await self._on_relay(sock)
+                    await self._on_relay(sock, lambda: self._identified(sock, scope))
                     return
                 if first == data.MAGIC[:1] and self._on_data is not None:
                     self.counts["data"] += 1
@@ -173,14 +174,19 @@ class PeerListener:
         most = HANDSHAKES_LEAST if descriptors.are_few(sock.fileno()) else MAX_HANDSHAKES
         while len(self._undecided) >= most:
             oldest = next(iter(self._undecided))
-            self._undecided.pop(oldest).cancel()
-        key, self._next = self._next, self._next + 1
+            del self._undecided[oldest]
+            oldest.cancel()
         with trio.move_on_after(self.handshake_timeout_s) as scope:
-            self._undecided[key] = scope
+            self._undecided[scope] = None
             try:
                 yield scope
             finally:
-                self._undecided.pop(key, None)
+                self._undecided.pop(scope, None)
+
+    def _identified(self, sock: socket.socket, scope: trio.CancelScope) -> None:
+        """Keeps a relayed client that awaits admission from displacing the handshakes of members."""
+        if not descriptors.are_few(sock.fileno()):
+            self._undecided.pop(scope, None)
 
     async def _serve_member(self, member: str, channel: str, stream: TlsStream, address: str) -> None:
         scopes = self._members.setdefault(member, {})

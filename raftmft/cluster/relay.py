@@ -93,7 +93,7 @@ class RelayServer:
         self._refusals = LimitedLog(log)
         self.counts: Counter[str] = Counter()
 
-    async def take(self, sock: socket.socket) -> None:
+    async def take(self, sock: socket.socket, on_verified: Callable[[], object] = lambda: None) -> None:
         """Reads exactly the preface and passes the socket on, or closes it if the preface is invalid.
 
         The caller sets the timeout. Cancellation during the read closes the socket.
@@ -110,6 +110,7 @@ class RelayServer:
                 return
             raise
         self.counts["taken"] += 1
+        on_verified()
         await self._on_client(sock, preface)
 
 

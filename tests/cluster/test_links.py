@@ -225,6 +225,25 @@ async def test_a_link_that_lags_is_dropped_not_kept_in_memory(tmp_path, monkeypa
         lazy.close()
 
 
+async def test_a_congested_link_refuses_large_messages_and_stays_up(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes.values()
+        received, sent = [], []
+
+        async def flood(member, args):
+            while n1.links.send("n2", "flood", bytes(1 << 20)):
+                sent.append(1 << 20)
+            if n1.links.send("n2", "flood", b"vote"):
+                sent.append(4)
+            return bytes(1 << 20)
+
+        n1.links.handle("flood", flood)
+        n2.links.on_message("flood", lambda member, body: received.append(len(body)))
+        with pytest.raises(RequestFailed, match="congested"):
+            await n2.links.request("n1", "flood", timeout_s=GUARD_S)
+        assert received == sent and sent[-1] == 4 and not n1.links.counts["dropped"]
+
+
 async def test_malformed_messages_drop_the_link_and_nothing_else(tmp_path):
     async with cluster_of(tmp_path, "n1", "n3") as cluster:
         n1 = cluster.nodes["n1"]
@@ -447,6 +466,7 @@ async def test_at_most_so_many_requests_run_at_once(tmp_path, monkeypatch):
                 nursery.start_soon(ask, i)
             await until(lambda: len(results) == 2)
             assert len(running) == 4
+            await n2.links.request("n1", links.SUCCEED)  # a busy link can still renew its keys
             hold.set()
         assert sum("too many" in str(result) for result in results) == 2 and results.count(None) == 4
 

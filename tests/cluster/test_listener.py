@@ -8,6 +8,7 @@ import pickle
 import random
 import socket
 import ssl
+from contextlib import ExitStack
 
 import pytest
 import trio
@@ -16,6 +17,7 @@ from raftmft.cluster import certificates, hello, listener
 from raftmft.cluster.accepting import VANISHED, accept
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.relay import PrefaceGuard, RelayServer
 from raftmft.wire import frames, peer
 from raftmft.wire.preface import MAGIC
 from tests.support.peers.peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
@@ -173,6 +175,27 @@ async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, 
         stream.close()
         for sock in lazy:
             sock.close()
+
+
+async def test_relayed_clients_that_await_admission_displace_no_handshake(tmp_path, monkeypatch):
+    guard, waiting = PrefaceGuard(bytes(32), "n1"), []
+
+    async def await_admission(sock, preface):
+        with sock:
+            waiting.append(preface.port)
+            await trio.sleep_forever()
+
+    monkeypatch.setattr(listener, "MAX_HANDSHAKES", 4)
+    monkeypatch.setattr(Node, "take_relay", RelayServer(guard, await_admission).take)
+    async with cluster_of(tmp_path, "n1", listener={"handshake_timeout_s": NEVER_S}) as cluster:
+        node = cluster.nodes["n1"]
+        with ExitStack() as stack:
+            stack.enter_context(socket.create_connection(node.address)).sendall(b"\x16")
+            for port in range(1, 9):
+                relayed = stack.enter_context(socket.create_connection(node.address))
+                relayed.sendall(guard.make("n1", "127.0.0.2", port, 30))
+                await until(lambda port=port: port in waiting)
+            assert not node.listener.counts["slow"]
 
 
 async def test_an_undecided_connection_is_closed_at_its_deadline(tmp_path):

@@ -193,7 +193,7 @@ class Node:
         return await hello.dial(self.me, member, self.cluster.nodes[member].address, peer.BULK,
                                 lambda: self.cluster.directory)
 
-    async def take_relay(self, sock) -> None:
+    async def take_relay(self, sock, on_verified) -> None:
         self.relayed.append(sock)
 
     async def run(self, *, task_status=trio.TASK_STATUS_IGNORED) -> None:
