@@ -22,8 +22,6 @@ log = logging.getLogger(__name__)
 
 QUIET_S = 2.5 * wire.HEARTBEAT_S
 """A member that has been silent for this long is chosen only if there is no other."""
-MAX_NEW_CLIENTS = wire.MAX_OPENING * 3 // 4
-"""The rest is for data links, so that a flood does not delay the transfers of FTPS sessions."""
 MAX_REASON_CHARS = 300
 
 
@@ -133,8 +131,7 @@ class Members:
         The caller sets the time limit. After a cancellation, the ticket is refused.
         """
         link, ticket = member.link, secrets.token_bytes(wire.TICKET_SIZE)
-        most = MAX_NEW_CLIENTS if request.worker is None else wire.MAX_OPENING
-        if link is None or len(link.tickets) >= most:
+        if link is None or len(link.tickets) >= request.max_opening:
             raise ConnectionError("it is not connected" if link is None else "too many clients are waiting for it")
         answer = self._awaited[ticket] = self._loop.create_future()
         link.tickets.add(ticket)

@@ -25,6 +25,10 @@ TICKET_SIZE = 16
 MAX_FRAME = 256 << 10
 MAX_OPENING = 256
 """The most client links that one member is asked for at the same time."""
+MAX_NEW_CLIENTS = MAX_OPENING * 3 // 4
+"""The rest is for data links, so that a flood does not delay the transfers of FTPS sessions. Both sides apply this
+limit, because a member still counts a client while it awaits admission.
+"""
 HEARTBEAT_S, SILENCE_S = 1.0, 5.0
 """Each side sends its `Report` or `Offer` at the first interval, and closes a link that is silent for the second."""
 LOST_S = 10.0
@@ -70,6 +74,11 @@ class Open:
         if (len(self.ticket) != TICKET_SIZE or self.protocol not in (SFTP, HTTPS, FTPS) or not 0 <= self.port <= 65535
                 or len(self.session) != (TICKET_SIZE if self.protocol == FTPS else 0)):
             raise FrameError("a malformed request for a client link")
+
+    @property
+    def max_opening(self) -> int:
+        """This request is refused while so many client links are being opened."""
+        return MAX_NEW_CLIENTS if self.worker is None else MAX_OPENING
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,9 @@ import pytest
 from raftmft.cluster.gateway_tls import new_identity
 from raftmft.gateway import identity
 from raftmft.gateway.cluster_choice import ClusterChoice
-from raftmft.gateway.members import MAX_NEW_CLIENTS, Banned, ControlLink, Declined, Members
+from raftmft.gateway.members import Banned, ControlLink, Declined, Members
 from raftmft.wire import gateway as wire
-from raftmft.wire.gateway import Decline, Goodbye, Offer, Open, Rules, Welcome
+from raftmft.wire.gateway import MAX_NEW_CLIENTS, Decline, Goodbye, Offer, Open, Rules, Welcome
 from raftmft.wire.gateway_token import GatewayToken
 
 REQUEST = Open(bytes(16), "sftp", "192.0.2.1", 4000, 30_000)

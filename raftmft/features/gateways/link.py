@@ -229,7 +229,7 @@ class GatewayLink:
 
     def _objection(self, request: Open) -> Decline | None:
         host = parse_host(request.host)
-        if host is None or self._opening >= wire.MAX_OPENING:
+        if host is None or self._opening >= request.max_opening:
             return Decline(request.ticket)
         if request.worker is not None:  # a data link, whose session continues while this member drains or stops
             return None
