@@ -79,7 +79,8 @@ class Clients:
         self._loop, self._pumps = asyncio.get_running_loop(), Pumps(descriptors.are_few)
         self._ftp = FtpSettings(listen, port_range_of(settings.ftp_passive_ports),
                                 advertised_of(settings.ftp_advertise),
-                                frozenset({*settings.client_ports.values(), settings.member_port}))
+                                frozenset({*settings.client_ports.values(), settings.member_port}),
+                                is_reserved=descriptors.are_exhausted)
         self.refused = self._lingering = 0
         self._refusals, self._failures, self._unserved = LimitedLog(log), LimitedLog(log), LimitedLog(log)
 

@@ -1,7 +1,8 @@
 """Reserves file descriptors, so that unauthenticated connections cannot use up the `ulimit -n` limit.
 
 Listeners leave the last KEPT descriptors to the store, the journal, snapshots and links to other members, because a
-node stops if its journal cannot open a new segment.
+node stops if its journal cannot open a new segment. Work for connections that were already accepted may use the first
+half of them.
 """
 
 from __future__ import annotations
@@ -19,6 +20,11 @@ def are_few(newest: int) -> bool:
     """
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return soft != resource.RLIM_INFINITY and newest >= soft - KEPT
+
+
+def are_exhausted(newest: int) -> bool:
+    """Like `are_few`, for the half of the reserve that nothing may occupy on behalf of a client."""
+    return are_few(newest - KEPT // 2)
 
 
 def share(most: int) -> int:

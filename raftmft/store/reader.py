@@ -14,7 +14,7 @@ from blake3 import blake3
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import files, format
 from raftmft.store.chunk_memory import CHUNK_MEMORY
-from raftmft.store.descriptors import share
+from raftmft.store.descriptors import are_few, share
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.format import Place
 
@@ -220,16 +220,20 @@ class SegmentReader:
         if location.offset < FIRST_OFFSET or not 0 < location.length <= format.MAX_CHUNK:
             raise ChunkCorrupt(f"{_at(location)} is not a valid chunk location")
         file: _File | None = None
+        is_reserved = False
         try:
             with self._lock:
                 file = self._files.get(segment)
                 if file is None:
                     file = self._files[segment] = _File(self._open_file(segment))
+                    is_reserved = are_few(file.fd)
                     if len(self._files) > self._max:
                         self._drop(self._files.popitem(last=False)[1])
                 else:
                     self._files.move_to_end(segment)
                 file.users += 1
+                if is_reserved:  # the cache must not keep the descriptors that a sync needs
+                    self._drop(self._files.pop(segment))
             if room is not None:
                 return files.pread_into(file.fd, room[:length], offset)
             return files.pread_all(file.fd, length, offset)

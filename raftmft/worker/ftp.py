@@ -17,6 +17,7 @@ from raftmft.protocols.ftp.server import FtpServer
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
 from raftmft.protocols.tls_contexts import Offers
+from raftmft.store.descriptors import are_exhausted
 from raftmft.wire.worker.ftp import DataProblems, FtpConfig
 from raftmft.worker.connections import Connections
 from raftmft.worker.login import NodeAuthenticator
@@ -32,7 +33,7 @@ class FtpService:
     def __init__(self, link: NodeLink, connections: Connections) -> None:
         self._link, self._connections = link, connections
         self._server = FtpServer(connections, NodeAuthenticator(link, connections))
-        self._config, self._settings = FtpConfig(), FtpSettings(count=self._count)
+        self._config, self._settings = FtpConfig(), FtpSettings(count=self._count, is_reserved=are_exhausted)
         self._unreported: Counter[str] = Counter()
         self._relayed: dict[bytes, RelayedPorts] = {}
         self._no_context = LimitedLog(log, logging.ERROR)
@@ -40,7 +41,8 @@ class FtpService:
     def settings(self, config: FtpConfig) -> FtpSettings:
         """Returns the parsed form of the node's current settings."""
         if config != self._config:
-            self._config, self._settings = config, FtpSettings.of(config, self._count)
+            self._config = config
+            self._settings = replace(FtpSettings.of(config, self._count), is_reserved=are_exhausted)
         return self._settings
 
     def begin(self, connection: socket.socket, client: Client, config: FtpConfig, offers: Offers, *,

@@ -14,6 +14,7 @@ from raftmft.store.reader import MAX_ONE_READ, SegmentReader
 from raftmft.store.writer import SegmentWriter
 from tests.support.process_tree import open_files
 from tests.support.store.chunks import chunk, make
+from tests.support.store.scarce_descriptors import leave_only_the_reserve
 
 
 def open_segments() -> int:
@@ -165,3 +166,12 @@ def test_a_cached_read_returns_only_an_intact_chunk_and_never_waits(tmp_path, mo
         os.pwrite(segment.fileno(), bytes([data[5] ^ 1]), place.offset + 5)
     assert reader.read_cached(place, chunk_id) is None
     reader.close()
+
+
+def test_a_reader_does_not_keep_reserved_descriptors(tmp_path, monkeypatch):
+    writer, (chunk_id, data) = make(tmp_path, 1000), chunk(1, 900)
+    location = writer.append(chunk_id, data)
+    writer.close()
+    before, reader = open_segments(), SegmentReader(tmp_path)
+    leave_only_the_reserve(monkeypatch)
+    assert reader.read(location, chunk_id) == data and open_segments() == before

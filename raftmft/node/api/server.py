@@ -23,6 +23,7 @@ from raftmft.cluster.limited_log import LimitedLog
 from raftmft.errors import RaftmftError, first_exception
 from raftmft.node.api.guard import App
 from raftmft.node.api.tls import AdminTls
+from raftmft.store import descriptors
 
 log = logging.getLogger(__name__)
 
@@ -43,10 +44,11 @@ async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) ->
     config.include_server_header = False
     guarded = wrap_app(app, config.wsgi_max_body_size, "asgi")
     context, open_now = WorkerContext(None), 0
+    is_tcp = listener.family != socket.AF_UNIX
 
     async def handle(stream: Any) -> None:
         nonlocal open_now
-        if open_now >= MAX_CONNECTIONS:
+        if open_now >= MAX_CONNECTIONS or (is_tcp and descriptors.are_exhausted(stream.socket.fileno())):
             return  # trio closes it
         open_now += 1
         try:

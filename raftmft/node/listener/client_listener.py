@@ -357,7 +357,7 @@ class ClientListener:
 
     async def _refuse_one_more_file(self, connection: socket.socket) -> None:
         text = "too many connections: try again in a moment"
-        if self._lingering < MAX_LINGERING:
+        if self._lingering < MAX_LINGERING and not descriptors.are_exhausted(connection.fileno()):
             self._lingering += 1
             try:
                 await self.refuse(connection, text)

@@ -177,7 +177,7 @@ async def listen(settings: FtpSettings, client: Client, *, needs_address: bool) 
     for offset in range(len(ports)):
         port = ports[(first + offset) % len(ports)]
         try:
-            return PassivePort(_listening(settings.listen, port), settings, client, advertised)
+            return PassivePort(_listening(settings, port), settings, client, advertised)
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 why = str(error.strerror)
@@ -194,8 +194,18 @@ def share_of(ports: range, address: Address | None) -> tuple[int, ...]:
     return tuple(random.Random(seed).sample(ports, min((len(ports) + 1) // 2, MAX_PORTS_OF_CLIENT)))
 
 
-def _listening(host: str, port: int) -> socket.socket:
-    listener = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+def _new_socket(settings: FtpSettings, family: socket.AddressFamily) -> socket.socket:
+    """Raises OSError rather than take a descriptor that the store needs: a failed sync would end the worker."""
+    created = socket.socket(family)
+    if settings.is_reserved(created.fileno()):
+        created.close()
+        raise OSError(errno.EMFILE, "this process is running out of file descriptors")
+    return created
+
+
+def _listening(settings: FtpSettings, port: int) -> socket.socket:
+    host = settings.listen
+    listener = _new_socket(settings, socket.AF_INET6 if ":" in host else socket.AF_INET)
     try:
         if listener.family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -274,7 +284,7 @@ async def connect(settings: FtpSettings, client: Client, host: str, port: int) -
     assert target is not None
     connection = None
     try:
-        connection = socket.socket(_family_of(target))
+        connection = _new_socket(settings, _family_of(target))
         connection.setblocking(False)
         if client.server_host and not client.is_proxied:  # clients expect the address that they have dialed
             connection.bind((client.server_host, 0))

@@ -29,6 +29,8 @@ class FtpSettings:
     count: Callable[[str], None] = lambda problem: None
     keepalive_s: float = 0
     ascii_allows_nul: bool = False
+    is_reserved: Callable[[int], bool] = lambda descriptor: False
+    """Returns whether a new descriptor is one of those that the store needs."""
 
     @classmethod
     def of(cls, config: FtpConfig, count: Callable[[str], None]) -> FtpSettings:

@@ -7,7 +7,7 @@ import ssl
 import struct
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -31,6 +31,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.server.panel.downloads import Downloads
 from tests.support.node.api_world import bearer
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
+from tests.support.store.scarce_descriptors import leave_only_the_reserve
 from tests.support.tiers import scaled
 
 
@@ -417,3 +418,12 @@ async def test_connections_beyond_the_bound_are_closed(token: str, monkeypatch: 
             assert await first.receive_some(1) == b""
             await first.aclose()
         assert await ask(lambda: Client(None, f"http://127.0.0.1:{port}", token)) == {"actor": "someone"}
+
+
+async def test_the_port_leaves_the_last_descriptors_to_the_journal(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with serving() as port:
+        leave_only_the_reserve(monkeypatch)
+        async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+            with suppress(trio.BrokenResourceError):
+                await stream.send_all(b"GET /api/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                assert await stream.receive_some() == b""

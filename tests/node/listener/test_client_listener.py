@@ -23,6 +23,7 @@ from raftmft.node.listener.client_listener import ClientListener, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.support.node.listeners import FakeRules
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
+from tests.support.store.scarce_descriptors import leave_only_the_reserve
 
 
 class FakeWorkers:
@@ -90,6 +91,17 @@ async def test_a_connection_for_us_goes_to_a_worker_with_the_clients_address() -
     assert await knock(make(workers), everything) == b""
     assert len(workers.taken) == 1 and workers.taken[0].startswith("127.0.0.1:")
     assert workers.got == b"SSH-2.0-client\r\n" and 29 < workers.limits[0] <= 30
+
+
+async def test_a_refused_connection_does_not_linger_on_the_last_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def talk(stream: trio.SocketStream) -> None:
+        async with stream:
+            assert b"too many connections" in await stream.receive_some()
+            assert not listener._lingering
+
+    leave_only_the_reserve(monkeypatch)
+    listener = make(FakeWorkers())
+    await knock(listener, talk)
 
 
 async def test_a_brief_network_failure_does_not_end_the_listener() -> None:

@@ -13,8 +13,10 @@ import uvloop
 from raftmft.protocols.ftp.data_ports import ActiveRefused, DataPortError, check_active, connect, listen, share_of
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
+from raftmft.store.descriptors import are_exhausted
 from raftmft.text.passive import advertised_of
 from raftmft.wire.proxy_header import V2_SIGNATURE
+from tests.support.store.scarce_descriptors import leave_only_the_reserve
 from tests.support.suite.ports import own_address
 
 CLIENT = Client("127.0.0.2:5000", 1, 30, server_host="127.0.0.1")
@@ -148,3 +150,13 @@ async def test_active_mode_connects_from_the_dialed_address_if_it_is_on():
             await connect(FtpSettings(), client, *target)
         with await connect(FtpSettings(allows_active=True), client, *target) as connection:
             assert (connection.getsockname()[0], connection.getpeername()) == ("127.0.0.4", target)
+
+
+@in_loop
+async def test_data_connections_leave_the_last_descriptors_to_the_store(monkeypatch):
+    leave_only_the_reserve(monkeypatch)
+    settings = FtpSettings(allows_active=True, is_reserved=are_exhausted)
+    with pytest.raises(DataPortError, match="try again"):
+        await listen(settings, CLIENT, needs_address=False)
+    with socket.create_server(("127.0.0.2", 0)) as listener, pytest.raises(DataPortError):
+        await connect(settings, CLIENT, *listener.getsockname())
