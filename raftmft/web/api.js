@@ -21,7 +21,8 @@ export async function ask(method, path, { query, body, signal } = {}) {
     await requests.request(method, url, { headers: HEADERS, body, signal, readLimitMs: READ_LIMIT_MS });
   if (value === undefined) throw new Error(method === "GET" ? T.noAnswer : T.outcomeUnknown);
   if (status === 401) dispatchEvent(new Event("signedout"));
-  if (!ok) throw Object.assign(new Error(value.error), { status });
+  const isUnknownRoute = status === 405 || (status === 404 && value.error?.startsWith("there is no route "));
+  if (!ok) throw Object.assign(new Error(isUnknownRoute ? T.unknownRoute : value.error), { status });
   return value;
 }
 

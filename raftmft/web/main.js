@@ -5,6 +5,7 @@ import { ask } from "./api.js";
 import { HeaderStatus } from "./attention.js";
 import { Dialog } from "./dialog.js";
 import { FEATURES } from "./features/pages.js";
+import { ErrorBoundary } from "./shared/boundary.js";
 import { time } from "./shared/format.js";
 import { useLive } from "./live.js";
 import { Admins, Tokens } from "./pages/access.js";
@@ -207,7 +208,7 @@ function Frame({ me, page, query, onOut }) {
           <${HeaderActions} />
         </div>
         <p role="status" class=${said && "notice good"}>${said && text(said)}</p>
-        <${PAGES[page][0]} query=${query} />
+        <${ErrorBoundary} place=${query}><${PAGES[page][0]} query=${query} /><//>
       </main>
       ${action && html`<${Dialog} ...${action} subject=${{ cluster: me.cluster, here: live.here, ...action.subject }}
         onDone=${say} onClose=${ended} />`}
@@ -229,4 +230,4 @@ function Blind({ live }) {
 
 document.documentElement.lang = T.language;
 document.documentElement.dataset.theme = localStorage.theme ?? "system";
-render(html`<${App} />`, document.getElementById("panel"));
+render(html`<${ErrorBoundary}><${App} /><//>`, document.getElementById("panel"));

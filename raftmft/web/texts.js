@@ -54,6 +54,7 @@ const COMMON = {
   skip: "Skip to content", menu: "Menu", search: "Search", refresh: "Refresh", cancel: "Cancel", close: "Close",
   firstPage: "First page", nextPage: "Next page", loading: "Loading…", working: "Working…",
   nothing: "No entries.", asOf: "Last updated", sameAs: "Command line:",
+  unknownRoute: "This node does not support the request. If the cluster is being upgraded, try again afterward.",
   noAnswer: "The node is not responding.",
   outcomeUnknown: "The node did not respond. Check whether the change was applied before you try again.",
   more: "Advanced settings", unchanged: "There are no changes to save. Edit a field, or cancel.",

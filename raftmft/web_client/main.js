@@ -1,31 +1,33 @@
 // The entry point: shows a link's page, the sign-in page, or the page that the address names after "#/".
 
+import { AccountPage } from "./account/page.js";
+import { PasswordPage } from "./account/password-links.js";
 import { usePasswordRoute } from "./account/password-route.js";
+import { SignIn } from "./account/signin.js";
 import { api, useEvent } from "./api.js";
 import { FormDialog } from "./dialog.js";
 import { useAttempt } from "./fields.js";
 import { FilesPage } from "./files/page.js";
+import { StoragePage } from "./files/storage.js";
+import { TrashPage } from "./files/trash.js";
+import { LinksPage } from "./links/page.js";
+import { SendPage } from "./links/send.js";
+import { VisitorPage } from "./links/visitor.js";
+import { ErrorBoundary } from "./shared/boundary.js";
 import { html, render, useEffect, useRef, useState } from "./shared/preact.js";
 import { Card, Frame } from "./site.js";
 import { UploadNotice, UploadPanel } from "./uploads/panel.js";
 import { uploads } from "./uploads/queue.js";
-import { errorNotice, icon, lazy, text, Toast } from "./widgets.js";
-
-const SignIn = lazy(() => import("./account/signin.js"), "SignIn");
-const PasswordPage = lazy(() => import("./account/password-links.js"), "PasswordPage");
-const VisitorPage = lazy(() => import("./links/visitor.js"), "VisitorPage");
+import { errorNotice, icon, text, Toast } from "./widgets.js";
 
 /** A page gets `me` (from /api/me), `onChanged` (loads `me` again), and `rest` (the address after its name). */
 const PAGES = {
   files: { label: "Files", icon: "dir", Page: FilesPage, setsTitle: true },
-  send: { label: "Send", icon: "send", Page: lazy(() => import("./links/send.js"), "SendPage"),
-          isOffered: (me) => me.links?.length > 0 },
-  links: { label: "Links", icon: "share", Page: lazy(() => import("./links/page.js"), "LinksPage"),
-           isOffered: (me) => me.links?.length > 0 },
-  trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage"),
-           isOffered: (me) => me.has_trash },
-  storage: { label: "Storage", icon: "storage", Page: lazy(() => import("./files/storage.js"), "StoragePage") },
-  account: { label: "Account", icon: "user", Page: lazy(() => import("./account/page.js"), "AccountPage") },
+  send: { label: "Send", icon: "send", Page: SendPage, isOffered: (me) => me.links?.length > 0 },
+  links: { label: "Links", icon: "share", Page: LinksPage, isOffered: (me) => me.links?.length > 0 },
+  trash: { label: "Trash", icon: "trash", Page: TrashPage, isOffered: (me) => me.has_trash },
+  storage: { label: "Storage", icon: "storage", Page: StoragePage },
+  account: { label: "Account", icon: "user", Page: AccountPage },
 };
 
 /** Held uploads continue only when the server has said who is signed in. */
@@ -62,7 +64,7 @@ function SignedIn({ me, onChanged, signOut }) {
   return html`
     <${Frame} title=${!setsTitle && label} bar=${bar}>
       ${errorNotice(error)}
-      <${Page} me=${me} rest=${rest} onChanged=${onChanged} />
+      <${ErrorBoundary} place=${name + rest}><${Page} me=${me} rest=${rest} onChanged=${onChanged} /><//>
     <//>
     ${isAsking && html`
       <${FormDialog} title="Sign out?" submit="Cancel uploads and sign out" danger onSubmit=${signOut}
@@ -131,4 +133,4 @@ function Client() {
 
 const link = location.pathname.match(/^\/s\/[\w-]+/)?.[0];
 const page = link ? html`<${VisitorPage} base=${link} /><${UploadPanel} />` : html`<${Client} />`;
-render(html`<${UploadNotice} />${page}<${Toast} />`, document.getElementById("client"));
+render(html`<${UploadNotice} /><${ErrorBoundary}>${page}<//><${Toast} />`, document.getElementById("client"));

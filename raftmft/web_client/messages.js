@@ -4,6 +4,7 @@ import { size } from "./shared/format.js";
 import { sentence } from "./shared/phrases.js";
 
 const UNAVAILABLE = "The server is temporarily unavailable.";
+const UNKNOWN_REQUEST = "The server does not support this request. If it is being upgraded, try again later.";
 
 /** `[code, pattern, text]`: the first line whose code and pattern match an error gives its text. */
 const TEXTS = [
@@ -20,6 +21,8 @@ const TEXTS = [
   ["too_large", /link has space for at most (\d+) bytes$/, (bytes) =>
     (bytes ? `The file is too large. This link has space for ${size(bytes)} more.` : "This link accepts no more files.")],
   ["too_large", /at most (\d+) bytes$/, (bytes) => `The file is too large. The limit is ${size(bytes)}.`],
+  ["not_found", /^there is nothing at this address/, UNKNOWN_REQUEST],
+  ["method_not_allowed", /^the methods at this address/, UNKNOWN_REQUEST],
   ["unavailable", /no quorum/, UNAVAILABLE],
   ["outcome_unknown", /^/, "The server did not confirm the change. Check whether it was made."],
 ];

@@ -61,17 +61,3 @@ export function Toast() {
   }, [shown]);
   return html`<div class="toast" role="status">${shown && html`<p>${text(shown.detail)}</p>`}</div>`;
 }
-
-/** Returns a component that imports its module when it is first shown. */
-export function lazy(load, name) {
-  let module;
-  return (props) => {
-    const [error, setError] = useState();
-    const [, setModule] = useState();
-    useEffect(() => {
-      load().then((loaded) => setModule(module = loaded), setError);
-    }, []);
-    if (module) return html`<${module[name]} ...${props} />`;
-    return error ? errorNotice("This page could not be loaded. Check your connection, and reload it.") : loading();
-  };
-}

@@ -232,7 +232,7 @@ def test_the_less_usual_actions(page, cluster):
 def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_real_command(page, ann):
     visit(page, "cluster")
     actions = page.evaluate("""async () => {
-      const [{ ACTIONS, commandOf }, { T }] = [await import("/static/actions.js"), await import("/static/texts.js")];
+      const { "actions.js": { ACTIONS, commandOf }, "texts.js": { T } } = (await import("/static/bundle.js")).$modules;
       const values = (action) => Object.fromEntries(action.fields.map(({ name, type }) =>
         [name, type === "datetime-local" ? "2099-01-01T00:00" : "it's $(x)"]));
       return Object.entries(ACTIONS).map(([name, action]) => ({

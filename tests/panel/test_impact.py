@@ -46,7 +46,8 @@ def test_dialogs_show_the_impact_of_their_present_values(page, cluster, ann):
     assert not faults(page)
 
     previews = page.evaluate("""async () =>
-      Object.values((await import("/static/actions.js")).ACTIONS).map(({ impact }) => impact).filter(Boolean)""")
+      Object.values((await import("/static/bundle.js")).$modules["actions.js"].ACTIONS)
+        .map(({ impact }) => impact).filter(Boolean)""")
     paths = ann.ask("GET", "/api/v1/openapi.json").json["paths"]
     for preview in previews:
         command, _, query = preview.partition("?")

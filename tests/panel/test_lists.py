@@ -90,8 +90,9 @@ def check_audit_page(page, cluster):
     expect(page.get_by_label(re.compile("^Since"))).to_have_value("2020-02-29T00:00")
 
     commands = page.evaluate("""async () => {
-      const { commandFor } = await import("/static/pages/audit.js");
-      return (await import("/static/definitions.js")).AUDIT_KINDS.map((kind) => commandFor({ kind }));
+      const { commandFor } = (await import("/static/bundle.js")).$modules["pages/audit.js"];
+      return (await import("/static/bundle.js")).$modules["definitions.js"].AUDIT_KINDS
+        .map((kind) => commandFor({ kind }));
     }""")
     assert [query.make_context("query", shlex.split(line)[2:]).params["kind"] for line in commands] == list(KINDS)
 

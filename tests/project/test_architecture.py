@@ -23,6 +23,7 @@ NODE_LIBRARIES = {"trio", "starlette", "msgpack", "blake3", "cryptography", "pyd
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "text": (set(), set()),
     "logs": (set(), set()),
+    "assets": (set(), set()),
     "child": (set(), {"msgpack"}),
     "core": (set(), set()),
     "coordination": (set(), set()),
@@ -37,11 +38,11 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
                                            "prometheus_client", "ifaddr", "segno", "pydantic_core", "h11"}),
     "features": (BELOW_NODE | {"node"}, NODE_LIBRARIES | {"aiosmtplib", "aiormq", "aiokafka", "argon2", "segno",
                                                           "joserfc"}),
-    "server": (BELOW_NODE | {"node", "features"}, NODE_LIBRARIES | {"prometheus_client", "segno", "argon2"}),
+    "server": (BELOW_NODE | {"node", "features", "assets"}, NODE_LIBRARIES | {"prometheus_client", "segno", "argon2"}),
     "transport": (STORAGE, {"msgpack"}),
     "files": (STORAGE | {"transport"}, {"blake3"}),
     # A protocol reaches chunks only through files/.
-    "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography", "h11"}),
+    "protocols": ({"core", "wire", "logs", "traces", "files", "assets"}, {"asyncssh", "cryptography", "h11"}),
     "worker": (STORAGE | {"traces", "transport", "files", "protocols"}, {"uvloop"}),
     "gateway": ({"core", "wire", "store", "logs", "cluster", "node", "protocols"}, {"uvloop", "ifaddr"}),
     "bench": ({"core", "files", "protocols"}, set()),

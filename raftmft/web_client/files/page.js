@@ -1,21 +1,23 @@
 // The Files page of a signed-in user.
 
 import { useEvent } from "../api.js";
+import { LinkDialog } from "../links/dialog.js";
 import { isWithin, nameOf } from "../paths.js";
 import { html, useEffect, useRef, useState } from "../shared/preact.js";
 import { useTitle } from "../site.js";
 import { DropOverlay, UploadArea, UploadButtons } from "../uploads/area.js";
-import { emptyState, icon, lazy } from "../widgets.js";
+import { emptyState, icon } from "../widgets.js";
 import { DeleteDialog, MoveDialog, NewFolderDialog, RenameDialog } from "./dialogs.js";
 import { FolderEntries, FolderHead, folderProblem, placeOf, useFolder } from "./list.js";
 import { stat } from "./listing.js";
 import { useHasVersions } from "./retention.js";
 import { SearchResults } from "./search.js";
+import { VersionsDialog } from "./trash.js";
 
-const LinkDialog = lazy(() => import("../links/dialog.js"), "LinkDialog");
-const VersionsDialog = lazy(() => import("./trash.js"), "VersionsDialog");
 const ROOT_NAME = "Files";
 const RELOAD_MS = 500;
+/** Lets a download take the idle connection. With an untrusted certificate, Chromium cannot open a new one for it. */
+const CHECK_DELAY_MS = 500;
 const RELOAD_MS_PER_ENTRY = 0.5;
 
 /** Reloads the folder when uploads arrive in it. A larger folder is reloaded less often. */
@@ -32,7 +34,7 @@ function useArrivals(folder) {
 }
 
 /** A page does not see why a download has failed. If the sign-in has ended, this request shows the sign-in page. */
-const checkSignIn = () => stat("", "/").catch(() => {});
+const checkSignIn = () => setTimeout(() => stat("", "/").catch(() => {}), CHECK_DELAY_MS);
 
 export function FilesPage(props) {
   const { path, query } = placeOf(location.hash);

@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import posixpath
 import re
 import types
 from dataclasses import replace
@@ -56,10 +55,11 @@ def test_static_files_are_revalidated_and_nothing_else_is_served():
         get = getter(served)
         index = get("/")
         assert index.headers["content-type"] == "text/html; charset=utf-8"
-        assert "script-src 'self';" in index.headers["content-security-policy"]
-        script = get("/static/main.js")
+        assert re.search("script-src 'self' 'sha256-[^']+';", index.headers["content-security-policy"])
+        assert index.headers["cache-control"] == "no-store"
+        script = get("/static/bundle.js")
         assert script.headers["content-type"].startswith("text/javascript") and script.body
-        assert get("/static/main.js", if_none_match=f'"x", W/{script.headers["etag"]}').status == 304
+        assert get("/static/bundle.js", if_none_match=f'"x", W/{script.headers["etag"]}').status == 304
         assert get("/static/api.js", if_none_match=script.headers["etag"]).status == 200
         for path in ("", "/", "/README.md", "/actions.js", "/texts.js", "/pages/users.js", "/../web/texts.js",
                      "/%2e%2e/web/texts.js", "/..%2fweb/texts.js", "/shared/../texts.js", "/shared/%2e%2e/texts.js",
@@ -68,13 +68,10 @@ def test_static_files_are_revalidated_and_nothing_else_is_served():
 
 
 def test_every_file_that_the_client_refers_to_is_served_and_none_names_an_administrative_route():
-    files = {path.decode(): response.body.decode() for path, response in pages.static_files().items()}
-    wanted = set(re.findall(r'"/static(/[^"]+)"', (pages.CLIENT / "index.html").read_text()))
-    for path, content in files.items():
-        assert not re.search(r"/api/v1|/panel/|x-raftmft-panel", content), path
-        for target in re.findall(r'(?:from |import\()"(\.[^"]+)"', content) if "/vendor/" not in path else ():
-            wanted.add(posixpath.normpath(posixpath.join(posixpath.dirname(path), target)))
-    assert len(wanted) > 20 and not wanted - set(files)
+    site = pages.static_files()
+    content = b"".join(asset.body for asset in [site.page, *site.static.values()]).decode()
+    assert not re.search(r"/api/v1|/panel/|x-raftmft-panel", content)
+    assert {"bundle.js"} < set(re.findall(r'"/static/([^"]+)"', content)) <= set(site.static)
 
 
 @pytest.mark.parametrize("image, media_type", [

@@ -108,5 +108,6 @@ def chromium() -> Iterator[Browser]:
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=CHROMIUM, args=[
             "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
             "--in-process-gpu", f"--enable-features={','.join(ENABLED_FEATURES)}",
+            "--ignore-certificate-errors",  # `ignore_https_errors` does not cover a download on a new connection
             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]) as browser:
         yield browser

@@ -25,7 +25,8 @@ SHARED_TAB = pytest.mark.usefixtures("shared_tab")
 def visit(page: Page, place: str) -> None:
     """Opens a page, and waits until it has loaded its data."""
     page.goto(f"/#/{place}")
-    title = page.evaluate("async (name) => (await import('/static/texts.js')).T.pages[name]", place.partition("?")[0])
+    title = page.evaluate("async (name) => (await import('/static/bundle.js')).$modules['texts.js'].T.pages[name]",
+                          place.partition("?")[0])
     expect(page.locator("h1 > span")).to_have_text(title)
     expect(page.locator("[aria-busy]")).to_have_count(0)
 

@@ -3,7 +3,7 @@
 import { html } from "../../preact.js";
 import { sentence } from "../../shared/phrases.js";
 import { T } from "../../texts.js";
-import { lines, text } from "../../widgets.js";
+import { lines, text } from "../../widgets/values.js";
 
 const row = ({ day, name, kind, reason }) => [day, name, kind && `(${kind})`, reason && `\u2013 ${reason}`]
   .filter(Boolean).join(" ");

@@ -2,7 +2,7 @@
 
 import { admin, needed } from "../../actions/fields.js";
 import { html } from "../../preact.js";
-import { code, facts, when } from "../../widgets.js";
+import { code, facts, when } from "../../widgets/values.js";
 
 const address = needed("gateway_address", "--address {}", { sentAs: "address" });
 const withToken = {
