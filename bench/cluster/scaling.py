@@ -45,7 +45,7 @@ from bench.common import cgroups, processes, servers
 from bench.common.sftp import MIB
 from raftmft import __version__
 from tests.support.cluster.harness import Cluster, wait_for
-from tests.support.cluster.released import RELEASED_0_3
+from tests.support.cluster.released import LATEST, VERSIONS
 
 WORKLOADS = [
     Workload("small uploads", is_upload=True, size=4096, batch=4, sessions_per_node=8),
@@ -139,7 +139,7 @@ def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator
 
 def version_of(release: str) -> str:
     """Returns the name under which a commit's results are shown."""
-    return {"": __version__, RELEASED_0_3: "0.3.0"}.get(release, release)
+    return {"": __version__, **VERSIONS}.get(release, release)
 
 
 def summarize(results: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -182,8 +182,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sessions", type=int, help="sessions per node (default: 8 for small files, 2 for large ones)")
     parser.add_argument("--only", choices=["small", "large"], default="", help="transfer only these files")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="an option for this checkout")
-    parser.add_argument("--release", default=RELEASED_0_3, metavar="COMMIT",
-                        help='the commit to compare with, or "" for none (default: version 0.3.0)')
+    parser.add_argument("--release", default=LATEST, metavar="COMMIT",
+                        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})')
     parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the throughput in this SVG file")
 
 

@@ -45,7 +45,7 @@ from bench.raft.members import Handle, stop, three_members
 from bench.transfer import workloads
 from bench.transfer.workloads import Figure, Figures, Workload, large_files, small_files
 from raftmft.bench.cpu import cpu_s
-from tests.support.cluster.released import RELEASED_0_3
+from tests.support.cluster.released import LATEST, VERSIONS
 
 GCM = "aes128-gcm@openssh.com"
 NODES = {"1 node": 1, "3 nodes": 3}
@@ -210,8 +210,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="+", default=[""], metavar="WORDS",
                         help='run only rows that contain one of these, such as "sshd: ls"')
     parser.add_argument("--scale", type=float, default=1.0, help="multiplier for the number and size of files")
-    parser.add_argument("--release", default=RELEASED_0_3, metavar="COMMIT",
-                        help='the commit to compare with, or "" for none (default: version 0.3.0)')
+    parser.add_argument("--release", default=LATEST, metavar="COMMIT",
+                        help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})')
     parser.add_argument("--log", type=Path, default=Path(os.devnull), metavar="FILE",
                         help="append each result to this file as a line of JSON, as soon as it is complete")
 

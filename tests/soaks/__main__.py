@@ -43,7 +43,7 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
                                                                            "--kind", "all")),
     "powercut": ("all hosts lose power at once (as root)", seeds("tests.soaks.power_rounds", 10, "--rounds")),
     "reclaim": ("the same while space is reclaimed", seeds("tests.soaks.power_rounds", 10, "--rounds", "--sweeping")),
-    "upgrade": ("0.3.0 with a million files is upgraded under load, and each host is killed while it migrates",
+    "upgrade": ("a release with a million files is upgraded under load, and each host is killed while it migrates",
                 lambda: (["tests.soaks.large_upgrade", "--seed", str(seed)] for seed in count())),
     "pods": ("three containers start at once, and one is killed on the way (as root)",
              seeds("tests.soaks.pods", 20, "--rounds")),

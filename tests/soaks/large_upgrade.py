@@ -1,4 +1,4 @@
-"""A cluster of 0.3.0 with many files is upgraded host by host, while a client uploads, downloads and deletes.
+"""A cluster of a release with many files is upgraded host by host, while a client uploads, downloads and deletes.
 
 Each host is killed several times during its first starts, at moments that the seed decides, so that the migrations of
 its state and its indexes are interrupted, and once more while it builds its reference counts. In the end, every member
@@ -22,8 +22,10 @@ from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.store.format import aligned
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 from tests.support.cluster.populate import content_of, path_of, populate
-from tests.support.cluster.released import RELEASED_0_3, released_commands, start_released
+from tests.support.cluster.released import LATEST, RELEASED_0_3, VERSIONS, released_commands, start_released
 
+RELEASES = (LATEST, RELEASED_0_3)
+"""The seeds alternate between these. The upgrade from 0.3.0 has the longest migrations."""
 FILE_BYTES = 16
 KILL_AFTER_S = ((1, 3), (3, 10), (10, 30))
 SERVED_BY = {"n1": "n3", "n2": "n1", "n3": "n2"}
@@ -73,12 +75,12 @@ def upgrade(site, name, chance, in_round):
     start(site, name)
 
 
-def interrupt_counting(site, name, in_round):
+def interrupt_counting(site, name, in_round, is_first_count):
     def is_counting():
         rows = json.loads(site.cluster.run("gc", "status", "-o", "json", node=name, check=False).stdout)["members"]
         return any(row["name"] == name and row["state"] == "building" and row["counted"] for row in rows)
 
-    if name != "n1":  # it may have finished while the others were restarted
+    if not is_first_count:
         site.cluster.run("gc", "rebuild", "--member", name, "--no-wait")
     wait_for(f"{name} to count references, which ends too soon if there are few files", is_counting, 300)
     with in_round:
@@ -93,6 +95,7 @@ def start(site, name):
 
 def run(cluster, files, seed):
     site, began = Site(cluster), time.monotonic()
+    release = RELEASES[seed % len(RELEASES)]
 
     def report(step):
         print(f"{time.monotonic() - began:5.0f} s  {step}", flush=True)
@@ -101,14 +104,14 @@ def run(cluster, files, seed):
         """A round leaves the number of chunks as it is, but replaces a plain one with an encrypted one."""
         return site.metric("chunk_bytes", name) - site.metric("file_bytes", name)
 
-    start_released(cluster, RELEASED_0_3)
-    with released_commands(cluster, RELEASED_0_3):
+    start_released(cluster, release)
+    with released_commands(cluster, release):
         cluster.sftp("n1", f"put {__file__} first\n")
         cluster.settle()
         cluster.stop()
         populate(cluster, files, FILE_BYTES)
         site.start(*cluster.names)
-    report(f"0.3.0 serves {files:,} files")
+    report(f"{VERSIONS[release]} serves {files:,} files")
     overhead_before = overhead("n1")
     partner, chance = Partner(cluster, files, seed), random.Random(seed)
     with ThreadPoolExecutor() as pool:
@@ -122,7 +125,9 @@ def run(cluster, files, seed):
             cluster.wait_upgraded()
             for name, serving in SERVED_BY.items():
                 partner.node = serving
-                interrupt_counting(site, name, partner.in_round)
+                # Only 0.3.0 has no counts, and the other members may finish theirs while n1 is restarted.
+                is_first_count = release == RELEASED_0_3 and name == "n1"
+                interrupt_counting(site, name, partner.in_round, is_first_count)
                 report(f"{name} was killed while it counted references")
         finally:
             partner.stop.set()

@@ -21,6 +21,10 @@ RELEASED_0_3 = "7fcee2e3"
 """Version 0.3.0."""
 RELEASED_0_4 = "70aa57cd"
 """Version 0.4.0."""
+VERSIONS = {RELEASED: "0.1.0", RELEASED_0_2: "0.2.0", RELEASED_0_3: "0.3.0", RELEASED_0_4: "0.4.0"}
+"""Oldest first."""
+LATEST = list(VERSIONS)[-1]
+"""The benchmarks compare with this release, and the upgrade soak begins with it."""
 LIBRARIES = Path(sys.prefix) / "released"
 """The release of asyncssh that 0.1.0 and 0.2.0 need. `scripts/setup test-all` installs it."""
 _GIT = ("git", "-C", Path(__file__).parents[3], "--git-dir=.git")
