@@ -21,7 +21,7 @@ pytest_plugins = ["tests.support.suite.durations", "tests.support.cluster.fixtur
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (
-    "slow: takes more than a few seconds, or needs more than Python and the OpenSSH client; not in the quick tier",
+    "slow: takes more than about a second, or needs more than Python and the OpenSSH client; not in the quick tier",
     "promise(*numbers): shows these promises of docs/contract.md with real processes; in the quick tier",
     "soak: a further round, seed or combination of something that the suite tests; only in soaks",
     "timed: calls tiers.assert_within; the timing soak runs it",
@@ -31,8 +31,10 @@ MARKERS = (
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--quick", action="store_true", help="only the quick tier (tests/support/tiers.py)")
-    parser.addoption("--remaining", action="store_true", help="only the tests that are not in the quick tier")
+    parser.addoption("--quick", dest="part", action="store_const", const=tiers.QUICK,
+                     help="only the quick tier (tests/support/tiers.py)")
+    parser.addoption("--remaining", dest="part", action="store_const", const=tiers.REMAINING,
+                     help="only the tests that are not in the quick tier")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -45,7 +47,7 @@ def pytest_configure(config: pytest.Config) -> None:
                                          suppress_health_check=[hypothesis.HealthCheck.too_slow])
     hypothesis.settings.load_profile("raftmft")
     ports.claim()
-    if IN_CI and config.getoption("--quick"):
+    if IN_CI and config.option.part == tiers.QUICK:
         tiers.forbid_servers()
     if not tiers.IN_SOAK:
         # Only soaks draw examples from the constants in the source. Finding them takes each process seconds, and any
@@ -56,36 +58,17 @@ def pytest_configure(config: pytest.Config) -> None:
         slow_results.reuse(Path(results.name))
 
 
-def _has_real_processes(path: Path, config: pytest.Config) -> bool:
-    name = f"{os.path.relpath(path, config.rootpath)}/".removeprefix("tests/")
-    return any(name.startswith(f"{folder}/") for folder in tiers.REAL_PROCESS_FOLDERS)
-
-
-def _mentions_promise(path: Path) -> bool:
-    return "mark.promise(" in path.read_text()
-
-
-def _mentions_slow(path: Path) -> bool:
-    return "mark.slow" in path.read_text()
-
-
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """The quick tier does not even import the other end-to-end tests: their libraries may not be installed.
-
-    To save time, --remaining does not import the files that have only quick tests.
-    """
-    has_real_processes = _has_real_processes(collection_path, config)
-    if config.getoption("--remaining") and collection_path.match("test_*.py"):
-        return None if has_real_processes or _mentions_slow(collection_path) else True
-    if not config.getoption("--quick") or not has_real_processes:
+    """Ignores files, and directories with their conftest.py, that have no tests of the requested part."""
+    if not config.option.part:
         return None
     if collection_path.is_dir():
-        files = list(collection_path.rglob("test_*.py"))
+        files = collection_path.rglob("test_*.py")
     elif collection_path.match("test_*.py"):
         files = [collection_path]
     else:
         return None
-    return None if any(map(_mentions_promise, files)) else True
+    return None if any(config.option.part in tiers.parts_in(file, config.rootpath) for file in files) else True
 
 
 def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
@@ -94,13 +77,10 @@ def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
         return "timed" in marks or not tiers.IS_TIMED
     if "soak" in marks:
         return False
-    has_real_processes = _has_real_processes(item.path, config)
-    is_quick = "slow" not in marks and ("promise" in marks or not has_real_processes)
-    if is_quick and has_real_processes:
-        assert _mentions_promise(item.path), f"the quick tier cannot find {item.nodeid}: mark it in its own file"
-    if not is_quick and not has_real_processes:
-        assert _mentions_slow(item.path), f"--remaining cannot find {item.nodeid}: mark it in its own file"
-    return not config.getoption("--remaining" if is_quick else "--quick")
+    part = tiers.part_of(marks, item.path, config.rootpath)
+    assert part in tiers.parts_in(item.path, config.rootpath), (
+        f"--{part} cannot find {item.nodeid}: mark it in its own file")
+    return config.option.part in (None, part)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -13,6 +13,8 @@ import pytest
 from raftmft.interpreter import python_command
 from tests.support.cluster.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 CHECKOUT = Path(__file__).parents[1]
 STARTS_PYTHON = re.compile(r"(?<!Path\()sys\.executable|from sys import|multiprocessing|ProcessPoolExecutor"
                            r'|"(\S*/)?python[\d.]*",')
@@ -43,7 +45,6 @@ def set_traps(folder: Path, *modules: str) -> Path:
     return marker
 
 
-@pytest.mark.slow
 def test_a_cluster_and_its_workers_ignore_the_current_directory(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     marker = set_traps(tmp_path, "raftmft/__init__.py", "msgpack.py")

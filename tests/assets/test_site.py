@@ -27,6 +27,7 @@ def test_the_bundle_is_compressed_for_clients_that_accept_it(accepted, is_compre
 
 
 @pytest.mark.parametrize("application", RELEASES)
+@pytest.mark.slow  # needs git
 def test_the_stubs_export_every_name_that_a_legacy_release_imports(application):
     if not all(map(is_in_history, RELEASES[application])):
         pytest.skip("the git history is missing")

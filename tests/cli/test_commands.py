@@ -19,6 +19,8 @@ from raftmft.cli.main import COMMANDS, HEADINGS, cli
 from tests.support.command_line import ALL, LEAVES, run
 from tests.support.suite import forked
 
+pytestmark = pytest.mark.slow
+
 FOREGROUND = {"dev", "node", "gateway run"}  # they print logs, until they are stopped
 TEXT_ONLY = {"completion", "help"}  # they print a shell script or a help page
 

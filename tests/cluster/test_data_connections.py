@@ -15,6 +15,8 @@ from raftmft.transport.connection import ConnectionFailed, Incoming, NotConnecte
 from raftmft.transport.stream import MAX_SMALL_BYTES
 from tests.support.peers.data_peers import Member, run, until
 
+pytestmark = pytest.mark.slow
+
 CHUNK = os.urandom(MAX_CHUNK)
 
 

@@ -16,6 +16,8 @@ from raftmft.cluster.gossip import Gossip
 from raftmft.coordination.swim import Load, Timing
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 KEY = b"a key that all members have"
 FAST = Timing(probe_interval_s=0.06, ack_timeout_s=0.03, suspicion_s=0.25)
 

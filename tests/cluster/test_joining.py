@@ -28,6 +28,8 @@ from raftmft.wire.token import JoinToken, hash_of
 from tests.support.peers.peer_nodes import CLUSTER, cluster_of, make_files
 from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 KEY, SECRET = b"k" * 32, b"s" * 32
 YEAR_MS = 365 * 86_400_000
 ADMITTED = Admitted("m", "active", "files", CLUSTER, 3, b"cert", "", bytes(32), "ssh", b"h", b"c", [])

@@ -19,6 +19,8 @@ from raftmft.wire.frames import FrameError
 from tests.support.peers.peer_nodes import cluster_of, make_self, until
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 def record(node, kind: str = "raft") -> list:
     got: list = []

@@ -23,6 +23,8 @@ from raftmft.wire.preface import MAGIC
 from tests.support.peers.peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
 from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 async def closed_by_server(address, data: bytes) -> bytes:
     """What the server answered to `data` before it closed."""

@@ -24,6 +24,8 @@ from tests.support.peers.peer_nodes import SegmentStorage, cluster_of, until
 from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 

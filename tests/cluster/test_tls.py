@@ -16,6 +16,8 @@ from raftmft.cluster.tls import TlsStream
 from tests.support.peers.peer_nodes import make_files, make_self, until
 from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def selves(tmp_path_factory):

@@ -27,6 +27,8 @@ from raftmft.worker.copy_sender import CopySender
 from tests.support.peers.data_peers import Member, run, until
 from tests.support.steady_clock import GUARD_S
 
+pytestmark = pytest.mark.slow
+
 DATA = os.urandom(100_000)
 ID = blake3(DATA).digest()
 

@@ -4,8 +4,9 @@ import pytest
 
 from bench.cluster import gossip_simulation, routing_simulation
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_through_one_address_the_busiest_member_is_within_five_percent_of_what_is_possible():
     case = routing_simulation.CASES["one address, long and short, 5"]
     found = routing_simulation.measure(case, 2, ("raftmft", "round robin"))
@@ -20,7 +21,6 @@ def test_through_one_address_the_busiest_member_is_within_five_percent_of_what_i
     ("one saturated, 3", 1.6, 0.45, (0, 0.1)),
     ("busy leader, 9", 1.25, 0.15, (0, 0.04)),
     ("one older, 3", 1.15, 0.4, (0.25, 0.4))])
-@pytest.mark.slow
 def test_routing_is_stable_and_relays_only_for_a_gain(case, busiest, relayed, to_last):
     workload = routing_simulation.CASES[case]
     seconds = max(10, 2 * max(workload.lives_s))
@@ -28,7 +28,6 @@ def test_routing_is_stable_and_relays_only_for_a_gain(case, busiest, relayed, to
     assert found.busiest <= busiest and found.relayed <= relayed and to_last[0] <= found.to_last <= to_last[1]
 
 
-@pytest.mark.slow
 def test_ten_times_the_members_know_of_a_death_as_soon_and_say_little_more():
     few, many = (gossip_simulation.measure(count, 0.5, 5) for count in (5, 50))
     assert max(few["longest_s"], many["longest_s"]) <= 3 and few["false_deaths"] == many["false_deaths"] == 0

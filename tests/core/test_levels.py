@@ -23,6 +23,8 @@ from tests.support.database_images import copy_state
 from tests.support.next_level import FEATURES, NEXT, MarkedMkdir, NextMachine, teach
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 BEFORE = NEXT - 1
 LINE = f"the cluster is at feature level {NEXT} and this program knows level {BEFORE} only: run a version that knows"
 
@@ -224,7 +226,6 @@ class BusyAuthor(Author):
 @pytest.mark.parametrize("level", scaled([BASELINE, AUTOMATION, *range(NEXT - 3, NEXT + 1)], range(BASELINE, NEXT + 1)))
 @settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
-@pytest.mark.slow
 def test_at_one_level_two_versions_have_the_same_state(
         level: int, steps: list[tuple[str, int, int, bool]], cuts: list[int]) -> None:
     with tempfile.TemporaryDirectory() as name:

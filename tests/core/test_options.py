@@ -13,6 +13,8 @@ from raftmft.core.options import KEEPALIVE_KEY, OPTIONS, Startups
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
+pytestmark = pytest.mark.slow
+
 
 def get(world: World, key: str) -> object:
     return world.machine.options.get(key)

@@ -23,6 +23,8 @@ from tests.support.core.machine_world import World
 from tests.support.core.retention_world import ONE, TWO
 from tests.support.core.rules_world import Ruled
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 86_400_000
 CLEAN = {"n1": Unreferenced()}
 

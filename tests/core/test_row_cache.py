@@ -28,6 +28,8 @@ from tests.support.core.random_commands import WEIGHTED, Author
 from tests.support.database_images import copy_state
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 CHOICES = [operation for operation in WEIGHTED if operation != "retry"]
 
 
@@ -77,7 +79,6 @@ def fill(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("seed", range(scaled(1, 10)))
-@pytest.mark.slow
 def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: int) -> None:
     author, chance = Author(World(tmp_path / "author", bootstrap=False)), random.Random(seed)
     with closing(author.world.machine) as machine:

@@ -17,6 +17,8 @@ from raftmft.core.options import OPTIONS
 from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
 from tests.support.manual.pages import ABSENT, ELSEWHERE, HERE, LASTING
 
+pytestmark = pytest.mark.slow
+
 _SPAN = re.compile(r"(?<!`)`([^`]+)`(?!`)")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 _IN_A_LINE = re.compile(r"(?:^\s*|[(;&|]\s*|\bsudo )(?:\S*/)?raftmft ((?:[^;&|)`#]|\|(?=\w))+)")

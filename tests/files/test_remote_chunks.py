@@ -25,6 +25,8 @@ from raftmft.transport.connection import RequestRefused
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks
 from tests.support.peers.data_peers import Member, run, until
 
+pytestmark = pytest.mark.slow
+
 KEYS = ContentKeys()
 KEYS.go_by([bytes(32)], encrypts=True)
 OWNERS = [placement.StorageMember(name, 1) for name in "bcd"]

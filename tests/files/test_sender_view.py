@@ -17,6 +17,8 @@ from raftmft.protocols.ssh.sftp.packets import FXF_READ, FXF_WRITE
 from tests.support.files import sender_world as s
 from tests.support.worker.raw_client import Status
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))
 STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", ""), (s.put, "sftp", "OpenSSH")]
 ALWAYS_SUCCEED = [(s.lftp, "sftp", "OpenSSH"), (s.curl, "sftp", "libssh2"), (s.ftp_append, "ftps", ""),

@@ -25,6 +25,8 @@ from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 from tests.support.partners.pushing import Event, Killed
 
+pytestmark = pytest.mark.slow
+
 MARKER = ".raftmft-mount"
 LARGE = os.urandom(3 << 20)
 

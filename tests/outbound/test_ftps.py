@@ -17,6 +17,8 @@ from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import DirectoryPartner
 from tests.support.partners.scripted import HOST, MTIME, ScriptedServer, Session, server_context
 
+pytestmark = pytest.mark.slow
+
 CONTENT = b"0123456789"
 A = Entry(b"a", False, len(CONTENT), MTIME)
 
@@ -165,7 +167,6 @@ def test_a_refusal_or_an_outage_is_not_a_missing_file(server: ScriptedServer, re
         assert not isinstance(failure.value, NotFound)
 
 
-@pytest.mark.slow
 def test_what_vsftpd_may_not_read_is_neither_missing_nor_empty(ftps_partner: DirectoryPartner) -> None:
     modes = {"closed": 0, "blind": 0o100, "secret": 0}
     for path in ("closed/a", "blind/a", "secret"):

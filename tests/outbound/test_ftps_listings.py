@@ -16,6 +16,8 @@ from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.probe import probe
 from tests.support.partners.scripted import MTIME, Hook, ScriptedServer, Session
 
+pytestmark = pytest.mark.slow
+
 CONTENT = b"0123456789"
 A = Entry(b"a", False, len(CONTENT), MTIME)
 LINE_OF_A = "-rw-r--r-- 1 u g 10 Sep  9  2001 a"

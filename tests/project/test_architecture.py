@@ -10,7 +10,11 @@ from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
+import pytest
+
 from tests.support.source_checks import ROOT, assert_no_violations, modules
+
+pytestmark = pytest.mark.slow
 
 MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)

@@ -49,6 +49,8 @@ from tests.support.repository import memory
 from tests.support.suite import forked
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 PASSPHRASE = "correct horse battery"
 CHUNK = b"content" * 1000
 OTHER = 9
@@ -138,7 +140,6 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     ("chunks/*.seg", format.VERSION, (8, ">I")),
     ("keys/cluster.key", keyring.VERSION, (8, ">I")),
 ])
-@pytest.mark.slow
 def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
         member: DataDir, name: str, known: int, place: tuple[int, str] | tuple[bytes, bytes]) -> None:
     (path,) = member.path.glob(name)
@@ -160,7 +161,6 @@ def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
         assert snapshot(member.path) == before
 
 
-@pytest.mark.slow
 def test_a_node_runs_on_what_the_others_are_made_of(member: DataDir) -> None:
     """The refusals above are for the version alone. And every file of a data directory is one of those."""
     with open(member.path.with_suffix(".log"), "wb") as log:
@@ -181,7 +181,6 @@ def test_a_node_runs_on_what_the_others_are_made_of(member: DataDir) -> None:
     assert unknown_files(member.path) == ["state/notes"]
 
 
-@pytest.mark.slow
 def test_a_node_that_is_still_opening_its_files_stops_at_once_and_changes_nothing(member: DataDir) -> None:
     record = member.checkpoint / "record"
     record.unlink()

@@ -10,12 +10,16 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from raftmft.logs.lines import MAX_USER_CHARS, fields
 from raftmft.node.runtime import oplog
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import Rename
 from raftmft.wire.worker.uploads import EndUpload
 from tests.support.source_checks import assert_no_violations, modules
+
+pytestmark = pytest.mark.slow
 
 LEVELS = {"debug", "info", "warning", "error", "exception", "critical", "log", "say"}
 NAMES = set(inspect.signature(fields).parameters)

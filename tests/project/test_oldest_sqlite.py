@@ -14,6 +14,8 @@ import pytest
 
 from tests.support.sql_statements import ROOT, extract, is_syntax_error, variants
 
+pytestmark = pytest.mark.slow
+
 OLDEST = Path(sys.prefix) / "sqlite" / "only"
 TOO_NEW = (
     "DELETE FROM {table} WHERE {condition} RETURNING id",
@@ -31,7 +33,6 @@ def compiled(candidates: dict[str, str], library_path: str) -> dict[str, Any]:
         env={**os.environ, "LD_LIBRARY_PATH": library_path}))
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not (OLDEST / "libsqlite3.so.0").exists(), reason="SQLite 3.34 is missing")
 def test_no_statement_needs_a_newer_version() -> None:
     candidates = extract() | {sql: example for example in TOO_NEW for sql in variants(example)}

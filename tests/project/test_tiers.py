@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
 import sys
+from unittest.mock import ANY
 
 import pytest
+
+from tests.support.suite import durations
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +42,16 @@ def test_promise(): pass
 """
 
 
+def run_pytest(checkout, files, *options, **variables):
+    for name, text in files.items():
+        (checkout / "tests" / name).parent.mkdir(parents=True, exist_ok=True)
+        (checkout / "tests" / name).write_text(text)
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTMFT_", "PYTEST_"))}
+    return subprocess.run([sys.executable, "-m", "pytest", "-p", "tests.conftest", "-rpf", *options], cwd=checkout,
+                          env={**env, **variables, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}, capture_output=True,
+                          text=True)
+
+
 @pytest.mark.parametrize(("options", "variables", "passed", "failed", "line"), [
     (["--quick"], {}, "fast late promise server", "", "skipped 1: lftp is missing ("),
     (["--quick"], {"RAFTMFT_CI": "1"}, "fast late promise", "tool server", "because it needs /usr/sbin/sshd"),
@@ -48,13 +62,24 @@ def test_promise(): pass
     ([], {"RAFTMFT_SOAK": "timing"}, "", "late", "writes resume: 4.000 s, but the limit is 3.0 s"),
 ], ids=["quick", "quick-ci", "remaining", "ci", "full", "timing"])
 def test_a_tier(tmp_path, options, variables, passed, failed, line) -> None:
-    (tmp_path / "e2e").mkdir()
-    (tmp_path / "test_systemd_units.py").write_text(UNIT)
-    (tmp_path / "e2e/test_cluster.py").write_text(END_TO_END)
-    env = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTMFT_", "PYTEST_"))}
-    done = subprocess.run([sys.executable, "-m", "pytest", "-p", "tests.conftest", "-rpf", *options], cwd=tmp_path,
-                          env={**env, **variables, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}, capture_output=True,
-                          text=True)
+    done = run_pytest(tmp_path, {"test_unit.py": UNIT, "e2e/test_cluster.py": END_TO_END}, *options, **variables)
     for outcome, names in (("PASSED", passed), ("FAILED", failed)):
         assert set(re.findall(rf"^{outcome} \S+::test_(\w+)", done.stdout, re.MULTILINE)) == set(names.split())
     assert line in done.stdout and done.returncode == bool(failed)
+
+
+def test_the_quick_tier_does_not_import_slow_files(tmp_path) -> None:
+    files = {"test_fast.py": "def test_fast(): pass", "test_slow.py": "import missing\npytestmark = pytest.mark.slow",
+             "panel/conftest.py": "import missing", "panel/test_page.py": "import missing"}
+    done = run_pytest(tmp_path, files, "--quick")
+    assert done.returncode == 0, done.stdout
+
+
+def test_only_files_that_ran_completely_are_recorded(tmp_path) -> None:
+    files = {"test_unit.py": UNIT, "e2e/test_cluster.py": END_TO_END, "test_broken.py": "def test_a(): assert False",
+             "durations.json": json.dumps({"quick": {"tests/test_unit.py": 77, "tests/test_deleted.py": 1}})}
+    assert "needs whole files" in run_pytest(tmp_path, files, "--record-durations", "-k", "promise").stderr
+    run_pytest(tmp_path, files, "--record-durations")
+    assert durations.recorded(tmp_path) == {("quick", "tests/test_unit.py"): 77,
+                                            ("quick", "tests/e2e/test_cluster.py"): ANY,
+                                            ("remaining", "tests/e2e/test_cluster.py"): ANY}

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 TESTS = Path(__file__).parents[1]
 _TIMING = r"_?[A-Z][A-Z0-9_]*_M?S"
 _BY_NAME = re.compile(rf"""["'](?:raftmft[\w.]*\.)?({_TIMING})["']""")

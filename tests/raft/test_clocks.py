@@ -13,6 +13,8 @@ from raftmft.raft.messages import AppendEntries, AppendReply
 from tests.support.raft.single_replica import Bench
 from tests.support.raft.virtual import Virtual
 
+pytestmark = pytest.mark.slow
+
 HOUR_S = 3600
 
 

@@ -31,6 +31,8 @@ from tests.support.live_files import read_existing
 from tests.support.raft.cluster import Host, LiveCluster, StoredMachine, quick_disk, until  # noqa: F401
 from tests.support.steady_clock import steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,7 +143,6 @@ def test_a_large_state_is_copied_after_about_as_much_log_as_it_has_bytes(
     assert schedule.is_due()
 
 
-@pytest.mark.slow
 async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_go_on(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "SNAPSHOT_ENTRIES", 1 << 60)

@@ -18,6 +18,8 @@ from raftmft.raft.deflate import NICE, Deflater
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder, SnapshotWriter, digest, read_header
 from raftmft.wire.frames import FrameError
 
+pytestmark = pytest.mark.slow
+
 CONFIGURED = Configuration(("a", "b")).encode()
 
 

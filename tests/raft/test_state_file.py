@@ -25,6 +25,8 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.state_file import StateFile
 from tests.support.raft.cluster import data_dir_in, quick_disk  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 PAGE = 4096
 COPY, STATE = "raft/checkpoint/state.db", "state/state.db"
 

@@ -37,6 +37,8 @@ from tests.support.repository.memory import (
     restored,
 )
 
+pytestmark = pytest.mark.slow
+
 DAY = 24
 EVERYTHING = blobs(range(60))
 _HISTORY: dict[str, bytes] = {}
@@ -180,7 +182,6 @@ def test_tiny_packs_are_merged(tmp_path: Path) -> None:
     assert_all_restorable(storage, tmp_path, done.kept)
 
 
-@pytest.mark.slow
 def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
     def fail() -> None:
         raise StorageError("down")
@@ -210,7 +211,6 @@ def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("is_fenced", "later_prunes"), [
     (True, 0), pytest.param(False, 0, marks=pytest.mark.soak), (False, 2)])
-@pytest.mark.slow
 def test_a_prune_that_stalls_at_any_call_damages_no_later_snapshot(tmp_path: Path, is_fenced: bool,
                                                                    later_prunes: int) -> None:
     """The later run needs everything that the stalled prune takes for garbage."""
@@ -442,7 +442,6 @@ def test_an_incremental_prune_notices_that_a_settled_pack_is_lost(tmp_path: Path
 
 
 @pytest.mark.usefixtures("no_tiny_packs")
-@pytest.mark.slow
 def test_an_incremental_prune_that_stalls_at_any_change_damages_no_later_snapshot(tmp_path: Path) -> None:
     def overtake(operation: str, _: str) -> None:
         if operation in ("put", "delete") and next(changes) == number:

@@ -54,6 +54,8 @@ from tests.support.repository.memory import (
     restored,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_location_and_the_passphrase_suffice_to_read_everything(tmp_path: Path) -> None:
     (tmp_path / "target").mkdir()

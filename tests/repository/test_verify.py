@@ -14,6 +14,8 @@ from raftmft.repository.verify import verify
 from tests.support.repository.damage import DAMAGE, damage, pack_with
 from tests.support.repository.memory import back_up, blobs, flipped, names, new_storage, repository_in, restored
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("how", DAMAGE)
 def test_a_damaged_pack_is_reported_retired_and_replaced_by_the_next_run(tmp_path: Path, how: str) -> None:

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
 
+import pytest
 import trio
 import trio.testing
 
@@ -38,6 +39,8 @@ from tests.support.node import many_partners
 from tests.support.node.api_world import NOW_MS, Client
 from tests.support.node.document_world import Cluster
 from tests.support.node.features import attention_of, features_of
+
+pytestmark = pytest.mark.slow
 
 FEW, MANY = 20, 70
 ONE = many_partners.name_of(4)

@@ -41,6 +41,8 @@ from tests.support.node import chunk_cluster
 from tests.support.tiers import scaled
 from tests.support.virtual_time import virtual_time  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 IDS = [member.id for member in MEMBERS]
 SEEDS = range(scaled(3, 20))
 LATENCY_S = 0.002

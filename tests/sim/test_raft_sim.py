@@ -63,6 +63,7 @@ def test_a_whole_seed_is_the_same_in_every_process() -> None:
         assert out.strip() == f"{report.fingerprint} {report.commands} {report.failure}".strip()
 
 
+@pytest.mark.slow
 def test_a_failing_seed_is_shown_with_its_last_events() -> None:
     """The script, with disks that never sync."""
     code = ("import sys, tests.sim.disk as d; d.SimFile.sync = lambda self: None; sys.argv[1:] = ['--seed', '0'];"

@@ -16,6 +16,8 @@ from tests.support.process_tree import open_files
 from tests.support.store.chunks import chunk, make
 from tests.support.store.scarce_descriptors import leave_only_the_reserve
 
+pytestmark = pytest.mark.slow
+
 
 def open_segments() -> int:
     return sum(".seg" in path for path in open_files(os.getpid()))

@@ -16,6 +16,8 @@ from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import SEGMENT, check_held, chunk, filled, opened, reclaimed
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.parametrize(("size", "count"), [(4096, 1500), (100_000, 60), (1 << 20, 8), (700, 3000)])
@@ -273,7 +275,6 @@ def small_disk(tmp_path):
     subprocess.run(["umount", str(tmp_path)], check=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.parametrize("size", [4096, 60_000])
 def test_a_full_disk_has_space_again(small_disk, size, punches):

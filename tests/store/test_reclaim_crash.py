@@ -15,6 +15,8 @@ from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import chunk
 from tests.support.store.power_cuts import PowerCuts
 
+pytestmark = pytest.mark.slow
+
 SEGMENT = 120_000
 
 

@@ -15,6 +15,8 @@ from raftmft.store.walk import Copy, SegmentWalk, Step
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import chunk
 
+pytestmark = pytest.mark.slow
+
 CHUNKS = [chunk(i, size) for i, size in enumerate([1 << 20, 700, 300_000, 1, 5000, 1 << 20, 4096, 1 << 20] * 4)]
 
 

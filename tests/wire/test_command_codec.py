@@ -26,6 +26,8 @@ from raftmft.wire.frames import FrameError
 from tests.support.core.sample_commands import FULL
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 INTS = st.integers(-(1 << 63), (1 << 63) - 1)
 for scalar, strategy in ((int, INTS), (str, st.text(max_size=20)), (bytes, st.binary(max_size=20))):
     st.register_type_strategy(scalar, strategy)

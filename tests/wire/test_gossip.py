@@ -15,6 +15,8 @@ from raftmft.coordination.swim import MAX_INCARNATION, Activity, Disk, Kind, Loa
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
+pytestmark = pytest.mark.slow
+
 KEY = b"the cluster's secret"
 MEMBERS = {"a", "b", "c"}
 LOAD = Load(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True, missing_bytes=1 << 50, copied_bytes_per_s=9,

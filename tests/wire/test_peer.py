@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 from raftmft.wire import frames, peer
 from raftmft.wire.frames import FrameError
 
+pytestmark = pytest.mark.slow
+
 names = st.text(min_size=1, max_size=40)
 seqs = st.integers(0, peer.MAX_SEQ - 1)
 ids = st.binary(min_size=32, max_size=32)

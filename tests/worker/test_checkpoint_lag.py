@@ -17,6 +17,8 @@ from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.uploads import Checkpoint
 from tests.support.worker.chunk_writer import Account, make
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 PROMISED_BYTES, PROMISED_MS = 16 * MIB, 2000
 STEP_MS = 50

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 
+import pytest
 from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
@@ -12,6 +13,8 @@ from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.worker.channels import run
 from tests.support.worker.fake_node import FakeNode
 from tests.support.worker.raw_client import RawSftp
+
+pytestmark = pytest.mark.slow
 
 
 def test_offers_go_on_while_they_are_not_in_vain_and_become_rare_when_they_are() -> None:

@@ -19,6 +19,8 @@ from raftmft.errors import RaftmftError
 from raftmft.files.write.chunk_writer import ChunkWriter
 from tests.support.worker.chunk_writer import Account, make
 
+pytestmark = pytest.mark.slow
+
 MIB = CHUNK_SIZE
 
 

@@ -24,6 +24,8 @@ from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, key_of, r
 from tests.support.worker.raw_client import PUT, RawSftp
 from tests.support.worker.worker_changes import HANG_LIMIT_S
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 LONG_DRAIN = Drain(10 * HANG_LIMIT_S)
 
@@ -193,7 +195,6 @@ def test_the_load_is_reported(node: FakeNode, tmp_path: Path) -> None:
     assert load.bytes_in >= len(data)
 
 
-@pytest.mark.slow
 def test_a_large_upload_stays_small_in_memory(measured_node: FakeNode, tmp_path: Path) -> None:
     with open(tmp_path / "big", "wb") as file:
         for _ in range(tiers.scaled(150, 300)):
@@ -213,7 +214,6 @@ def test_a_large_upload_stays_small_in_memory(measured_node: FakeNode, tmp_path:
     assert subprocess.run(["cmp", tmp_path / "big", tmp_path / "back"]).returncode == 0
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is missing")
 def test_rclone(node: FakeNode, tmp_path: Path) -> None:
     (tmp_path / "tree" / "sub").mkdir(parents=True)
@@ -228,7 +228,6 @@ def test_rclone(node: FakeNode, tmp_path: Path) -> None:
         assert node.content(f"rclone/{name}") == data == (tmp_path / "back" / name).read_bytes()
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("lftp") is None, reason="lftp is missing")
 def test_lftp_continues_a_partial(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 3_000_000)

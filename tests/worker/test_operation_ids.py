@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from tests.support.worker.fake_node import FakeNode, wait_for
+
+pytestmark = pytest.mark.slow
 
 
 def test_an_operation_has_one_id_and_each_its_own(own_node: FakeNode, tmp_path) -> None:

@@ -17,6 +17,8 @@ from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RawSftp
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 

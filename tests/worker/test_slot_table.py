@@ -26,6 +26,8 @@ from raftmft.files.write.buffers import SMALL_SLOT_BYTES, Prefix, Slot
 from raftmft.files.write.slots import SlotTable
 from raftmft.store.chunk_memory import CHUNK_MEMORY
 
+pytestmark = pytest.mark.slow
+
 ZERO = blake3(bytes(CHUNK_SIZE)).digest()
 
 
@@ -132,7 +134,6 @@ def test_a_table_that_begins_again_has_the_new_base_alone() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
 def test_checkpoints_write_little_of_the_index_again_and_hold_few_ids() -> None:
     """At each chunk and twice, as of a slow upload: 16 times as often as a fast one is checkpointed."""
     async def main() -> None:

@@ -20,6 +20,8 @@ from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.support.command_line import run as run_command
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 PASSPHRASE = "correct horse battery"
 K1, K2 = b"1" * 32, b"2" * 32
 
@@ -96,7 +98,6 @@ def test_what_is_wrong_gets_one_line_and_no_file(member: DataDir, passphrase: Pa
     assert not out.exists()
 
 
-@pytest.mark.slow
 def test_verify_reports_an_export_that_is_out_of_date_or_of_another_cluster(
         member: DataDir, passphrase: Path, tmp_path: Path) -> None:
     out = tmp_path / "export"

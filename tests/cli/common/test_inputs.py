@@ -25,6 +25,8 @@ from raftmft.core.audit.log import FIELDS, GENESIS, chain
 from raftmft.node.config.impact import Impact
 from tests.support.readiness import readable
 
+pytestmark = pytest.mark.slow
+
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 Sent = list[tuple[str, str, Any]]
 Run = Callable[..., tuple[int, Sent, str]]

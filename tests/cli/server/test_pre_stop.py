@@ -24,6 +24,8 @@ from raftmft.server.auto.leaving import is_hook_running
 from tests.support.core.machine_world import World
 from tests.support.kubernetes_api import Wanted, stateful_set_api
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S, STEP_S = 60, 20
 LOADS = {"stopping": {"mode": "draining"}, "starting": {"has_quorum": False}, "fetching": {"missing_chunks": 5}}
 

@@ -11,6 +11,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, UPLOAD_FAILED
 from tests.support.core.machine_world import content
 
+pytestmark = pytest.mark.slow
+
 
 def batch(*records, token=b"1"):
     return c.RecordFailures("id-n1", token, records)

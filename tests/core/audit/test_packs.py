@@ -24,6 +24,8 @@ from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.machine_world import World, open_machine, path
 from tests.support.database_images import copy_state
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def world(tmp_path):

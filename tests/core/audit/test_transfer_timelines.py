@@ -17,6 +17,8 @@ from tests.support.core.machine_world import World, content, path
 from tests.support.core.retention_world import HOUR
 from tests.support.core.transfers_world import Indexed, digest
 
+pytestmark = pytest.mark.slow
+
 BAD, DOUBT = Verdict((), "r", "a virus"), Verdict((), "r", "no answer", True)
 
 

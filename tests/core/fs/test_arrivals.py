@@ -14,6 +14,8 @@ from raftmft.core.rules.actions.tombstones import GRACE_MS, SHORT_GRACE_MS
 from raftmft.core.rules.uploads import PROVISIONAL_MS
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 UUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 TEMPORARY = ("a.csv.filepart", "a.csv.1a2b3c4d.partial", ".in.a.csv", f"a.csv-restic-temp-{'0' * 32}", f"a.csv-{UUID}",
              "a.csv.writing", ".a.csv", "a.csv.part", "A.CSV.TMP", f".raftmft-{'0' * 24}.part")

@@ -10,6 +10,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.ftp_sessions import RESTART, login
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 
 def send(r, ftp, name="f/a"):
     """Sends two blocks with 20 bytes in total."""

@@ -11,6 +11,8 @@ from raftmft.core.fs.ranges import MAX_RANGES, Ranges
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import path
 
+pytestmark = pytest.mark.slow
+
 SIZE = 100
 
 

@@ -12,6 +12,8 @@ from tests.support.core.expectations_world import Expecting, moment
 from tests.support.core.ftp_sessions import RESTART, login
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 HOUR_MS = 3_600_000
 
 

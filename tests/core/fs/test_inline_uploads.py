@@ -10,6 +10,8 @@ from raftmft.core.retention.commands import HoldAdd
 from tests.support.core.machine_world import World, content, path
 from tests.support.core.rules_world import Ruled
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def inline(r):

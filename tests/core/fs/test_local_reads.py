@@ -41,6 +41,8 @@ from tests.support.core.machine_world import content, path
 from tests.support.core.rules_world import Ruled
 from tests.support.database_images import copy_state
 
+pytestmark = pytest.mark.slow
+
 NODE = "the node's reply"
 PLACE = ("w-000001.seg", 80, 10)
 

@@ -10,6 +10,8 @@ from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code, Rejection
 from tests.support.core.machine_world import World, path
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def session(world: World) -> int:

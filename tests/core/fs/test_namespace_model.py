@@ -5,6 +5,7 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -12,6 +13,8 @@ from raftmft.core import commands as c
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome
 from tests.support.core.machine_world import World
+
+pytestmark = pytest.mark.slow
 
 Tree = dict[c.Path, int | None]
 NAMES = st.sampled_from([b"a", b"b", b"c"])

@@ -10,6 +10,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, content, path
 from tests.support.core.resumable_world import Resuming, key, spec
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def w(tmp_path):

@@ -10,6 +10,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 DENIED = Code.PERMISSION
 OWN, SECRET, INTERNAL = 1, 2, 3  # file sizes
 

@@ -9,6 +9,8 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, SIZE, World, content, path
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def session(world: World) -> int:

@@ -12,6 +12,8 @@ from raftmft.core.retention.kept_items import RetentionTerms
 from raftmft.core.state import Refuse
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 ABSENT = c.Precondition(must_be_absent=True)
 
 

@@ -16,6 +16,8 @@ from tests.support.core.retention_world import Keeps
 from tests.support.core.rules_world import Ruled
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 
 def makers(w, mount):
     return [c.Mkdir(w.ann, path(f"{mount}x")), c.Symlink(w.ann, path(f"{mount}y"), b"a"),

@@ -8,6 +8,8 @@ from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, World
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def invited(tmp_path):

@@ -17,6 +17,8 @@ from raftmft.core.machine.state_machine import SWEEP_EVERY_MS
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, World
 
+pytestmark = pytest.mark.slow
+
 
 def login(address: str, user: str = "ann") -> c.Login:
     return c.Login("id-n1", 1, user, address, "password", 1)

@@ -8,6 +8,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content, path
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 DENIED = Code.PERMISSION
 
 

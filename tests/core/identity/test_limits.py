@@ -14,6 +14,8 @@ from raftmft.core.state import Refuse
 from tests.support.core.machine_world import content, path
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 HERE, THERE = "192.0.2.1:5000", "198.51.100.1:5000"
 
 

@@ -14,6 +14,8 @@ from tests.support.core.machine_world import content, path
 from tests.support.core.tenant_world import Tenants, change
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 HOLDERS = ("user ann", "user bob", "group all", "group some")
 PLACES, DIRECTORIES = ("/", "/a", "/b", "/a/b"), ("/", "/a", "/b", "/a/a", "/a/b", "/b/a")
 

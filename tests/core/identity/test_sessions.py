@@ -11,6 +11,8 @@ from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World, path
 
+pytestmark = pytest.mark.slow
+
 
 def login(user: str = "ann", member: str = "id-n1", epoch: int = 1, credential: int = 1) -> c.Login:
     return c.Login(member, epoch, user, "192.0.2.1:5000", "password", credential)

@@ -7,6 +7,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import path
 from tests.support.core.tenant_world import GRANT, change
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def tenants(r):

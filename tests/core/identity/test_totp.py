@@ -15,6 +15,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import MEMBERS, World
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 NAMES = [member.id for member in MEMBERS]
 
 

@@ -17,6 +17,8 @@ from raftmft.core.identity.credentials.user_certificates import is_certificate, 
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World, key_line
 
+pytestmark = pytest.mark.slow
+
 AUTHORITY, OTHER = (asyncssh.generate_private_key("ssh-ed25519") for _ in range(2))
 KEY = asyncssh.generate_private_key("ssh-ed25519")
 LINE = AUTHORITY.export_public_key().decode()

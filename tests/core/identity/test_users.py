@@ -13,6 +13,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from tests.support.core.machine_world import World, key_line, path
 
+pytestmark = pytest.mark.slow
+
 # RFC 8032's first test key, and what `ssh-keygen -lf` says of it.
 KNOWN_LINE = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAINdamAGCsQq31Uv+08lkBzoO4XLz2qYjJa8CGmj3B1Ea"
 KNOWN_FINGERPRINT = "SHA256:bbXpuKG6zhzdmnxq256TlqzFBzRl2f6OOg722cYNbU8"

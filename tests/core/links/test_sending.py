@@ -19,6 +19,8 @@ from tests.support.core import inspections
 from tests.support.core.links_world import BIG, HERE, Linking
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 EVE, JOE, ANN = "eve@example.org", "joe@example.org", "ann@example.com"
 
 

@@ -14,6 +14,8 @@ from tests.support.core.links_world import BIG, ELSEWHERE, HERE, Linking
 from tests.support.core.machine_world import HOUR_MS, content, path
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def template():

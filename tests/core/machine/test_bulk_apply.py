@@ -14,6 +14,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content, path
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"{directory}{number}{ending}" for directory in ("", "f/", "f/d/", "g/") for number in range(12)
          for ending in ("", ".filepart")]
 ATTRS = [*[c.Attrs()] * 8, c.Attrs(mode=0o100600, atime=1, mtime=2), c.Attrs(uid=12345), c.Attrs(size=3)]

@@ -16,6 +16,8 @@ from tests.support.core.machine_world import World, open_machine
 from tests.support.core.random_commands import STEPS, Author
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 
 def author(folder: Path, steps: list[tuple[str, int, int, bool]]) -> Author:
     author = Author(World(folder / "author", bootstrap=False))
@@ -61,7 +63,6 @@ def check_invariants(machine: Machine) -> None:
     assert reachable == db.execute("SELECT count(*) FROM inodes WHERE nlink > 0").fetchone(), "no loops, no islands"
 
 
-@pytest.mark.slow
 @settings(max_examples=scaled(20, 40), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 90), max_size=6), replay=st.integers(0, 30))
 def test_state_does_not_depend_on_batches_reopening_replay_or_encoding(

@@ -16,7 +16,8 @@ from tests.support.core.replay import OldPlay
 from tests.support.core.retention_world import Keeps
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the git history of the releases is missing")
+pytestmark = [pytest.mark.slow,
+              pytest.mark.skipif(not is_in_history(RELEASED_0_2), reason="the git history of the releases is missing")]
 REPLAY = """
 import sys, msgpack
 from raftmft.core.machine import Entry, Machine
@@ -33,7 +34,6 @@ class AtLevel5(Keeps):
         super().rise(AUTOMATION)
 
 
-@pytest.mark.slow
 def test_a_random_log_gives_the_released_programs_state_and_outcomes(tmp_path):
     moves = {move.__name__: weight for move, weight in MOVES.items()} | {"finish": 4, "read": 3, "regrant": 1}
     logs, digests = [], []

@@ -13,6 +13,8 @@ from hypothesis import strategies as st
 
 from raftmft.core.members.placement import StorageMember, owners, ownership, ranking, write_quorum
 
+pytestmark = pytest.mark.slow
+
 chunk_ids = st.binary(min_size=32, max_size=32)
 names = st.text("abcdefnm0123456789", min_size=1, max_size=8)
 member_lists = st.lists(st.builds(StorageMember, names, st.integers(1, 400)), min_size=1, max_size=8,

@@ -37,6 +37,7 @@ def test_a_mailbox_file_is_lost_if_its_transfer_is_cut_or_its_node_dies(w, after
 
 
 @pytest.mark.parametrize("cause", ["cuts", "quota"])
+@pytest.mark.slow
 def test_a_job_that_keeps_losing_files_leaves_the_others_in_the_mailbox(w, cause):
     w.server.is_mailbox, w.server.size_of = True, lambda data: 0
     for name in "vwxyz":
@@ -181,6 +182,7 @@ def test_every_entry_is_counted_and_has_a_reason(w):
         assert report.listed + report.ignored + report.failed == 7
 
 
+@pytest.mark.slow
 def test_files_are_recorded_in_batches_and_each_before_it_is_opened(w):
     def check(operation, path):
         assert operation != "fetch" or w.machine.pulls.files_at(w.job.id, path)[0].state == "ready"

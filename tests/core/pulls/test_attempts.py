@@ -14,6 +14,8 @@ from raftmft.outbound.remote.base import Changed, FileError, NotFound, RemoteErr
 from tests.support.core.pull_attempts import running
 from tests.support.core.pulls_world import SETTINGS
 
+pytestmark = pytest.mark.slow
+
 w = pytest.fixture(running)
 
 

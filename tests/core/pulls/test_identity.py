@@ -11,6 +11,8 @@ from raftmft.errors import RaftmftError
 from raftmft.features.rules.facts import placeholder_values
 from tests.support.core.pull_attempts import running
 
+pytestmark = pytest.mark.slow
+
 w = pytest.fixture(running)
 
 

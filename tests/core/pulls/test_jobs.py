@@ -17,6 +17,8 @@ from tests.support.core.machine_world import HOUR_MS, path
 from tests.support.core.pulls_world import SETTINGS, Pulling, remote
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 A, B = remote("a.csv"), remote("b.csv", 20)
 
 

@@ -13,6 +13,8 @@ from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("a", "b", "d/a", "d/b")
 
 
@@ -100,7 +102,6 @@ def play(w, model, dice, size):
 
 
 @pytest.mark.parametrize("seed", scaled([0b0101, 0b1010, 0b1111], range(16)))  # a bit for each term
-@pytest.mark.slow
 def test_the_folder_is_as_the_model_says_and_a_replay_gives_the_same(seed):
     terms = {"versions": 2, "trash_s": 2 * HOUR, "expire_s": 1800, "write_once_s": 1200}
     terms = {term: value * (seed >> bit & 1) for bit, (term, value) in enumerate(terms.items())}

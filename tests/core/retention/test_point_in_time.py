@@ -23,6 +23,8 @@ from tests.support.core.rules_world import Ruled
 from tests.support.core.tenant_world import change
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 DAY = 24 * HOUR
 
 
@@ -95,7 +97,6 @@ def act(w, rng):
 
 
 @pytest.mark.parametrize("seed", range(scaled(4, 8)))
-@pytest.mark.slow
 def test_any_history_is_undone_and_the_plan_predicts_every_outcome(seed):
     w, rng, is_all_kept = Ruled(":memory:"), random.Random(seed), seed % 2 == 0
     w.policy(**({"versions": 2, "trash_s": 9 * DAY} if is_all_kept else {"versions": 1, "trash_s": 600}))

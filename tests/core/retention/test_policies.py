@@ -20,6 +20,8 @@ from tests.support.core.machine_world import content, path
 from tests.support.core.retention_world import HOUR, ONE, TWO, Keeps
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 YEAR_MS = 365 * 86_400_000
 protections = pytest.mark.parametrize(
     "protection", [r.RetentionSet("/:f", write_once_s=9 * HOUR), r.HoldAdd("h", "/:f/d")], ids=["once", "hold"])

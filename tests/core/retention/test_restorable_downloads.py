@@ -13,6 +13,8 @@ from tests.support.core.retention_world import HOUR
 from tests.support.core.rules_world import Ruled
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 
 def collect(r, size=10, name="f/a", verb="delete", **fields):
     """Uploads and downloads a file, and runs the action."""

@@ -14,6 +14,8 @@ from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 DAY = 24 * HOUR
 
 

@@ -10,6 +10,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventProgress, EventRetry, EventStep
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 HOUR_MS = 3_600_000
 
 

@@ -10,6 +10,8 @@ from tests.support.core.random_workflows import MOVES, Play, set_rule
 from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 STEPS = 300
 
 
@@ -51,7 +53,6 @@ def check_counts(w):
 
 
 @pytest.mark.parametrize("seed", scaled([0, 3, 5], range(8)))
-@pytest.mark.slow
 def test_names_holds_and_counts_stay_right_and_a_replay_gives_the_same(seed):
     w, dice = Keeps(":memory:"), random.Random(seed)
     with closing(w.machine), closing(open_machine(":memory:")) as other:

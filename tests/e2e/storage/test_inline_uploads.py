@@ -23,7 +23,8 @@ from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.small_files import connect, entries_of_upload
 from tests.support.worker.raw_client import PUT, Status
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"files.inline.MAX_AGE_S": 60.0, "node.chunks.confirmation.ROUND_S": 0.5})
+pytestmark = [pytest.mark.slow, pytest.mark.timings(
+    FAST_REPAIR, {"files.inline.MAX_AGE_S": 60.0, "node.chunks.confirmation.ROUND_S": 0.5})]
 """On a busy machine, a client can take longer than the real age limit."""
 DATA = os.urandom(40_000)
 
@@ -96,8 +97,8 @@ def by_sftp(options):
 @pytest.mark.parametrize("name, put, keeps_time", [
     ("plain", by_sftp(""), False), ("preserved", by_sftp("-p"), True), ("synced", by_sftp("-pf"), True),
     ("setstat", by_setstat, True), ("paramiko", by_paramiko, False), ("legacy-scp", by_scp, True),
-    pytest.param("lftp", by_lftp, False, marks=[needs_lftp, pytest.mark.slow]),
-    pytest.param("rclone", by_rclone, True, marks=[needs_rclone, pytest.mark.slow])],
+    pytest.param("lftp", by_lftp, False, marks=needs_lftp),
+    pytest.param("rclone", by_rclone, True, marks=needs_rclone)],
     ids=lambda value: value if isinstance(value, str) else "")
 def test_a_small_upload_is_one_entry(shared_cluster, source, name, put, keeps_time):
     put(shared_cluster, source, name)

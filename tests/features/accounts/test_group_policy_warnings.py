@@ -2,9 +2,13 @@
 
 from pathlib import Path
 
+import pytest
+
 from raftmft.core import commands as c
 from raftmft.node.host.clock import now_ms
 from tests.support.node.document_world import Cluster
+
+pytestmark = pytest.mark.slow
 
 FILE = """
 groups: {staff: {totp_required: %s}}

@@ -18,6 +18,8 @@ from raftmft.server.admin.documents import DocumentsApi
 from tests.support.core.machine_world import key_line
 from tests.support.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow
+
 FILE = f"""
 options: {{guess.ban_s: 1h, content.encryption: off}}
 folders:

@@ -13,6 +13,8 @@ from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.node.keys.publickeys import read_public_key, read_public_keys
 from raftmft.text.encodings import text_of_bytes
 
+pytestmark = pytest.mark.slow
+
 TYPES = {"ed25519": [], "rsa": ["-b", "3072"], "ecdsa": ["-b", "384"]}
 COMMENT = "Jürgen Müller @ laptop"
 
@@ -64,7 +66,6 @@ def test_openssh_lines(keys: Path, kind: str, form: str) -> None:
 
 
 @pytest.mark.parametrize("kind", TYPES)
-@pytest.mark.slow
 def test_other_formats(keys: Path, kind: str, tmp_path: Path) -> None:
     file, ppk = keys / f"{kind}.pub", tmp_path / "key.ppk"
     made = [subprocess.run(["ssh-keygen", "-e", "-m", "RFC4716", "-f", file], check=True, capture_output=True).stdout]
@@ -83,7 +84,7 @@ def test_other_formats(keys: Path, kind: str, tmp_path: Path) -> None:
             assert fingerprints(changed) == [told(file)], changed
 
 
-@pytest.mark.parametrize("private", ["ed25519", "rsa", "PEM", pytest.param("ppk", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("private", ["ed25519", "rsa", "PEM", "ppk"])
 def test_a_private_key_is_named_and_not_shown(keys: Path, private: str, tmp_path: Path) -> None:
     file = tmp_path / "key"
     file.write_bytes((keys / private if private in TYPES else keys / "rsa").read_bytes())

@@ -11,6 +11,8 @@ from tests.support.core.machine_world import key_line
 from tests.support.core.tenant_world import change
 from tests.support.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow
+
 ANN, PREVIEW, KEY = f"{V1}/users/ann", f"{V1}/impact/user-revoke", f'from="192.0.2.0/24" {key_line()}'
 
 

@@ -191,6 +191,7 @@ async def shown(world, condition):
 
 
 @pytest.mark.parametrize("ways", ["answers", "closes", "away away answers", "unread closes", "crashes away closes"])
+@pytest.mark.slow
 async def test_syslog_gets_every_record(world, ways):
     async with receiving(world, ways.split()) as kept:
         for name in ("bob", "cy"):

@@ -35,6 +35,8 @@ from raftmft.server.admin.documents import DocumentsApi
 from tests.support.node.api_world import NOW_MS, Client
 from tests.support.node.indexed_node import LIST, Node
 
+pytestmark = pytest.mark.slow
+
 KEEPERS = ("admin token one", "admin token two")
 DAY_S, YEAR_MS = 86_400, 365 * 86_400_000
 

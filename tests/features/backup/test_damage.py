@@ -25,7 +25,7 @@ from tests.support import tiers
 from tests.support.repository.member import Member
 from tests.support.repository.memory import flipped, names, repository_in
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("autojump_clock")]
 KINDS = ("state", "content", "list", "audit", "packs/", "config", "index/", "snapshots/", "owners/", "retired/",
          SUCCESSION.prefix)
 FAULTS = ("flip", "truncate", "delete", "replace", "refuse", "archive", "flip the end")

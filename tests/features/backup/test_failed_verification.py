@@ -19,6 +19,8 @@ from raftmft.repository.usage import no_progress
 from tests.support.repository.damage import damage, pack_with
 from tests.support.repository.memory import back_up, blobs, new_storage, repository_in
 
+pytestmark = pytest.mark.slow
+
 MACHINE = SimpleNamespace(stamp_ms=0, settings=SimpleNamespace(is_paused=True, cluster_id="", get=lambda *_: ""))
 
 

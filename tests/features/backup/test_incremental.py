@@ -51,6 +51,8 @@ from tests.support.repository.memory import (
     repository_in,
 )
 
+pytestmark = pytest.mark.slow
+
 SPAN = 1 << SPAN_BITS
 
 

@@ -17,6 +17,8 @@ from raftmft.features.backup.agent import started
 from raftmft.features.backup.batches import BatchQueue
 from raftmft.features.backup.tasks import task
 
+pytestmark = pytest.mark.slow
+
 MINUTE_MS = 60_000
 NOON = int(datetime(2027, 3, 1, 12, tzinfo=UTC).timestamp() * 1000)
 HOURLY = Target("nas", 1, TargetSettings("/mnt", schedule="0 * * * *"), b"", "id", added_ms=0, due_ms=NOON,

@@ -31,6 +31,8 @@ from tests.support.node.api_world import Client
 from tests.support.node.document_world import Cluster
 from tests.support.repository import memory as repositories
 
+pytestmark = pytest.mark.slow
+
 GRANT = {"folder": "inbox", "at": "/in", "path": "/", "rights": "read"}
 
 

@@ -23,6 +23,8 @@ from raftmft.server.offline.backups import examine
 from raftmft.wire.frames import MAX_FRAME
 from tests.support.node.api_world import MEMBERS, Client, World, bearer
 
+pytestmark = pytest.mark.slow
+
 BACKUPS = "/api/v1/backups"
 
 

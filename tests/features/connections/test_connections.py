@@ -28,6 +28,8 @@ from tests.support.core.machine_world import key_line
 from tests.support.node.document_world import Cluster
 from tests.support.rules.action_world import CA_PEM, checked, job
 
+pytestmark = pytest.mark.slow
+
 PASSWORD = "nobody-must-see-this"
 KEY = "-----BEGIN OPENSSH PRIVATE KEY-----\nnobodyMustSeeThisEither\n-----END OPENSSH PRIVATE KEY-----"
 HOST_KEY, OTHER_KEY = (" ".join(key_line(seed).split()[:2]) for seed in (1, 2))

@@ -12,6 +12,8 @@ from raftmft.node.api.operations import V1
 from raftmft.text.holidays import holidays_of, is_holiday
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("fields, start, expected", [
     ({"by": "02:30"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),

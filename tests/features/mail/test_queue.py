@@ -14,6 +14,8 @@ from raftmft.features.rules.scheduler import RuleScheduler
 from tests.support.mailbox import Mailbox
 from tests.support.node.mail_world import MAIL, TOKEN
 
+pytestmark = pytest.mark.slow
+
 EVENTS = "/api/v1/events"
 
 

@@ -18,7 +18,7 @@ from tests.support.node.mail_world import MAIL
 from tests.support.rules.action_world import CA_PEM, server_tls
 from tests.support.rules.webhook_receiver import receiver
 
-pytestmark = pytest.mark.filterwarnings("ignore:Session.login_data")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Session.login_data")]
 WITH_TLS = pytest.mark.parametrize("w", ["starttls"], indirect=True)
 LOGIN = {"tls": "starttls", "ca": CA_PEM, "user": "files", "password": PASSWORD}
 CLIENT = {"tls": "starttls", "ca": CA_PEM, "client_id": "app", "client_secret": "hush-hush"}

@@ -129,6 +129,7 @@ async def test_jobs_need_feature_level_12(tmp_path):
     assert "level 12" in await cluster.refusal(JOB)
 
 
+@pytest.mark.slow
 async def test_an_export_rebuilds_the_jobs_and_applying_it_again_keeps_their_records(cluster, tmp_path):
     await cluster.apply_file(ACCOUNTS + JOB)
     run(cluster, takes=b"out/a.xml")
@@ -185,6 +186,7 @@ async def test_a_job_whose_target_leads_elsewhere_is_broken_until_the_target_is_
     assert "not to the shared folder inbox" in " ".join(rebuilt["warnings"])
 
 
+@pytest.mark.slow
 async def test_another_url_of_a_connection_says_what_happens_to_its_jobs(cluster):
     await cluster.apply_file(ACCOUNTS + JOB)
     run(cluster, takes=b"out/a.xml")

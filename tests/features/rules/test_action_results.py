@@ -27,6 +27,8 @@ from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 from tests.support.node.chunk_cluster import Cluster
 from tests.support.node.sweeping import contents_of, without_threads
 
+pytestmark = pytest.mark.slow
+
 PIECE = bytes(100)
 SOURCE_BYTES = 100
 __all__ = ["without_threads"]  # virtual time would run on while a real thread works

@@ -16,6 +16,8 @@ from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.node.features import features_of
 
+pytestmark = pytest.mark.slow
+
 RULES = "/api/v1/rules"
 HOST = SimpleNamespace(name="n1", commands=("/opt/allowed/",))
 SCAN = {"on": ["inspect"], "actions": ["icap url=icap://scanner.example/av"]}

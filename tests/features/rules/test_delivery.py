@@ -26,6 +26,8 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 
+pytestmark = pytest.mark.slow
+
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
 
 

@@ -17,6 +17,8 @@ from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.rules.action_samples import LINES
 
+pytestmark = pytest.mark.slow
+
 RULES, CHECK = "/api/v1/rules", "/api/v1/rule-check"
 HOOK = "webhook url=https://example.com/in"
 

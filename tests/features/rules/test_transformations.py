@@ -28,6 +28,8 @@ from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.rules.archives import Item, archive
 
+pytestmark = pytest.mark.slow
+
 THREE = archive(b"a", b"d/b", b"d/c")
 RULES = "/api/v1/rules"
 

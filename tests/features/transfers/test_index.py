@@ -27,6 +27,8 @@ from raftmft.features.transfers.service import Indexing
 from tests.support.node.api_world import NOW_MS, Client, bearer
 from tests.support.node.indexed_node import LIST, PACK_RECORDS, Node
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def node(tmp_path, monkeypatch):

@@ -24,6 +24,8 @@ from raftmft.features.transfers.reports.periods import period_of
 from tests.support.node.api_world import Client
 from tests.support.node.transfer_documents import Partners, ms
 
+pytestmark = pytest.mark.slow
+
 REPORT = "/api/v1/reports/transfers"
 MAIL = "report partner=acme server=mx from=files@example.org to=edi@acme.example"
 

@@ -22,6 +22,8 @@ from tests.support.session_model.expecting import FAILURE, NO_SUCH_FILE, fails, 
 from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import PUT, s
 
+pytestmark = pytest.mark.slow
+
 R_PLUS = p.FXF_READ | p.FXF_WRITE
 
 
@@ -187,7 +189,6 @@ def test_attributes_of_an_unchanged_file_that_its_session_removed(tmp_path: Path
 
 
 @pytest.mark.parametrize("chunks", [INLINE_IDS - 1, INLINE_IDS, INLINE_IDS + 1])
-@pytest.mark.slow
 def test_small_changes_of_files_around_the_second_level(tmp_path: Path, chunks: int) -> None:
     """64 ids stand in the manifest itself; with one chunk more it holds the ids of index chunks."""
     async def main() -> None:

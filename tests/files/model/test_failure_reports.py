@@ -22,6 +22,8 @@ from raftmft.store.errors import ChunkCorrupt, StoreFull
 from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import PUT, Status
 
+pytestmark = pytest.mark.slow
+
 Scenario = Callable[[TwoNodes, Client], Awaitable[None]]
 
 

@@ -15,6 +15,8 @@ from raftmft.files.write.upload import Upload
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.session_model.world import Client, TwoNodes
 
+pytestmark = pytest.mark.slow
+
 R_PLUS = p.FXF_READ | p.FXF_WRITE
 FILES, OPERATIONS = 60, 500
 
@@ -42,7 +44,6 @@ class Watch:
         self.bytes = max(self.bytes, sum(len(slot.buffer) for slot in held) + budget._leaving * CHUNK_SIZE)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("what", [pytest.param("writes", marks=pytest.mark.soak),
                                   pytest.param("cuts", marks=pytest.mark.soak), "both"])
 def test_a_random_writer_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str) -> None:
@@ -80,7 +81,6 @@ def test_a_random_writer_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     assert 4 < watch.slots <= MAX_SLOTS and watch.bytes <= MAX_SLOTS * CHUNK_SIZE
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("how", ["in order", "at random"])
 def test_all_sessions_of_a_worker_are_bounded_and_none_waits_for_ever(tmp_path: Path, how: str) -> None:
     sessions, most, size, rng = 6, 8, 12 * CHUNK_SIZE, random.Random(how)

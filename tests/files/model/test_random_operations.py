@@ -27,6 +27,8 @@ from tests.support import tiers
 from tests.support.session_model.concurrent_sessions import run_storm
 from tests.support.session_model.seeds import run_seed
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 SEEDS, STEPS, MAX_SEEDS = tiers.scaled(4, 12), 400, 40
 SMALL_CHUNK_SEEDS = tiers.scaled(4, 40)
@@ -40,7 +42,6 @@ def test_every_answer_is_the_models(seed: int) -> None:
         [*report.trace[-40:], f"replay it: ./scripts/table --seed {seed} --steps {STEPS} --chunk 1048576"])
 
 
-@pytest.mark.slow
 def test_files_of_many_small_chunks() -> None:
     """Up to 70 chunks a file, where manifests get a second level."""
     command = [sys.executable, "-m", "tests.soaks.session_model", "--seeds", str(SMALL_CHUNK_SEEDS), "--steps",
@@ -50,7 +51,6 @@ def test_files_of_many_small_chunks() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(STORMS))
 def test_concurrent_sessions_see_no_torn_file(seed: int) -> None:
     report = run_storm(seed, STORM_STEPS)
@@ -127,7 +127,6 @@ def rebase_forgets_where_bytes_were_appended(patch: pytest.MonkeyPatch) -> None:
                   ("put", "append", "append", "append", "look"))  # they must meet
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("break_it", [
     publish_at_eof, pytest.param(rebase_forgets_where_bytes_were_appended, marks=pytest.mark.soak)])
 def test_concurrent_sessions_detect_a_broken_rule(
@@ -141,7 +140,6 @@ def test_concurrent_sessions_detect_a_broken_rule(
     raise AssertionError(f"{MAX_SEEDS} storms did not see it")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("break_it", [pytest.param(b, id=b.__name__) for b in BREAKS])
 def test_a_broken_rule_is_seen(break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)

@@ -15,6 +15,8 @@ from tests.support.session_model.expecting import FAILURE, fails
 from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import PUT, s
 
+pytestmark = pytest.mark.slow
+
 OLD, NEW = b"o" * 2000, b"n" * 3000
 APPEND = p.FXF_WRITE | p.FXF_APPEND
 

@@ -34,6 +34,8 @@ from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.store.scarce_descriptors import leave_only_the_reserve
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 
 async def hello(call: Call) -> Any:
     return {"actor": call.actor}

@@ -20,6 +20,8 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from raftmft.wire.worker.logins import Verdict
 
+pytestmark = pytest.mark.slow
+
 HASH = hash_password("right")
 
 

@@ -13,6 +13,8 @@ from raftmft.core.manifest import CHUNK_SIZE
 from tests.support.node.chunk_cluster import Cluster
 from tests.support.node.sweeping import SETTLED_S, contents_of, without_threads
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["without_threads"]
 
 

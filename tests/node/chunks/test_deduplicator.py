@@ -23,6 +23,8 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.wire.worker.chunks import OfferChunk
 from tests.support.core.machine_world import World, content
 
+pytestmark = pytest.mark.slow
+
 MIB = CHUNK_SIZE
 OWNERS = ("a", "b", "c")
 LOAD_LIMIT_S = 60.0
@@ -232,7 +234,6 @@ def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: in
                      load_limit_s=LOAD_LIMIT_S, **bounds)
 
 
-@pytest.mark.slow
 async def test_large_files_are_known_by_their_index_chunks_and_a_lost_one_only_costs_space(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + 3 * SLICE)]

@@ -25,6 +25,8 @@ from raftmft.store.contentkeys import ContentKeys
 from tests.support.node.chunk_cluster import Cluster
 from tests.support.node.sweeping import SETTLED_S, contents_of, without_threads
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["without_threads"]
 SECRET = bytes(32)
 

@@ -32,6 +32,8 @@ from raftmft.store.format import Location
 from tests.support.core.machine_world import BOOTSTRAP, MEMBERS
 from tests.support.raft.cluster import QUICK, data_dir_in, quick_disk  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 ME = "id-n1"
 OTHERS = [StorageMember(name, 100) for name in "abcd"]
 
@@ -189,7 +191,6 @@ async def test_content_is_applied_once_however_often_it_is_proposed_or_replayed(
 
 
 @pytest.mark.parametrize("limit", [1000, 5])
-@pytest.mark.slow
 async def test_the_log_is_kept_until_others_store_its_chunks(witness, limit, monkeypatch):
     monkeypatch.setattr(logged, "MAX_UNCONFIRMED", limit)
     async with witness.running():

@@ -22,6 +22,8 @@ from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
 from raftmft.wire.worker.copies import PutHeldChunk
 
+pytestmark = pytest.mark.slow
+
 WORKER: Any = SimpleNamespace(name="w")
 
 

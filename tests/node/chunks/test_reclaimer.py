@@ -16,6 +16,8 @@ from raftmft.wire.worker.chunks import TidySegment
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.store.waiting import until
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 

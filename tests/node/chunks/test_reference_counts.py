@@ -39,6 +39,8 @@ from tests.support.node.chunk_cluster import Disk
 from tests.support.suite import first_raise
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):

@@ -20,6 +20,8 @@ from raftmft.store.walk import Step
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 BEGIN_MS = 1_700_000_000_000
 DAY_MS = DAY_S * 1000

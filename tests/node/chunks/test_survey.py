@@ -20,6 +20,8 @@ from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 
+pytestmark = pytest.mark.slow
+
 ALL = [member.id for member in MEMBERS]
 
 
@@ -147,7 +149,6 @@ async def test_what_arrives_once_its_member_is_notified_is_not_named(cluster: Cl
     assert told(await cluster.check()) == [] and not cluster.missing
 
 
-@pytest.mark.slow
 async def test_a_page_may_end_anywhere_even_within_a_file(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "READ_AT_ONCE", 2)
     cluster.put("a", 1)

@@ -43,6 +43,8 @@ from tests.support.node.reference_workload import ReferenceStorm
 from tests.support.node.sweeping import SETTLED_S, without_threads
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["without_threads"]
 
 SEEDS = scaled(3, 9)
@@ -69,7 +71,7 @@ def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: 
     return cluster
 
 
-@pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, SEEDS + 2))])
+@pytest.mark.parametrize("seed", range(2, SEEDS + 2))
 def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
     """Odd seeds use full sweeps, and even ones the queue."""
     cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else RELEASE_0_4)
@@ -97,14 +99,12 @@ def play_references(folder: Path, seed: int, replicas: int, level: int = RELEASE
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 30))])
-@pytest.mark.slow
 def test_content_of_every_kind_survives_while_members_are_replaced(tmp_path, seed):
     references = play_references(tmp_path, seed, 1 + seed % 3)
     assert references.surplus_and_missing() == ([], [])
     assert any(member.sweeper.dropped_chunks for member in references.cluster.members)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("only_in_walks", [False, pytest.param(True, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("kind", content_registry.KINDS, ids=lambda kind: kind.name)
 def test_each_kind_in_the_registry_is_needed(tmp_path, monkeypatch, kind, only_in_walks):
@@ -147,7 +147,6 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
 """With a seed that notices, which is tried first: after a change of the program it may be another."""
 
 
-@pytest.mark.slow
 @pytest.mark.soak
 @pytest.mark.parametrize("mutant", MUTANTS)
 def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):

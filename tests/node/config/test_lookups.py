@@ -62,6 +62,7 @@ def expectation(site, name, **fields):
     return c.ExpectationSet(name, json.dumps(asdict(Terms(collect_s=60, **fields))), version)
 
 
+@pytest.mark.slow
 async def test_the_same_rules_match_as_in_a_scan(site):
     pick, rules = random.Random(1).choice, site.machine.rules
     lists = [[], [], [], [A], [B, C], [A, *map(str, range(70))]]
@@ -82,6 +83,7 @@ async def test_the_same_rules_match_as_in_a_scan(site):
             assert rules.matching("upload", facts) == [one for one in enabled if not rules.unmet(one, facts)]
 
 
+@pytest.mark.slow
 async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
     pick, store = random.Random(1).choice, site.machine.expectations.store
     folders = ["/:f", "/:f/d", "/:f/d/e", "/:f/de"]
@@ -172,6 +174,7 @@ async def test_a_timetable_visits_what_is_due_or_changed_and_everything_after_a_
         assert "".join(visited) == expected
 
 
+@pytest.mark.slow
 async def test_many_items_are_checked_in_the_background(site, monkeypatch, nursery, autojump_clock):
     monkeypatch.setattr(checks, "MAX_CHECKED_AT_ONCE", 2)
     features = features_of(site.state)

@@ -24,6 +24,8 @@ from raftmft.node.config.plans import PlanFinisher, run_plan
 from raftmft.node.runtime.errors import Rejected
 from tests.support.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow
+
 USERS = [Change("add", "user", f"u{number:02}", {}) for number in range(40)]
 RULE = json.dumps({**READ_HERE, "on": ["upload"], "actions": [{"line": "delete", "sealed": ""}]})
 

@@ -17,6 +17,8 @@ from raftmft.node.host.settings import Settings, load
 from raftmft.server.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 def make(path: Path) -> DataDir:
     make_cluster("c", [FirstMember(path, Settings(name="a", advertise="127.0.0.1"))])

@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 NODE = """
 import os, signal, subprocess, sys, time
 from raftmft.node.host.first_process import continue_under_init
@@ -22,7 +24,6 @@ signal.sigwait([signal.SIGTERM])
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize(("end", "code"), [("sys.exit(6)", 6), ("os.kill(os.getpid(), signal.SIGKILL)", 137)])
 def test_orphans_are_reaped_and_signals_and_the_exit_code_are_passed_on(end: str, code: int) -> None:

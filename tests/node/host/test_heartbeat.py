@@ -18,6 +18,8 @@ from raftmft.errors import ConfigError
 from raftmft.node.host import heartbeat, watchdog
 from raftmft.node.host.heartbeat import Heartbeat
 
+pytestmark = pytest.mark.slow
+
 HUNG_NODE = """
 import ctypes, os, signal
 from raftmft.node.host.heartbeat import HEARTBEAT
@@ -64,8 +66,7 @@ def await_heartbeats(systemd: socket.socket) -> None:
     ("os.kill(os.getpid(), signal.SIGSTOP)", -signal.SIGUSR2),
     ("ctypes.PyDLL(None).pause()", -signal.SIGUSR2),  # keeps the interpreter lock
     ("with HEARTBEAT.from_event_loop(True): signal.pause()", -signal.SIGUSR2),
-    pytest.param("signal.signal(signal.SIGUSR2, signal.SIG_IGN); HEARTBEAT.stop(); signal.pause()", -signal.SIGKILL,
-                 marks=pytest.mark.slow),
+    ("signal.signal(signal.SIGUSR2, signal.SIG_IGN); HEARTBEAT.stop(); signal.pause()", -signal.SIGKILL),
 ])
 def test_the_watchdog_ends_a_hung_process(hang: str, code: int) -> None:
     done = subprocess.run([sys.executable, "-c", HUNG_NODE.format(hang)], capture_output=True, text=True, timeout=120,

@@ -30,6 +30,8 @@ from raftmft.wire.token import JoinToken
 from tests.support.node.renewal_world import CLUSTER, KEY, NOW, World, now_ms
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 class Member:
     """One run of a member's process. It acts only when the test calls `step`."""

@@ -24,12 +24,13 @@ from raftmft.server.admin.hostkeys import HostKeysApi
 from raftmft.wire.worker.control import Settings
 from tests.support.node.api_world import Client, World
 
+pytestmark = pytest.mark.slow
+
 CLUSTER_KEY = b"k" * 32
 PASSPHRASE = "open sesame"
 
 
 # --- files -----------------------------------------------------------------------------------------------------------
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [
     ["-t", "ed25519"], ["-t", "ecdsa", "-b", "384"], ["-t", "rsa", "-b", "2048"],
     ["-t", "rsa", "-b", "2048", "-m", "PEM"], ["-t", "ecdsa", "-m", "PKCS8"]], ids=" ".join)

@@ -20,6 +20,8 @@ from raftmft.raft.replica import RaftStatus
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 EVERY = 50
 
 

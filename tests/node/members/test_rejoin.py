@@ -24,6 +24,8 @@ from raftmft.wire import joining
 from tests.support.node.renewal_world import CLUSTER, KEY, World, now_ms
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 DAMAGE = PromisesLost("the journal is damaged")
 SETTINGS = Settings("b", "127.0.0.1")
 

@@ -21,6 +21,8 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.frames import FrameError
 from tests.support.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, open_machine
 
+pytestmark = pytest.mark.slow
+
 ME = MEMBERS[0]
 NOW = datetime(2026, 3, 1, tzinfo=timezone.utc)
 AUTHORITY = certs.make_authority("test", now=NOW)

@@ -14,6 +14,8 @@ from raftmft.interpreter import python_command
 from raftmft.node.runtime import children
 from raftmft.node.runtime.children import ChildFailed
 
+pytestmark = pytest.mark.slow
+
 CHILD = '''
 import os, re
 from raftmft.child.link import run

@@ -13,6 +13,8 @@ from raftmft.node.runtime import jobs
 from raftmft.node.runtime.jobs import Assignment, JobKind, JobRunner, available_members
 from raftmft.node.runtime.tasks import RUNNING, TaskRunner
 
+pytestmark = pytest.mark.slow
+
 WORK_S, MAX_INTERRUPTIONS = 100, 3
 
 

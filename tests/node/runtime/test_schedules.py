@@ -31,6 +31,8 @@ from raftmft.server.doctor.clock import clock_findings
 from tests.support.node.api_world import MEMBERS, NOW_MS
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
 MIDNIGHT_MS = (NOW_MS // DAY_MS + 1) * DAY_MS
 MEMBER = MEMBERS[0].id

@@ -9,6 +9,8 @@ from raftmft.node.api.operations import V1
 from raftmft.node.config.view import read_view
 from tests.support.node.clocked_api_world import World
 
+pytestmark = pytest.mark.slow
+
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
 
 

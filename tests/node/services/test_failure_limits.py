@@ -23,6 +23,8 @@ from raftmft.wire.commands import encode_envelope
 from raftmft.wire.worker.failures import OperationFailed
 from tests.support.core.machine_world import World, path
 
+pytestmark = pytest.mark.slow
+
 
 def failed(name: object, session: int = 1, user: str = "ann") -> Failed:
     return Failed("upload_failed", "quota", "full", user, f"192.0.2.1:{session}", session, path(str(name)))

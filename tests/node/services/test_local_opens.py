@@ -31,6 +31,8 @@ from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, ConfirmReports, Opened
 from tests.support.core.machine_world import World, content
 from tests.support.node.reads_world import ME, Log
 
+pytestmark = pytest.mark.slow
+
 
 class Node:
     """The node's services, and its one worker, which has one session. The file `f` exists."""

@@ -25,6 +25,8 @@ from tests.support.core.machine_world import World, path
 from tests.support.node.reads_world import ME, Log, open_file, until
 from tests.support.store.open_journals import damage
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 
 

@@ -18,6 +18,8 @@ from raftmft.node.services.reads import End, Reads
 from tests.support.core.machine_world import World, path
 from tests.support.node.reads_world import ME, Log, open_file, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[Log]:

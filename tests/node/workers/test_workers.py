@@ -5,11 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.message import Message
+
+pytestmark = pytest.mark.slow
 
 
 async def never(*_: Any) -> None:

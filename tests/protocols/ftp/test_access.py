@@ -16,6 +16,8 @@ from raftmft.wire.worker.logins import KillSession
 from tests.support.ftp.client import HOST, connect, dial
 from tests.support.worker.fake_node import FakeNode, wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def stranger(node):

@@ -12,6 +12,8 @@ from tests.support.ftp.transfers import VERSIONS, endings, next_ending, without_
 from tests.support.readiness import readable
 from tests.support.worker.fake_node import wait_for
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["node"]
 
 

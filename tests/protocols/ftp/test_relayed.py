@@ -16,6 +16,8 @@ from tests.support.ftp.transfers import wait_for_bytes
 from tests.support.sockets import tcp_pair
 from tests.support.worker.fake_node import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):

@@ -13,6 +13,8 @@ from tests.support.ftp.relaying import node
 from tests.support.ftp.transfers import BIG, endings, failures, next_ending, wait_for_bytes
 from tests.support.worker.fake_node import wait_for
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["node"]
 
 

@@ -14,6 +14,8 @@ from tests.support.ftp.client import connect
 from tests.support.ftp.transfers import BIG, failures, wait_for_bytes
 from tests.support.worker.fake_node import File, wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("content", [b"", b"a\r\nb\n\0", BIG], ids=len)
 def test_without_type_a_file_is_stored_and_sent_unchanged(node, ftp, content):

@@ -30,6 +30,8 @@ from tests.support.https.raw_requests import answer, ask, request, rest_of
 from tests.support.https.server import certificates, serving
 from tests.support.node.listeners import FakeRules, Member
 
+pytestmark = pytest.mark.slow
+
 LOGIN, BANNED, PROXY = "Authorization: Basic YTpi", "127.0.0.66", "127.0.0.2"
 
 

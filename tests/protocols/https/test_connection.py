@@ -17,6 +17,8 @@ from raftmft.protocols.https.http.routing import Route, Router
 from tests.support.https.raw_requests import answer, ask, request, rest_of
 from tests.support.https.server import serving
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Form:

@@ -15,6 +15,8 @@ from raftmft.protocols.https.files.formats import attachment_headers, name_for_s
 from raftmft.protocols.https.http.responses import HttpError, encode_head
 from tests.support import tiers
 
+pytestmark = pytest.mark.slow
+
 fuzzed = settings(max_examples=tiers.scaled(100, 20_000), derandomize=not tiers.IN_SOAK, deadline=None, database=None)
 VERSION, TAG, MTIME = 0x1F, '"1f"', 784_111_777
 AT, BEFORE = "Sun, 06 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:36 GMT"

@@ -27,6 +27,8 @@ from asyncssh.packet import Boolean, String, UInt32
 from tests.support.worker.fake_node import FakeNode
 from tests.support.worker.handshakes import is_refused, offer, sending
 
+pytestmark = pytest.mark.slow
+
 STRICT = b"kex-strict-s-v00@openssh.com"
 CTR = {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com"]}
 """Packet numbers are part of these MACs, and of nothing in AES-GCM."""

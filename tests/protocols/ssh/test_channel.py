@@ -11,6 +11,8 @@ import pytest
 from raftmft.protocols.ssh.channel import BINARY_CHANNEL, PIECE_BYTES, WindowedChannel
 from tests.support import tiers
 
+pytestmark = pytest.mark.slow
+
 WINDOW = 256 << 10
 SENT = 16 * WINDOW
 
@@ -73,7 +75,6 @@ async def send(channel: type[Any], piece_bytes: int, total_bytes: int = SENT) ->
 
 @pytest.mark.parametrize(("piece_bytes", "total_bytes"), [
     (32 << 10, SENT), (5000, SENT), (100, tiers.scaled(3 * WINDOW, SENT))])
-@pytest.mark.slow
 def test_what_waits_fits_into_the_window(piece_bytes: int, total_bytes: int) -> None:
     reader, data = asyncio.run(send(WindowedChannel, piece_bytes, total_bytes))
     assert bytes(reader.taken) == data

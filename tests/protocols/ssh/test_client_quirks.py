@@ -23,6 +23,8 @@ from tests.support.worker.fake_node import FakeNode
 from tests.support.worker.handshakes import is_refused, sending
 from tests.support.worker.raw_client import RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 KEY_TYPES = (["-t", "ed25519"], ["-t", "ecdsa"], ["-t", "rsa", "-b", "2048"])
 
 
@@ -156,8 +158,7 @@ def by_node(node: FakeNode, target: str, link: str) -> None:
         env={"NODE_PATH": str(PACKAGES), "PATH": "/usr/local/bin:/usr/bin:/bin"})
 
 
-@pytest.mark.parametrize("client", [by_openssh, by_asyncssh, by_paramiko, *(
-    pytest.param(client, marks=pytest.mark.slow) for client in (by_libssh, by_libssh2, by_node))])
+@pytest.mark.parametrize("client", [by_openssh, by_asyncssh, by_paramiko, by_libssh, by_libssh2, by_node])
 def test_links_of_every_client_lead_the_right_way(node: FakeNode, client: Callable[[FakeNode, str, str], None]) -> None:
     link = f"link_{client.__name__}"
     client(node, "target", link)

@@ -22,6 +22,8 @@ from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode
 from tests.support.worker.raw_client import RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 GCM, CTR = "aes128-gcm@openssh.com", "aes128-ctr"
 CONTENT = Random(7).randbytes(3_000_001)
 every_kind = pytest.mark.parametrize("name, mac", [

@@ -36,6 +36,8 @@ from tests.support.worker.channels import channel
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, File, wait_for
 from tests.support.worker.raw_client import RawSftp, Status, s
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 MAX_WAIT_S = 3.0
 """For an answer to another session: milliseconds if all is well, and a busy machine's seconds."""
@@ -328,7 +330,6 @@ def test_a_flood_of_key_exchanges(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-@pytest.mark.slow
 def test_listings_of_many_names_in_many_handles(node: FakeNode) -> None:
     node.files["anna"] |= {(b"many",): File(999, None, 0o755)} | {
         (b"many", b"%06d" % n): File(1000 + n, None, 0o755) for n in range(2000)}

@@ -24,6 +24,8 @@ from tests.support.worker.channels import channel
 from tests.support.worker.fake_node import FakeNode, key_of, random_file, wait_for
 from tests.support.worker.raw_client import RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 KEEPALIVE_S = 0.4
 BYTES_A_S = 1_300_000
 SPEED_UP = 10

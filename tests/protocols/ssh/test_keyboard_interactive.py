@@ -14,6 +14,8 @@ from raftmft.protocols.ssh.keyboard_interactive import KeyboardInteractive
 from raftmft.protocols.ssh.server import MAX_PASSWORDS, Server
 from tests.support.worker.fake_node import FakeNode
 
+pytestmark = pytest.mark.slow
+
 ASKED = {"Password: ": False, "One-time code: ": False}
 """The prompts, and whether what is typed may be seen."""
 

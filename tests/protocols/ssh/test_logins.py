@@ -17,6 +17,8 @@ from tests.support.process_tree import open_files
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, wait_for
 from tests.support.worker.raw_client import RawSftp
 
+pytestmark = pytest.mark.slow
+
 PASSWORD = {"password": "anna-secret", "client_keys": None, "preferred_auth": "password"}
 """By the method of that name; test_keyboard_interactive.py has keyboard-interactive."""
 

@@ -11,6 +11,8 @@ import pytest
 
 from tests.support.worker.fake_node import FakeNode, random_file
 
+pytestmark = pytest.mark.slow
+
 SIZES = (0, 1, 4096, (1 << 20) - 1, 1 << 20, (1 << 20) + 1, 9_000_001)
 
 

@@ -11,6 +11,8 @@ import pytest
 from raftmft.wire.worker.logins import Verdict
 from tests.support.worker.fake_node import FakeNode, wait_for
 
+pytestmark = pytest.mark.slow
+
 RSA = asyncssh.generate_private_key("ssh-rsa", key_size=2048)
 
 

@@ -19,6 +19,8 @@ from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import RawSftp
 from tests.support.worker.refused_requests import CHANNELS, REQUESTS
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 FORWARDS = {
     "tcpip-forward": (String("127.0.0.1"), UInt32(0)), "no-more-sessions@openssh.com": (), "no-such-request": ()}

@@ -16,6 +16,8 @@ import pytest
 from raftmft.protocols.ssh.scp.byte_stream import MAX_UNREAD_BYTES, ByteStream, StreamClosed
 from tests.support.worker.fake_node import FakeNode, key_of, random_file, wait_for
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 60
 THEN = 1_500_000_000
 FILES = {"a": b"alpha", "b c": b"beta", "b*": b"star", "ü": b"umlaut", "empty": b"", "d/e/f": b"deep",
@@ -192,7 +194,6 @@ def test_damaged_bytes_are_never_sent(own_node: FakeNode, tmp_path: Path) -> Non
     assert (tmp_path / "back").stat().st_size < 3 << 20
 
 
-@pytest.mark.slow
 def test_a_large_file_passes_through(measured_node: FakeNode, tmp_path: Path) -> None:
     """In memory that does not grow by its size."""
     with open(tmp_path / "large", "wb") as file:

@@ -18,6 +18,8 @@ from raftmft.protocols.ssh import negotiation
 from tests.support.worker.fake_node import FakeNode
 from tests.support.worker.raw_client import RawSftp
 
+pytestmark = pytest.mark.slow
+
 ED25519, ECDSA, RSA, NEXT = (asyncssh.generate_private_key(kind) for kind in (
     "ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa", "ssh-ed25519"))
 
@@ -131,7 +133,6 @@ def test_a_connection_keeps_what_it_began_with(fresh: FakeNode) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("keys", [(ED25519,), (RSA,), (ECDSA, ED25519)], ids=["ed25519", "rsa", "ecdsa first"])
 @pytest.mark.parametrize("algorithms", ["modern", "fips"])
 def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHKey, ...], algorithms: str,

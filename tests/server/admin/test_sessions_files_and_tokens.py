@@ -25,6 +25,8 @@ from raftmft.server.admin.config import ConfigApi
 from raftmft.server.admin.files import FilesApi, Placing
 from tests.support.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow
+
 IDS = [bytes([n]) * 32 for n in range(1, 200)]
 ALL = ["id-n1", "id-n2", "id-n3"]
 

@@ -312,6 +312,7 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
     ("user_oidc", 403), ("mail", 403), ("acme", 403),
     ("rules", 403), ("retention", 403), ("oidc", 403), ("syslog", 403), ("directories", 403), ("options", 403),
     ("user_cas", 200), ("bans", 200), ("users", 200)])
+@pytest.mark.slow
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:
     cluster.caller = Caller("someone", "operator")
     assert (await cluster.api.ask("POST", f"{V1}/apply", cluster.body(f"{section}:", prune=True))).status == status
@@ -326,6 +327,7 @@ async def test_below_level_7_an_export_still_applies_to_its_own_cluster(tmp_path
 
 # --- spellings and the schema ------------------------------------------------------------------------------------
 @pytest.mark.parametrize("word", ["true", "Yes", "ON", "1"])
+@pytest.mark.slow
 async def test_booleans_are_spelt_alike_everywhere(cluster: Cluster, word: str) -> None:
     file = f"""
         options: {{content.encryption: {word}}}
@@ -347,6 +349,7 @@ def test_the_schema_describes_the_file(text: str, is_valid: bool) -> None:
     assert jsonschema.Draft202012Validator(schema()).is_valid(yaml.safe_load(text)) == is_valid
 
 
+@pytest.mark.slow
 def test_plain_commands_and_workers_do_not_import_pydantic() -> None:
     commands = ("accounts.user", "rules.rule", "cluster.apply", "cluster.status")
     modules = ["worker.main", "node.host.settings", *(f"cli.{name}" for name in commands)]

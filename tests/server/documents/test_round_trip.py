@@ -31,6 +31,8 @@ from tests.support.core.machine_world import key_line
 from tests.support.node.document_world import Cluster
 from tests.support.rules.action_world import CA_PEM
 
+pytestmark = pytest.mark.slow
+
 # Names and texts that YAML, JSON or a shell's quoting would misread.
 NAMES = st.sampled_from(["a", "no", "007", "null", "müller", "two words", "it's", "<<", "@x", "1e3", "#1"])
 TEXT = st.one_of(st.sampled_from(["true", "~", "@all", "a\u00a0b", "x: y", "\x85", "a\nb ", "none", "\u2028z"]),
@@ -210,7 +212,6 @@ async def round_trip(folder: Path, requests: Any, secrets: dict[str, str]) -> No
 
 @settings(max_examples=tiers.scaled(8, 1500))
 @given(configurations())
-@pytest.mark.slow
 def test_export_and_apply_reproduce_a_configuration(configuration: Any) -> None:
     with tempfile.TemporaryDirectory() as folder:
         trio.run(round_trip, Path(folder), *configuration)

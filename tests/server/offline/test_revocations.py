@@ -18,6 +18,8 @@ from raftmft.server.offline.comparison.saved_state import Revocation, SavedState
 from tests.support import tiers
 from tests.support.core.machine_world import HOUR_MS, World, key_line, path
 
+pytestmark = pytest.mark.slow
+
 
 class Site(World):
     def change(self, verb: str, kind: str, name: str, **fields: object) -> None:

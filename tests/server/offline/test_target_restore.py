@@ -37,6 +37,8 @@ from tests.support.repository.memory import (
     repository_in,
 )
 
+pytestmark = pytest.mark.slow
+
 OLD_HOST = Settings("n1", "127.0.0.1", https_port=443, ftp_port=21, ftp_advertise="203.0.113.7")
 
 

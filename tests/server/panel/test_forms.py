@@ -133,6 +133,7 @@ async def test_onboarding_is_one_log_entry_and_its_checks_change_nothing(world: 
     ({"user": {"keys": ["-----BEGIN OPENSSH PRIVATE KEY-----"]}}, "this is a private key"),
     ({"user": {"directory": "corp"}}, "only these fields"),
 ])
+@pytest.mark.slow
 async def test_a_refused_onboarding_creates_nothing(world: Panel, change: dict[str, Any], says: str) -> None:
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change)
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change | {"check": "all"})
@@ -248,6 +249,7 @@ def upload(content: bytes, **more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.slow
 async def test_a_spreadsheet_is_previewed_and_imported(world: Panel, encoding: str) -> None:
     content = "User;Password;Groups\r\nmüller;sésame;mine\r\nacme;other;\r\n".encode(encoding)
     preview = await world.panel.do("POST", "/panel/import", upload(content, dry_run=True))

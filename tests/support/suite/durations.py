@@ -1,31 +1,65 @@
-"""Distributes tests over processes by their recorded durations, longest first, so that all processes end together.
+"""Records how long test files take, and schedules the longest first, so that all processes end together.
+
+durations.json has the seconds of each file, separately for the two parts of the suite. Only `--record-durations` writes
+it, and only for files whose tests have all run and passed.
 
 Tests that share a module-scoped fixture run in one process, in the order of their file; so do the tests of a short
-file. Any other test is scheduled by itself. `--record-durations` updates durations.json. A file that is not recorded
-starts first. The quick tier has few tests with real clusters, so only two processes pay for fork servers and templates.
+file. Any other test is scheduled by itself. A file that is not recorded starts first. The quick tier has few tests with
+real clusters, so only two processes pay for fork servers and templates.
 """
 
 from __future__ import annotations
 
 import json
+import math
 from collections import Counter
 from pathlib import Path
 
 import pytest
 
-FILE = Path(__file__).parents[2] / "durations.json"
+from tests.support import tiers
+
+FILE = "tests/durations.json"
 SPLIT_ABOVE_S = 20.0
 QUICK_CLUSTER_GROUPS = 2
+FILTER_OPTIONS = ("keyword", "markexpr", "deselect", "lf", "stepwise", "maxfail", "setuponly", "setupplan")
+"""Options with which only some tests of a file may run."""
 
-_measured_s: Counter[str] = Counter()
+Key = tuple[str, str]
+"""A part of the suite, and a file."""
+
+_measured_s: Counter[Key] = Counter()
+_incomplete: set[Key] = set()
+
+
+def recorded(checkout: Path) -> dict[Key, float]:
+    """Returns the recorded durations in seconds."""
+    parts = json.loads((checkout / FILE).read_text())
+    return {(part, file): took_s for part, files in parts.items() for file, took_s in files.items()}
+
+
+def _record(checkout: Path) -> None:
+    passed_s = {key: round(took_s, 2) for key, took_s in _measured_s.items() if key not in _incomplete}
+    parts: dict[str, dict[str, float]] = {}
+    for (part, file), took_s in sorted((recorded(checkout) | passed_s).items()):
+        if (checkout / file).exists() and part in tiers.parts_in(checkout / file, checkout):
+            parts.setdefault(part, {})[file] = took_s
+    (checkout / FILE).write_text(json.dumps(parts, indent=0) + "\n")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--record-durations", action="store_true", help="update tests/durations.json from this run")
+    parser.addoption("--record-durations", action="store_true", help=f"update {FILE} from this run")
 
 
-def _file_of(nodeid: str) -> str:
-    return nodeid.partition("::")[0]
+def pytest_configure(config: pytest.Config) -> None:
+    is_filtered = any(config.getoption(name, None) for name in FILTER_OPTIONS) or "::" in " ".join(config.args)
+    if config.option.record_durations and (is_filtered or tiers.IN_SOAK):
+        raise pytest.UsageError("--record-durations needs whole files, outside a soak; omit -k, -m, -x and test names")
+
+
+def _key_of(item: pytest.Item) -> Key:
+    marks = {mark.name for mark in item.iter_markers()}
+    return tiers.part_of(marks, item.path, item.config.rootpath), item.nodeid.partition("::")[0]
 
 
 def _shares_a_fixture(item: pytest.Item) -> bool:
@@ -37,34 +71,48 @@ def _shares_a_fixture(item: pytest.Item) -> bool:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]):
     if not hasattr(config, "workerinput"):
         return (yield)
-    recorded_s = json.loads(FILE.read_text())
-    counts = Counter(_file_of(item.nodeid) for item in items)
-    group_of, group_s = {}, Counter()
-    for number, item in enumerate(items):
-        file = _file_of(item.nodeid)
-        is_alone = recorded_s.get(file, 0) > SPLIT_ABOVE_S and not _shares_a_fixture(item)
+    recorded_s = recorded(config.rootpath)
+    keys = {item: _key_of(item) for item in items if tiers.IN_SOAK or not item.get_closest_marker("soak")}
+    counts = Counter(keys.values())
+    group_of, group_s, cluster_files = {}, Counter(), {}
+    for number, (item, key) in enumerate(keys.items()):
+        part, file = key
+        is_alone = recorded_s.get(key, 0) > SPLIT_ABOVE_S and not _shares_a_fixture(item)
         group_of[item] = f"{file}-{number}" if is_alone else file
-        if config.getoption("--quick") and item.get_closest_marker("promise"):
-            group_of[item] = f"clusters-{list(counts).index(file) % QUICK_CLUSTER_GROUPS}"
-        group_s[group_of[item]] += recorded_s.get(file, float("inf")) / counts[file]
+        if config.option.part == part == tiers.QUICK and item.get_closest_marker("promise"):
+            group_of[item] = f"clusters-{cluster_files.setdefault(file, len(cluster_files)) % QUICK_CLUSTER_GROUPS}"
+        if config.option.part in (None, part):
+            group_s[group_of[item]] += recorded_s.get(key, math.inf) / counts[key]
         item.add_marker(pytest.mark.xdist_group(group_of[item]))
     result = yield  # xdist reads the marks, and other plugins deselect
     items.sort(key=lambda item: (-group_s[group_of[item]], group_of[item]))
     return result
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    report = yield
+    report.duration_key = _key_of(item)  # xdist's main process gets only the reports
+    return report
+
+
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    _measured_s[_file_of(report.nodeid)] += report.duration
+    if key := getattr(report, "duration_key", None):  # the report of a crashed process has none
+        _measured_s[key] += report.duration
+    if not report.passed:
+        _incomplete.update((part, report.fspath) for part in (tiers.QUICK, tiers.REMAINING))
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    if config.getoption("--record-durations"):
-        recorded_s = json.loads(FILE.read_text()) | {file: round(took_s, 1) for file, took_s in _measured_s.items()}
-        kept = {file: took_s for file, took_s in sorted(recorded_s.items()) if (config.rootpath / file).exists()}
-        FILE.write_text(json.dumps(kept, indent=0) + "\n")
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
+    if hasattr(config, "workerinput"):
+        return
+    if config.option.record_durations and exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
+        _record(config.rootpath)
+        for file in sorted({file for _, file in _incomplete}):
+            terminalreporter.write_line(f"not recorded, because a test failed or was skipped: {file}", yellow=True)
     by_folder: Counter[str] = Counter()
-    for file, took_s in _measured_s.items():
+    for (_, file), took_s in _measured_s.items():
         by_folder[str(Path(*Path(file).parent.parts[:2]))] += took_s
     if config.getoption("numprocesses", None):
-        terminalreporter.write_line("seconds by folder, all processes together: " + ", ".join(
+        terminalreporter.write_line(f"{by_folder.total():.0f} test-seconds: " + ", ".join(
             f"{folder} {took_s:.0f}" for folder, took_s in by_folder.most_common()))

@@ -1,5 +1,6 @@
-"""Fills pytest's cache of test modules with rewritten assertions, on all cores: python -m
-tests.support.suite.precompile
+"""Fills pytest's cache of test modules with rewritten assertions, on all cores.
+
+    python -m tests.support.suite.precompile [--quick | --remaining]
 
 pytest's processes collect the same files at the same time, so with an empty cache each would rewrite most of them.
 pytest has no public interface for this. It validates each cached file, and rewrites those that are missing.
@@ -8,6 +9,7 @@ pytest has no public interface for this. It validates each cached file, and rewr
 from __future__ import annotations
 
 import gc
+import sys
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +17,8 @@ from types import SimpleNamespace
 
 from _pytest.assertion import rewrite
 from hypothesis import strategies
+
+from tests.support import tiers
 
 
 def precompile(source: Path) -> None:
@@ -32,7 +36,7 @@ def cache_unicode_tables() -> None:
 
 
 if __name__ == "__main__":
-    tests = Path(__file__).parents[2]
+    part = sys.argv[1].removeprefix("--") if sys.argv[1:] else None
     with ProcessPoolExecutor(initializer=gc.disable) as pool:  # syntax trees have no cycles
         pool.submit(cache_unicode_tables)
-        list(pool.map(precompile, [*tests.rglob("test_*.py"), *tests.glob("support/**/*.py")], chunksize=10))
+        list(pool.map(precompile, tiers.files_of(part, Path(__file__).parents[3]), chunksize=10))

@@ -15,6 +15,8 @@ from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.support.accounts.import_samples import HASH, SECRET, found_in, mistake_in, said
 from tests.support.accounts.sftpgo_dumps import POOL, dump, user
 
+pytestmark = pytest.mark.slow
+
 PRIMARY, SECONDARY, MEMBERSHIP = ([{"name": "g", "type": kind}] for kind in (1, 2, 3))
 FILESYSTEM = {"provider": 0, "osconfig": {}, "s3config": {"access_secret": {}}, "gcsconfig": {"credentials": {}},
               "azblobconfig": {"account_key": {}, "sas_url": {}}, "cryptconfig": {"passphrase": {}},

@@ -33,6 +33,8 @@ from tests.support.browser.provider import CLIENT, SECRET, Provider
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.one_time_codes import code
 
+pytestmark = pytest.mark.slow
+
 ADDRESS, HASH = "192.0.2.7:1", hash_password("right")
 
 
@@ -202,7 +204,6 @@ async def test_a_busy_session_ends_when_its_sign_in_expires(
     assert node.machine.sessions.get(session) is None and node.commands == [c.UserSignInsExpire()]
 
 
-@pytest.mark.slow  # needs slapd
 async def test_a_directory_user_signs_in_and_loses_the_sign_in_when_disabled_there(tmp_path: Path) -> None:
     node = with_required_factor(tmp_path)
     (tmp_path / "slapd").mkdir()

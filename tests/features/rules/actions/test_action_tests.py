@@ -19,6 +19,8 @@ from tests.support.rules.push_target import HOST, SECOND, remote
 from tests.support.rules.smtp_server import Post
 from tests.support.rules.webhook_receiver import receiver
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["remote"]
 
 

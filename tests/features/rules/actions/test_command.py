@@ -20,6 +20,8 @@ from raftmft.node.host.settings import parse, render
 from tests.support.cluster.harness import process_is_alive
 from tests.support.rules.action_world import NAMES, checked, do, job
 
+pytestmark = pytest.mark.slow
+
 
 def allowed(name: bytes = b"a.csv", data: bytes = b"content", user: str = str(os.geteuid())) -> Job:
     return job(name, data, commands=("/bin/",), command_user=user)

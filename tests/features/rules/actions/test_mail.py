@@ -14,7 +14,7 @@ from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, serve, server_tls
 from tests.support.rules.smtp_server import Post
 
-pytestmark = pytest.mark.filterwarnings("ignore:Session.login_data")
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Session.login_data")]
 
 
 async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: Any) -> None:

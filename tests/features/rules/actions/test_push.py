@@ -22,6 +22,8 @@ from tests.support.rules.action_world import NAMES, checked, do, job
 from tests.support.rules.push_target import HOST, LOGIN, SECOND, USER, remote
 from tests.support.rules.sftp_partner import Files, Partner
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["remote"]
 
 LARGE = os.urandom(3 << 20)
@@ -81,7 +83,6 @@ def partner(listen: Any, tmp_path: Path) -> dict[str, str]:
         sftp_factory=lambda channel: asyncssh.SFTPServer(channel, chroot=bytes(tmp_path))))}
 
 
-@pytest.mark.slow
 async def test_a_file_appears_whole_however_often_it_is_tried(partner: dict[str, str], tmp_path: Path) -> None:
     async def torn() -> AsyncGenerator[bytes, None]:
         yield data
@@ -97,7 +98,6 @@ async def test_a_file_appears_whole_however_often_it_is_tried(partner: dict[str,
         assert os.fsencode(file.name) == name.replace(b"\\", b"_") and file.read_bytes() == data
 
 
-@pytest.mark.slow
 async def test_another_file_is_replaced_only_if_asked(partner: dict[str, str], tmp_path: Path) -> None:
     (file := tmp_path / "a.csv").write_text("CONTENT")
     with pytest.raises(Failed, match="different content.*overwrite=yes"):
@@ -366,7 +366,6 @@ async def test_a_server_that_cannot_write_at_an_offset_gets_the_whole_file(
     assert remote.files() == {"a.csv": LARGE} and len(remote.closed) == 1
 
 
-@pytest.mark.slow
 async def test_a_server_that_signs_only_with_sha1_needs_an_option(listen: Any, remote: Partner) -> None:
     key = asyncssh.generate_private_key("ssh-rsa", key_size=1024)
     [pair] = asyncssh.load_keypairs([key])

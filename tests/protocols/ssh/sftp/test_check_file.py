@@ -24,6 +24,8 @@ from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 MIB = CHUNK_SIZE
 DATA = os.urandom(3 * MIB + 12_345)
 

@@ -23,6 +23,8 @@ from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, File, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, Status, _names, s
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 
 
@@ -236,7 +238,6 @@ def test_writes_at_any_offset_make_the_file_they_should(node: FakeNode) -> None:
     run(node, test)
 
 
-@pytest.mark.slow
 def test_many_open_uploads_stay_within_the_memory_of_one_session(measured_node: FakeNode) -> None:
     """60 files, each with an unfinished MiB: 16 lie in memory, the others were stored, and all end whole."""
     async def test(sftp: RawSftp) -> None:

@@ -16,6 +16,8 @@ from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 APPEND = p.FXF_WRITE | p.FXF_APPEND | p.FXF_CREAT
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 
+import pytest
 from blake3 import blake3
 
 from raftmft.files.attrs import FileAttrs
@@ -12,6 +13,8 @@ from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.worker.channels import MIB, expect, run
 from tests.support.worker.fake_node import FakeNode, key_of, wait_for
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp, s
+
+pytestmark = pytest.mark.slow
 
 APPEND = p.FXF_WRITE | p.FXF_APPEND | p.FXF_CREAT
 RW = p.FXF_READ | p.FXF_WRITE

@@ -16,6 +16,8 @@ from raftmft.protocols.ssh.sftp.attrs import encode_attrs
 from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import PUT, RESUME, Status, s
 
+pytestmark = pytest.mark.slow
+
 PIECE, PIECES, OLD = 200_000, 7, b"the old version"
 NEW = b"".join(bytes([number]) * PIECE for number in range(1, PIECES + 1))
 PACKETS = PIECES + 3

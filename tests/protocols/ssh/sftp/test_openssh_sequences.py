@@ -20,6 +20,8 @@ from tests.support.openssh.comparing import compare, run
 from tests.support.openssh.requests import APPEND, CREAT, EXCL, PUT, READ, TRUNC, WRITE, Ask, by_handle, by_path
 from tests.support.openssh.server_pair import Pair
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES, MAX_STEPS = tiers.scaled(25, 60), 12
 PATHS = st.sampled_from((
     "file", "other", "dir", "full", "full/inner", "dir/new", "new", "tofile", "todir", "todir/inner", "todir/new",
@@ -57,7 +59,6 @@ STEPS = st.one_of(
     st.builds(lambda path, mtime: [a.setstat(path, atime=1, mtime=mtime)], PATHS, st.integers(0, 99)))
 
 
-@pytest.mark.slow
 def test_random_sequences(tmp_path: Path) -> None:
     count = 0
 

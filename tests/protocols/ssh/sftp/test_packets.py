@@ -17,6 +17,8 @@ from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
 from tests.support.worker.raw_client import s
 
+pytestmark = pytest.mark.slow
+
 MAYBE_U32 = st.none() | st.integers(0, 0xFFFFFFFF)
 
 

@@ -10,6 +10,8 @@ from tests.support.worker.channels import expect, run
 from tests.support.worker.fake_node import FakeNode, key_of
 from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp
 
+pytestmark = pytest.mark.slow
+
 RW = p.FXF_READ | p.FXF_WRITE
 OLD, NEW = b"old" * 500_000, b"new" * 600_000
 

@@ -21,6 +21,8 @@ from tests.fuzz.target import cut
 from tests.support import tiers
 from tests.support.worker.raw_client import s
 
+pytestmark = pytest.mark.slow
+
 U32 = st.integers(0, 5) | st.sampled_from([1000, 0o100640, 0xFFFFFFFF])
 OFFSETS = st.integers(0, 300) | st.sampled_from([70_000, (1 << 20) - 1, 5 << 20, 1 << 63, (1 << 64) - 1])
 NAMES = st.sampled_from([b"a", b"b", b"d", b"d/a", b"l", b"/", b"", b"..", b"d/../a", b"no/such", b"\0", b"n" * 256])
@@ -86,7 +88,6 @@ def test_every_extension_that_is_offered_is_asked_for() -> None:
     assert {name for name, _ in OFFERED} <= EXTENSIONS.keys()
 
 
-@pytest.mark.slow
 @settings(max_examples=tiers.scaled(40, 150), deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(REQUESTS, min_size=1, max_size=25), st.lists(st.integers(0, 1 << 16), max_size=12),
        st.dictionaries(st.integers(0, 24), st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=3))
@@ -103,7 +104,6 @@ def test_any_session_gets_the_same_replies_however_it_is_cut(
     both_ways(stream_of(packets), splits)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("session", examples(), ids=["files", "names", "copies"])
 def test_a_session_cut_at_each_byte(session: list[bytes]) -> None:
     stream = stream_of(session)

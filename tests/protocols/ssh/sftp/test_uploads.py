@@ -19,6 +19,8 @@ from tests.support.worker.channels import MIB, expect, run
 from tests.support.worker.fake_node import FakeNode, key_of, wait_for
 from tests.support.worker.raw_client import PUT, RESUME, RW_CREAT, RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 
 def test_only_a_close_publishes(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
@@ -451,7 +453,6 @@ def test_attributes_of_an_open_upload_are_published_with_it(node: FakeNode) -> N
     assert file.mode == 0o640 and file.times == (7, 8)
 
 
-@pytest.mark.slow
 def test_a_large_file_has_index_chunks_and_can_be_continued(own_node: FakeNode) -> None:
     """Over 64 chunks: index chunks, at checkpoints and when published; a copy-on-write view of it works too."""
     data = os.urandom(66 * MIB + 5)

@@ -1,0 +1,84 @@
+"""The quick tier and --remaining together are the whole suite, and the quick tier covers every promise and package."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support import tiers
+
+pytestmark = pytest.mark.slow
+
+CHECKOUT = Path(__file__).parents[2]
+PROMISES = re.findall(r"^(\d+)\. \*\*.*?\*\*.*?\*Tests:\*(.*?)(?=^\d+\. |^## )",
+                      (CHECKOUT / "docs/contract.md").read_text(), re.DOTALL | re.MULTILINE)
+COLLECTOR = """
+import json, pathlib, sys, pytest
+
+class Collector:
+    found = []
+
+    def pytest_itemcollected(self, item):
+        self.found.append(item)
+
+    def pytest_collection_finish(self, session):
+        # Without a part, take what was found, so that a test that is always deselected is noticed.
+        items = session.items if sys.argv[2:] else [item for item in self.found if not item.get_closest_marker("soak")]
+        pathlib.Path(sys.argv[1]).write_text(json.dumps(
+            {item.nodeid: [number for mark in item.iter_markers("promise") for number in mark.args] for item in items}))
+
+sys.exit(pytest.main(["--collect-only", "-qq", *sys.argv[2:]], [Collector()]))
+"""
+
+
+def collected(directory: Path, *options: str) -> dict[str, list[int]]:
+    """Maps the tests that pytest would run to the promises that they show."""
+    env = {name: value for name, value in os.environ.items() if not name.startswith((tiers.SOAK_VARIABLE, "PYTEST_"))}
+    done = subprocess.run([sys.executable, "-c", COLLECTOR, directory / "tests.json", *options], cwd=CHECKOUT, env=env,
+                          capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return json.loads((directory / "tests.json").read_text())
+
+
+def file_of(test: str) -> Path:
+    return CHECKOUT / test.partition("::")[0]
+
+
+@pytest.fixture(scope="module")
+def quick(tmp_path_factory) -> dict[str, list[int]]:
+    return collected(tmp_path_factory.mktemp("quick"), "--quick")
+
+
+def test_each_test_is_in_exactly_one_part(quick, tmp_path) -> None:
+    pytest.importorskip("playwright", reason="the libraries of test-all are missing")
+    remaining, whole = collected(tmp_path, "--remaining"), collected(tmp_path)
+    assert not quick.keys() & remaining.keys()
+    assert quick.keys() | remaining.keys() == whole.keys()
+
+
+def test_the_quick_tier_imports_only_files_with_quick_tests(quick) -> None:
+    assert set(tiers.files_of(tiers.QUICK, CHECKOUT)) == set(map(file_of, quick)), "mark the whole file `slow`"
+
+
+def test_the_quick_tier_has_tests_of_every_package(quick) -> None:
+    tested = {file.parent for file in tiers.files_of(None, CHECKOUT)}
+    packages = {path for path in tested if (CHECKOUT / "raftmft" / path.relative_to(CHECKOUT / "tests")).is_dir()}
+    without_quick_tests = packages - {file_of(test).parent for test in quick}
+    assert packages
+    assert not without_quick_tests
+
+
+def test_the_contract_has_twelve_promises() -> None:
+    assert [number for number, _ in PROMISES] == [str(number) for number in range(1, 13)]
+
+
+@pytest.mark.parametrize(("number", "text"), PROMISES, ids=[number for number, _ in PROMISES])
+def test_the_quick_tier_shows_a_promise_with_real_processes(quick, number: str, text: str) -> None:
+    named = {CHECKOUT / path for path in re.findall(r"tests/e2e/[\w/]+\.py", text)}
+    assert named & {file_of(test) for test, promises in quick.items() if int(number) in promises}
