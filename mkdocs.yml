@@ -109,6 +109,7 @@ nav:
       - reference/changelog.md
   - Internals:
       - Overview: internals/index.md
+      - internals/contributing.md
       - develop.md
       - internals/adding-a-feature.md
       - internals/benchmarks.md

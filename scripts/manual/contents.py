@@ -19,6 +19,7 @@ DESIGNS = {path: path.parent.relative_to(CHECKOUT / "raftmft").as_posix()
 OUTSIDE = {
     CHECKOUT / "CHANGELOG.md": "reference/changelog.md",
     CHECKOUT / "SECURITY.md": "operations/security-policy.md",
+    CHECKOUT / "CONTRIBUTING.md": "internals/contributing.md",
     CHECKOUT / "bench/README.md": "internals/benchmarks.md",
     **{path: posixpath.normpath(f"internals/design/{package}/index.md") for path, package in DESIGNS.items()},
 }

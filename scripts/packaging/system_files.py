@@ -93,5 +93,6 @@ def _write_documentation(runtime: Path, directory: Path) -> None:
     notices = runtime / "share/doc/raftmft/THIRD-PARTY-NOTICES.txt"
     write(directory / "copyright", (CHECKOUT / "LICENSE").read_bytes() + b"\n" + notices.read_bytes())
     pages = [path for path in (CHECKOUT / "docs").rglob("*") if path.is_file()]
-    for path in (*pages, *(CHECKOUT / name for name in ("README.md", "CHANGELOG.md", "SECURITY.md"))):
+    pages += [CHECKOUT / name for name in ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")]
+    for path in pages:
         write(directory / path.relative_to(CHECKOUT), path.read_bytes())

@@ -172,7 +172,7 @@ def test_readme(tmp_path: Path) -> None:
     (folder / ".venv").symlink_to(sys.prefix)
     terminal = Terminal(folder, {"PYTHONPATH": str(CHECKOUT)}, absent=ABSENT, lasting=LASTING)
     run_all(terminal, "README.md")
-    assert (folder / "copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
+    assert (folder / "raftmft-dev/copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
 
 
 def test_tutorial(hosts: Hosts) -> None:

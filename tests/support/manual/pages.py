@@ -46,6 +46,7 @@ ELSEWHERE = {
     "docs/operations/https.md": "its commands need containers; ./scripts/soak deploy runs them",
     "docs/recovery/containers.md": "there is no container engine; tests/soaks/deploy/scenarios/recovery.py runs it",
     "docs/operations/autoscaling.md": "it needs Kubernetes; ./scripts/soak deploy runs it",
+    "CONTRIBUTING.md": ".ci/run runs its scripts",
     "docs/develop.md":
         "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist",
 }
