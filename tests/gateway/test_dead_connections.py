@@ -18,6 +18,7 @@ def connected():
         return socket.create_connection(server.getsockname()), server.accept()[0]
 
 
+@pytest.mark.slow  # may need root
 def test_a_link_is_unanswered_if_its_packets_are_dropped_but_not_if_its_member_does_not_read():
     (slow, unread), (cut, dropping) = connected(), connected()
     with slow, unread, cut, dropping:

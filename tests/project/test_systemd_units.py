@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import configparser
 import os
+import pwd
 import shutil
 import subprocess
 import sys
@@ -77,7 +78,8 @@ def single_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[s
     ran: list[tuple[str, ...]] = []
     monkeypatch.setattr(sys, "prefix", str(home))
     monkeypatch.setattr(sys, "executable", str(home / "bin/python"))
-    for name, value in {"UNITS": tmp_path / "units", "HIDDEN": (), "USER": "root", "_check_root": lambda: None,
+    user = pwd.getpwuid(os.geteuid()).pw_name  # only root can give a directory to another user
+    for name, value in {"UNITS": tmp_path / "units", "HIDDEN": (), "USER": user, "_check_root": lambda: None,
                         "_run": lambda *words: ran.append(words)}.items():
         monkeypatch.setattr(systemd, name, value)
     return ran
@@ -99,6 +101,7 @@ def test_all_units_run_the_build_that_installed_them_last(tmp_path: Path, single
     assert f"ExecStart={current}/bin/python -I " in (tmp_path / "units" / COMMAND).read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to own the directory")
 @pytest.mark.parametrize(("content", "is_handed_over"), [("seed.json", True), ("lost+found", True), ("other", False)])
 def test_only_an_empty_or_a_members_directory_changes_its_owner(tmp_path: Path, single_file, content: str,
