@@ -133,7 +133,8 @@ class Outages:
             body = msgpack.packb([outages[-MAX_OUTAGES:], sorted(self._working)[:MAX_OUTAGES]])
             self._working.clear()
             for member in self._links.connected() if self._may_send() else ():
-                self._links.send(member, MESSAGE, body)
+                if not self._links.send(member, MESSAGE, body):
+                    self._changed.set()  # a congested link stays up, so `link_up` would not repeat the message
             note_run()
             await trio.sleep(PAUSE_S)
 

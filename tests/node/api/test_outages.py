@@ -18,6 +18,7 @@ class Links:
 
     def __init__(self, me: str, everyone: dict[str, Links]) -> None:
         self.me, self.everyone, self.sent = me, everyone, 0
+        self.is_congested = False
         everyone[me] = self
 
     def on_message(self, _, callback) -> None:
@@ -26,9 +27,12 @@ class Links:
     def connected(self) -> set[str]:
         return set(self.everyone) - {self.me}
 
-    def send(self, member, _, body) -> None:
+    def send(self, member, _, body) -> bool:
+        if self.is_congested:
+            return False
         self.sent += 1
         self.everyone[member].receive(self.me, body)
+        return True
 
 
 class OneDirectory:
@@ -69,6 +73,15 @@ async def corp(pair, nursery) -> OneDirectory:
     directory.monitor = DirectoryMonitor(directory, pair[0], lambda: False)
     nursery.start_soon(directory.monitor.run)
     return directory
+
+
+async def test_a_report_that_a_congested_link_refuses_is_sent_later(pair, links, autojump_clock) -> None:
+    links["a"].is_congested = True
+    pair[0].inspected("virus", 1, "no answer")
+    await trio.sleep(10)
+    links["a"].is_congested = False
+    await trio.sleep(10)
+    assert pair[1].of(INSPECTOR) == {"virus": {"a": Outage("no answer", 1)}} and links["a"].sent == 1
 
 
 async def test_a_directory_is_checked_only_while_it_fails(pair, corp, links, autojump_clock) -> None:
