@@ -8,7 +8,7 @@ import { counted } from "../shared/phrases.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../shared/preact.js";
 import { useLoaded } from "../shared/requests.js";
 import { emptyState, errorNotice, icon, iconButton, loading, text } from "../widgets.js";
-import { downloadEntries } from "./download.js";
+import { downloadEntries, downloadLink } from "./download.js";
 import { fileUrl, filtered, loadFolder, sorted, stat } from "./listing.js";
 import { FileTable } from "./table.js";
 
@@ -119,8 +119,7 @@ export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDown
   }
   function save(some) {
     const isWhole = some.length > 1 && some.length === entries.length && folder.isComplete;
-    downloadEntries(base, path, isWhole ? [] : some);
-    onDownload?.();
+    downloadEntries(base, path, isWhole ? [] : some).then(onDownload);
   }
   const follow = (entry) => (event) => {
     event.preventDefault();
@@ -130,7 +129,7 @@ export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDown
   function linkOf(entry) {
     if (entry.type === "directory") return { href: folderHref(entry.path) };
     if (entry.type === "link") return { href: folderHref(entry.path), onClick: follow(entry) };
-    return may("read") ? { href: fileUrl(base, entry.path), download: "", onClick: onDownload } : null;
+    return may("read") ? downloadLink(base, fileUrl(base, entry.path), onDownload) : null;
   }
   function itemsFor(some) {
     const label = some.length === 1 && some[0].type === "file" ? "Download" : "Download as zip";
@@ -178,10 +177,7 @@ export function folderProblem({ path, error, reload }) {
 /** A folder that can only be browsed and downloaded. It renders the page's heading. The children follow that. */
 export function FileList({ base = "", rootName = "Files", onDownload, children }) {
   const folder = useFolder(base);
-  const saveAll = () => {
-    downloadEntries(base, folder.path);
-    onDownload?.();
-  };
+  const saveAll = () => downloadEntries(base, folder.path).then(onDownload);
   return html`
     <${FolderHead} path=${folder.path} rootName=${rootName}>
       ${folder.may("read") && folder.entries?.length > 0 && html`

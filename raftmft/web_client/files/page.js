@@ -9,15 +9,12 @@ import { DropOverlay, UploadArea, UploadButtons } from "../uploads/area.js";
 import { emptyState, icon } from "../widgets.js";
 import { DeleteDialog, MoveDialog, NewFolderDialog, RenameDialog } from "./dialogs.js";
 import { FolderEntries, FolderHead, folderProblem, placeOf, useFolder } from "./list.js";
-import { stat } from "./listing.js";
 import { useHasVersions } from "./retention.js";
 import { SearchResults } from "./search.js";
 import { VersionsDialog } from "./trash.js";
 
 const ROOT_NAME = "Files";
 const RELOAD_MS = 500;
-/** Lets a download take the idle connection. With an untrusted certificate, Chromium cannot open a new one for it. */
-const CHECK_DELAY_MS = 500;
 const RELOAD_MS_PER_ENTRY = 0.5;
 
 /** Reloads the folder when uploads arrive in it. A larger folder is reloaded less often. */
@@ -33,15 +30,10 @@ function useArrivals(folder) {
   useEffect(() => () => clearTimeout(timer.current), []);
 }
 
-/** A page does not see why a download has failed. If the sign-in has ended, this request shows the sign-in page. */
-const checkSignIn = () => setTimeout(() => stat("", "/").catch(() => {}), CHECK_DELAY_MS);
-
 export function FilesPage(props) {
   const { path, query } = placeOf(location.hash);
   if (!query) return html`<${FolderPage} ...${props} />`;
-  return html`
-    <${SearchResults} key="${path}?${query}" path=${path} query=${query} rootName=${ROOT_NAME}
-      onDownload=${checkSignIn} />`;
+  return html`<${SearchResults} key="${path}?${query}" path=${path} query=${query} rootName=${ROOT_NAME} />`;
 }
 
 function FolderPage({ me, onChanged }) {
@@ -80,8 +72,7 @@ function FolderPage({ me, onChanged }) {
         <button onClick=${open(NewFolderDialog)}>${icon("newFolder")}New folder</button>`}
     <//>
     ${folder.entries && html`
-      <${FolderEntries} key=${path} folder=${folder} actionsFor=${actionsFor} whenEmpty=${whenEmpty}
-        onDownload=${checkSignIn} />`}
+      <${FolderEntries} key=${path} folder=${folder} actionsFor=${actionsFor} whenEmpty=${whenEmpty} />`}
     ${mayUpload && html`<${DropOverlay} target=${target} name=${path === "/" ? ROOT_NAME : nameOf(path)} />`}
     ${isDropBox && html`
       <p class="intro">You can send files to this folder, but you cannot see what it contains.</p>

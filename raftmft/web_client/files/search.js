@@ -8,6 +8,7 @@ import { html, useState } from "../shared/preact.js";
 import { useLoaded } from "../shared/requests.js";
 import { useTitle } from "../site.js";
 import { emptyState, errorNotice, icon, text, when } from "../widgets.js";
+import { downloadLink } from "./download.js";
 import { FolderHead, folderHref, SearchField } from "./list.js";
 import { fileUrl } from "./listing.js";
 import { ICONS, KINDS } from "./table.js";
@@ -41,11 +42,11 @@ function statusText({ entries, hasMore, isComplete, error }) {
   return entries.length ? `${counted(entries.length, "result")} so far, searching…` : "Searching…";
 }
 
-function row(entry, rootName, onDownload) {
+function row(entry, rootName) {
   const folder = parentOf(entry.path);
   const inFolder = `${folderHref(folder)}?name=${encodeURIComponent(entry.name)}`;
   const isDownload = entry.type === "file" && entry.rights.includes("read");
-  const link = isDownload ? { href: entry.href, download: "", onClick: onDownload }
+  const link = isDownload ? downloadLink("", entry.href)
     : { href: entry.type === "directory" ? folderHref(entry.path) : inFolder };
   return html`
     <tr key=${entry.path}>
@@ -63,7 +64,7 @@ function row(entry, rootName, onDownload) {
 }
 
 /** Needs a `key` that changes with `path` and `query`. */
-export function SearchResults({ path, query, rootName, onDownload }) {
+export function SearchResults({ path, query, rootName }) {
   const [typed, setTyped] = useState(query);
   const [wanted, setWanted] = useState(ROWS_PER_STEP);
   const results = useResults(path, query, wanted);
@@ -79,7 +80,7 @@ export function SearchResults({ path, query, rootName, onDownload }) {
     ${entries.length > 0 && html`
       <div class="list"><table class="rows results">
         <thead><tr><th>Name</th><th>Folder</th><th class="size">Size</th><th>Modified</th></tr></thead>
-        <tbody>${entries.map((entry) => row(entry, rootName, onDownload))}</tbody>
+        <tbody>${entries.map((entry) => row(entry, rootName))}</tbody>
       </table></div>`}
     ${isComplete && !entries.length && emptyState("search", "Nothing was found",
       html`No name in “${text(folderName)}” or its subfolders matches “${text(query)}”.`)}

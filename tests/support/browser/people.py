@@ -32,6 +32,10 @@ ENABLED_FEATURES = (
     "NetworkServiceInProcess2",  # with --in-process-gpu, it saves a tenth of the browser's CPU time
     # Likewise, these repeat what Playwright enables.
     "CDPScreenshotNewSurface", "SkipListAccountsWithoutGaiaCookies")
+ARGUMENTS = [
+    "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
+    "--in-process-gpu", f"--enable-features={','.join(ENABLED_FEATURES)}",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]
 _numbers = itertools.count(2)
 PATIENCE_MS = 90_000
 
@@ -105,9 +109,8 @@ class Person:
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """It finds no host but this one: the panel must work offline."""
-    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=CHROMIUM, args=[
-            "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
-            "--in-process-gpu", f"--enable-features={','.join(ENABLED_FEATURES)}",
-            "--ignore-certificate-errors",  # `ignore_https_errors` does not cover a download on a new connection
-            "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]) as browser:
+    # `ignore_https_errors` does not cover a download on a new connection.
+    arguments = [*ARGUMENTS, "--ignore-certificate-errors"]
+    with (sync_playwright() as playwright,
+          playwright.chromium.launch(executable_path=CHROMIUM, args=arguments) as browser):
         yield browser
