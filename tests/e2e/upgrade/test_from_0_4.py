@@ -11,7 +11,6 @@ import pytest
 
 from raftmft import __version__
 from raftmft.cli.common.client import Client
-from raftmft.cli.server.dev import free_ports
 from raftmft.core.levels import CURRENT, RELEASE_0_4
 from raftmft.core.rules.store import MAIL
 from raftmft.protocols.https.http.messages import CLIENT_HEADER
@@ -164,12 +163,13 @@ def site(old, tmp_path):
 
 def assert_backup_is_restored(site, hosts, files):
     """A new host replaces the lost cluster, and serves through the same gateway with the backup's certificate."""
+    ports = port_options("--https-port")  # while the gateway restarts, its ports would seem free
     site.cluster.destroy()
     site.gateway.kill()  # otherwise it would still expect the lost members, and refuse another cluster
     site.gateway.spawn()
     host = hosts._made("restored", hosts.run(
         "restore", "--from", *site.backups.where, "--data-dir", str(hosts.folder / "restored"), "--name", "restored",
-        "--advertise", "127.0.0.1", "--listen", "127.0.0.1", "--https-port", str(free_ports(1)[0]), *port_options()))
+        "--advertise", "127.0.0.1", "--listen", "127.0.0.1", *ports))
     hosts.start(host)
     hosts.wait_ready(host)
     assert hosts.json(host, "status")["feature_level"] == CURRENT.newest

@@ -33,12 +33,12 @@ ctypes.CDLL(None).prctl(4, 1, 0, 0, 0)  # PR_SET_DUMPABLE, which an exec would r
 """
 
 
-def port_options() -> list[str]:
-    """Four ports that are free now, as options; none that a stopped host may want again."""
-    while set(ports := free_ports(4)).intersection(_given):
+def port_options(*further: str) -> list[str]:
+    """Options for the four usual ports and `further` ones. They are free now, and no stopped host wants them again."""
+    names = ("--sftp-port", "--peer-port", "--gossip-port", "--admin-port", *further)
+    while set(ports := free_ports(len(names))).intersection(_given):
         pass
     _given.extend(ports)
-    names = ("--sftp-port", "--peer-port", "--gossip-port", "--admin-port")
     return [word for name, port in zip(names, ports, strict=True) for word in (name, str(port))]
 
 
