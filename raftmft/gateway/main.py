@@ -96,7 +96,8 @@ class Gateway:
                 self._advised.discard(name)
                 if not port.is_open and not self.stopping.is_set():
                     port.open()
-                    log.info("serving %s on port %d", protocol.upper(), port.number)
+                    if port.is_open:
+                        log.info("serving %s on port %d", protocol.upper(), port.number)
             elif name not in self._advised and unserved_s > (self.close_after_s if port.is_open else ADVISE_AFTER_S):
                 self._advised.add(name)
                 port.close()
