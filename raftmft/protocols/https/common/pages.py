@@ -1,7 +1,7 @@
 """Serves the web client: its one page, and its static files. None of this needs authentication.
 
-The responses are prepared once (assets/DESIGN.md), and a request only looks its path up. Of the control panel's
-sources, they contain only those in web/shared and web/startup.
+The responses are prepared once (assets/DESIGN.md), and a request only looks its path up. They contain none of the
+control panel's sources except web/shared and web/startup.
 """
 
 from __future__ import annotations
