@@ -11,6 +11,7 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.coordination import routing
+from raftmft.coordination.health import Condition, Health
 from raftmft.coordination.swim import Load, MemberView
 from raftmft.core.members import placement
 from raftmft.core.members.registry import MemberRow
@@ -164,6 +165,10 @@ class ClusterView:
         """Returns whether gossip reports the member as alive."""
         assert self._gossip is not None, "the view is asked before it listens to the gossip"
         return member_id == self._seed.me or self._gossip.state_of(member_id) == "alive"
+
+    def health(self, member_id: str) -> Health:
+        """Returns whether a member, which may be this one, does its work. The call is cheap."""
+        return Health() if self.alive(member_id) else Health(Condition.UNREACHABLE, "it does not answer")
 
     def reaches(self, member_id: str) -> bool:
         """Returns whether the member is worth contacting. Gossip alone may know of it only through other members."""
