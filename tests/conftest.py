@@ -17,6 +17,7 @@ from tests.support import tiers
 from tests.support.suite import ports, slow_results
 
 pytest_plugins = ["tests.support.suite.durations", "tests.support.cluster.fixtures",
+                  "tests.support.cluster.host_faults",
                   "tests.support.repository.fixtures", "tests.support.partners.fixtures"]
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))

@@ -10,6 +10,7 @@ import ast
 import functools
 import importlib
 import inspect
+import os
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
@@ -50,6 +51,7 @@ def pin(data_dir: Path, member: str) -> None:
 
 def apply(data_dir: str, timings: Timings) -> None:
     """Runs in the node, before it starts."""
+    os.environ["HOST_FAULTS"] = f"{data_dir}.faults"  # see host_faults.py
     for path, value in timings.items():
         set_timing(path, value)
     routing.choose = functools.partial(_choose_pinned, routing.choose, Path(data_dir))
