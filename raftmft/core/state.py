@@ -18,6 +18,10 @@ from raftmft.core.row_cache import RowCache
 
 _COUNTS = struct.Struct(">QQQQ")
 _IDS_AT_ONCE = 500
+MAX_LEAD_MS = 300_000
+"""If the state's time is further ahead of an entry's timestamp, the clocks have been set back."""
+EARLIEST_MS = 1_577_836_800_000
+"""The start of 2020. A clock that shows an earlier time is certainly wrong."""
 
 Mark = tuple[int, int, int, bytes, int]
 
@@ -39,9 +43,10 @@ class State:
 
     `index` is the entry's Raft index, and `stamp_ms` is the leader's timestamp on it, which may be earlier than that of
     the previous entry. `now_ms`, the *state's time*, is the latest timestamp so far and never decreases.
+    `access_ms`, the *access time*, equals it unless the clocks have been set back (machine/access_time.py).
     """
 
-    __slots__ = ("applied", "audit_count", "audit_head", "audit_rows", "cache", "chain", "db", "index",
+    __slots__ = ("access_ms", "applied", "audit_count", "audit_head", "audit_rows", "cache", "chain", "db", "index",
                  "next_sweep_ms", "next_uid", "now_ms", "stamp_ms")
     applied: int
     now_ms: int
@@ -61,6 +66,7 @@ class State:
          self.chain) = db.execute("SELECT applied, time_ms, next_sweep_ms, next_uid, audit_count, audit_head, chain "
                                   "FROM clock").fetchone()
         self.index, self.stamp_ms = self.applied, 0
+        self.access_ms = self.now_ms
         self.audit_rows: list[tuple[Any, ...]] = []
         """The audit records of this batch, which `save` inserts."""
 

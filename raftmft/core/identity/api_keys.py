@@ -83,7 +83,7 @@ class ApiKeys:
     def add(self, command: ApiKeyAdd) -> dict[str, Any]:
         """Creates a key for an administrator."""
         self._audit.admin(self._insert(command.name, command, clipped(command.actor)), actor=command.actor)
-        return {"id": self._state.index, "created_ms": self._state.now_ms}
+        return {"id": self._state.index, "created_ms": self._state.access_ms}
 
     def revoke(self, command: ApiKeyRevoke) -> dict[str, Any]:
         """Revokes a key for an administrator."""
@@ -94,7 +94,7 @@ class ApiKeys:
         """Creates a key for the user of a session."""
         who = self._manager(command.session)
         self._record_own(who, self._insert(who.user, command, f"user {who.user}"))
-        return {"id": self._state.index, "created_ms": self._state.now_ms}
+        return {"id": self._state.index, "created_ms": self._state.access_ms}
 
     def revoke_own(self, command: OwnApiKeyRevoke) -> dict[str, Any]:
         """Revokes a key of the user of a session."""
@@ -121,9 +121,9 @@ class ApiKeys:
         if not rows or self._uid_of(rows[0].user) != uid:
             raise Refuse(Code.NOT_FOUND, "the API key was revoked")
         key = rows[0]
-        if key.is_expired(self._state.now_ms):
+        if key.is_expired(self._state.access_ms):
             raise Refuse(Code.INVALID, EXPIRED)
-        self._state.db.execute("UPDATE api_keys SET used_ms = ? WHERE id = ?", (self._state.now_ms, key.id))
+        self._state.db.execute("UPDATE api_keys SET used_ms = ? WHERE id = ?", (self._state.access_ms, key.id))
         return f"{key.id} ({key.name})"
 
     # --- helpers -------------------------------------------------------------------------------------------------
@@ -150,14 +150,14 @@ class ApiKeys:
                                         "control characters or spaces at its ends")
         if not re.fullmatch("[0-9a-f]{64}", command.secret_hash):
             raise Refuse(Code.INVALID, "the hash of an API key must have 64 hex digits")
-        if command.expires_ms and not state.now_ms < command.expires_ms <= MAX_EXPIRY_MS:
+        if command.expires_ms and not state.access_ms < command.expires_ms <= MAX_EXPIRY_MS:
             raise Refuse(Code.INVALID, "an API key must expire in the future, and before the year 10000")
         if any(key.name == name for key in keys):
             raise Refuse(Code.EXISTS, f"an API key named '{name}' already exists; revoke it or choose another name")
         if len(keys) >= MAX_API_KEYS:
             raise Refuse(Code.LIMIT, f"a user can have at most {MAX_API_KEYS} API keys; revoke one first")
         state.db.execute("INSERT INTO api_keys VALUES (?,?,?,?,?,?,?,0)",
-                         (state.index, uid, name, command.secret_hash, state.now_ms, creator, command.expires_ms))
+                         (state.index, uid, name, command.secret_hash, state.access_ms, creator, command.expires_ms))
         return f"user api-key create {user} {state.index} ({name})"
 
     def _delete(self, user: str, key_id: int) -> str:

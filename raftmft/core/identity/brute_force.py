@@ -58,13 +58,13 @@ class BruteForceProtection:
     def attempts(self, limit: int) -> list[tuple[str, str, int, int]]:
         """Returns (network, user, count, until_ms), highest count first. The network is "" after it was banned."""
         return self._rows("SELECT * FROM guesses WHERE until_ms > ? ORDER BY count DESC, network, user LIMIT ?",
-                          self._state.now_ms, limit)
+                          self._state.access_ms, limit)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def guessed(self, command: Guessed) -> dict[str, Any]:
         """Counts failed logins, and bans each network that reaches the threshold."""
         self.sweep()
-        now_ms = self._state.now_ms
+        now_ms = self._state.access_ms
         for address, user in command.attempts:
             if (network := self.network_of(address)) and self._bans.match(parse_host(address), now_ms) is None:
                 self._add(network, clipped(user, 64), 1)
@@ -83,7 +83,7 @@ class BruteForceProtection:
         if command.key in (ALWAYS_KEY, HTTPS_PROXIES_KEY):
             for network, in self._state.db.execute(
                     "SELECT network FROM bans WHERE actor = ? AND (until_ms = 0 OR until_ms > ?) ORDER BY network",
-                    (ACTOR, self._state.now_ms)).fetchall():
+                    (ACTOR, self._state.access_ms)).fetchall():
                 if any(map(parse_network(network).overlaps, self._options.get(command.key))):
                     self._bans.remove(BanRemove(network, command.actor))
         return value
@@ -92,7 +92,7 @@ class BruteForceProtection:
         """Deletes expired rows, and evicts rows beyond MAX_ROWS."""
         db = self._state.db
         for table in ("guesses", "offenders"):
-            db.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (self._state.now_ms,))
+            db.execute(f"DELETE FROM {table} WHERE until_ms <= ?", (self._state.access_ms,))
             if (over := db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] - MAX_ROWS) > 0:
                 db.execute(f"DELETE FROM {table} WHERE until_ms <= "
                            f"(SELECT until_ms FROM {table} ORDER BY until_ms LIMIT 1 OFFSET ?)", (over - 1,))
@@ -105,7 +105,7 @@ class BruteForceProtection:
     def _add(self, network: str, user: str, count: int) -> None:
         self._state.db.execute(
             "INSERT INTO guesses VALUES (?1,?2,?3,?4) ON CONFLICT (network, user) DO UPDATE SET count = count + ?3",
-            (network, user, count, self._state.now_ms + 1000 * self._options.get(WINDOW_KEY)))
+            (network, user, count, self._state.access_ms + 1000 * self._options.get(WINDOW_KEY)))
 
     def _ban(self, network: str, count: int) -> None:
         db = self._state.db
@@ -116,7 +116,7 @@ class BruteForceProtection:
         if self._rows("SELECT count(*) FROM bans WHERE actor = ?", ACTOR)[0][0] >= MAX_AUTOMATIC_BANS:
             return
         before = sum(bans for bans, in self._rows("SELECT bans FROM offenders WHERE network = ?", network))
-        until_ms = self._state.now_ms + min(1000 * self._options.get(BAN_KEY) << min(before, 20), MAX_BAN_MS)
+        until_ms = self._state.access_ms + min(1000 * self._options.get(BAN_KEY) << min(before, 20), MAX_BAN_MS)
         self._bans.add(BanAdd(network, until_ms, f"{count} wrong attempts to log in", ACTOR))
         db.execute("INSERT OR REPLACE INTO offenders VALUES (?,?,?)", (network, before + 1, until_ms + REMEMBERED_MS))
         for user, attempts in self._rows("SELECT user, count FROM guesses WHERE network = ?", network):

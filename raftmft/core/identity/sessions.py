@@ -314,7 +314,7 @@ class Sessions:
         member = state.db.execute("SELECT epoch FROM members WHERE id = ?", (command.member,)).fetchone()
         if member is None or member[0] != command.epoch or command.epoch == 0:
             raise Refuse(Code.STALE_EPOCH, "the node was taken for dead or restarted meanwhile; connect again")
-        if self._bans.match(parse_host(command.address), state.now_ms) is not None:
+        if self._bans.match(parse_host(command.address), state.access_ms) is not None:
             raise Refuse(Code.PERMISSION, "address banned")
         user = state.db.execute("SELECT uid, enabled, credential, read_only FROM users WHERE name = ?",
                                 (command.user,)).fetchone()
@@ -325,7 +325,7 @@ class Sessions:
             raise Refuse(Code.DISABLED, "the user is disabled")
         if credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
-        if why := self._profiles.of(command.user).denial_reason(command.address, state.now_ms):
+        if why := self._profiles.of(command.user).denial_reason(command.address, state.access_ms):
             raise Refuse(Code.PERMISSION, why)
         if why := self.reached_limit(command.user, command)[0]:
             raise Refuse(Code.LIMIT, why)

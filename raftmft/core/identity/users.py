@@ -269,7 +269,7 @@ class Users:
         return any(fields[key] != terms(USER, name).get(key, "") for key in fields.keys() & {EMAIL, "directory"})
 
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
-        now_ms = self._state.now_ms
+        now_ms = self._state.access_ms
         if limits.expires_ms and limits.expires_ms <= now_ms:
             raise Refuse(Code.INVALID, f"the key {fingerprint} has expired already; it must expire in the future")
         self._state.db.execute("INSERT INTO user_keys VALUES (?,?,?,?,?,?)",

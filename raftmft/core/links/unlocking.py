@@ -85,7 +85,7 @@ class Unlocking:
         return {}
 
     def _issue(self, command: ShareLinkCodeIssue) -> dict[str, Any]:
-        link, db, now_ms = self._records.usable(command.link), self._state.db, self._state.now_ms
+        link, db, now_ms = self._records.usable(command.link), self._state.db, self._state.access_ms
         if not self.may_mail(link, command.email, now_ms):
             raise Refuse(Code.LIMIT, "no code may be sent to this address now")
         db.execute("INSERT OR REPLACE INTO share_link_codes VALUES (?,?,?,?)",
@@ -100,7 +100,8 @@ class Unlocking:
         self._mail.limits.take(self._mail.limits.of_address(TEMPLATE, command.email))
         link = self._records.usable(command.link)
         self._mail.outbox.add(Message(TEMPLATE, command.email, link.user, {}, command.sealed,
-                                      self._state.now_ms + CODE_LIFETIME_MS, f"{TEMPLATE}:{link.id}"), command.member)
+                                      self._state.access_ms + CODE_LIFETIME_MS, f"{TEMPLATE}:{link.id}"),
+                              command.member)
         return {}
 
     def _mail_changed(self, message: Message, state: str, error: str) -> None:
@@ -110,7 +111,7 @@ class Unlocking:
     def _redeem(self, command: ShareLinkCodeRedeem) -> dict[str, Any]:
         link, db = self._with_attempt(command.link), self._state.db
         row = db.execute("SELECT code_hash FROM share_link_codes WHERE link = ? AND email = ? AND sent_ms > ? "
-                         "AND code_hash != ''", (link.id, command.email, self._state.now_ms - CODE_LIFETIME_MS)
+                         "AND code_hash != ''", (link.id, command.email, self._state.access_ms - CODE_LIFETIME_MS)
                          ).fetchone()
         if row is None or not hmac.compare_digest(row[0].encode(), command.code_hash.encode()):
             self._spend(link)
@@ -124,13 +125,13 @@ class Unlocking:
 
     def _with_attempt(self, number: int) -> ShareLink:
         link = self._records.usable(number)
-        if not has_attempt(link, self._state.now_ms):
+        if not has_attempt(link, self._state.access_ms):
             raise Refuse(Code.LIMIT, TOO_MANY_GUESSES)
         return link
 
     def _spend(self, link: ShareLink) -> None:
         self._state.db.execute("UPDATE share_links SET guesses_ms = ? WHERE id = ?",
-                               (max(link.guesses_ms, self._state.now_ms) + GUESS_EVERY_MS, link.id))
+                               (max(link.guesses_ms, self._state.access_ms) + GUESS_EVERY_MS, link.id))
 
     def _wrong(self, link: ShareLink, command: ShareLinkTried | ShareLinkCodeRedeem, reason: str) -> None:
         self._record(link, command, f"refused: link {link.id}: {reason}")

@@ -32,6 +32,7 @@ from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.levels import Features
 from raftmft.core.links.wiring import ShareLinksDomain
+from raftmft.core.machine.access_time import move_back_deadlines
 from raftmft.core.machine.commands import NoOp
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.members.commands import (
@@ -193,6 +194,8 @@ class Domains:
     def _sweep_domains(self) -> bool:
         """Removes a bounded number of expired rows, and returns True if there may be more."""
         more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
+        if self._state.access_ms < self._state.now_ms:
+            more.append(move_back_deadlines(self._state, self.options))
         if self.settings.level >= levels.SHARING:
             more += [self.brute_force.sweep(), self._staging.sweep(), self.events.sweep()]
         if self.settings.level >= levels.EVENT_ORDER:

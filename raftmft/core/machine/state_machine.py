@@ -45,7 +45,7 @@ from raftmft.core.members.commands import (
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.sqlite_errors import describe, is_same_on_all_members, log_sql_error
-from raftmft.core.state import Mark, Refuse, State
+from raftmft.core.state import EARLIEST_MS, MAX_LEAD_MS, Mark, Refuse, State
 from raftmft.errors import ProgramTooOld, RaftmftError
 
 log = logging.getLogger(__name__)
@@ -99,6 +99,11 @@ class Machine(Domains):
     def now_ms(self) -> int:
         """The state's time, which is the latest timestamp applied. It never decreases."""
         return self._state.now_ms
+
+    @property
+    def access_ms(self) -> int:
+        """The time by which bans, limits and credentials expire (access_time.py)."""
+        return self._state.access_ms
 
     @property
     def stamp_ms(self) -> int:
@@ -250,7 +255,11 @@ class Machine(Domains):
         state.index, state.stamp_ms = entry.index, entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
         if state.stamp_ms > state.now_ms:
             state.now_ms = state.stamp_ms
-        if state.now_ms >= state.next_sweep_ms:
+        is_set_back = (EARLIEST_MS <= state.stamp_ms < state.now_ms - MAX_LEAD_MS
+                       and self.settings.level >= levels.RELEASE_0_5)
+        state.access_ms = state.stamp_ms if is_set_back else state.now_ms
+        if state.access_ms >= state.next_sweep_ms or (
+                is_set_back and state.next_sweep_ms - state.access_ms > MAX_LEAD_MS):
             self._end_series()
             self._sweep()
         envelope = entry.envelope
@@ -350,7 +359,7 @@ class Machine(Domains):
     def _sweep(self) -> None:
         """Removes a bounded number of expired rows. If more remain, it runs again with the next entry."""
         if not self._contain("the sweep", self._sweep_domains):
-            self._state.next_sweep_ms = self._state.now_ms + SWEEP_EVERY_MS
+            self._state.next_sweep_ms = self._state.access_ms + SWEEP_EVERY_MS
 
     def _contain(self, what: str, work: Callable[[], bool | None]) -> bool | None:
         """Runs work that has no outcome in a savepoint of its own. If it fails, it is undone and None is returned."""

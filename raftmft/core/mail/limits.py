@@ -52,7 +52,7 @@ class MailLimits:
 
     def wait_ms(self, limit: Limit, now_ms: int = 0, count: int = 1) -> int:
         """Returns how long it takes until the limit allows `count` messages, or 0 if it does."""
-        busy_ms = max(0, self._full_ms(limit) - max(now_ms, self._state.now_ms))
+        busy_ms = max(0, self._full_ms(limit) - max(now_ms, self._state.access_ms))
         return max(0, busy_ms - (limit.most - count) * limit.step_ms)
 
     def take(self, limit: Limit, count: int = 1) -> None:
@@ -67,14 +67,14 @@ class MailLimits:
         """Counts messages even beyond the limit, and returns the time for which they must then be delayed."""
         wait_ms = self.wait_ms(limit, count=count)
         self._state.db.execute("INSERT OR REPLACE INTO mail_limits VALUES (?,?)",
-                               (limit.key, max(self._full_ms(limit), self._state.now_ms) + count * limit.step_ms))
+                               (limit.key, max(self._full_ms(limit), self._state.access_ms) + count * limit.step_ms))
         return wait_ms
 
     def sweep(self) -> bool:
         """Deletes the rows of full buckets. Returns True if there may be more."""
         return EXPIRE_AT_ONCE == self._state.db.execute(
             "DELETE FROM mail_limits WHERE key IN (SELECT key FROM mail_limits WHERE full_ms <= ? "
-            "ORDER BY full_ms, key LIMIT ?)", (self._state.now_ms, EXPIRE_AT_ONCE)).rowcount
+            "ORDER BY full_ms, key LIMIT ?)", (self._state.access_ms, EXPIRE_AT_ONCE)).rowcount
 
     def _full_ms(self, limit: Limit) -> int:
         row = self._state.db.execute("SELECT full_ms FROM mail_limits WHERE key = ?", (limit.key,)).fetchone()

@@ -1,6 +1,6 @@
 """Join tokens, and the admission of new hosts that present one.
 
-Only the hash of a token's secret is stored. A token admits one host and expires according to the state's time. If the
+Only the hash of a token's secret is stored. A token admits one host and expires according to the access time. If the
 response was lost and the host repeats its request with the same key, it is admitted as the same member.
 """
 
@@ -42,7 +42,7 @@ class Admission:
         (count,) = self._state.db.execute("SELECT count(*) FROM tokens").fetchone()
         if count >= MAX_TOKENS:
             raise Refuse(Code.LIMIT, f"there are {MAX_TOKENS} tokens already; wait until some expire")
-        expires_ms = self._state.now_ms + command.ttl_ms
+        expires_ms = self._state.access_ms + command.ttl_ms
         self._state.db.execute("INSERT OR IGNORE INTO tokens VALUES (?,?,?,'','')",
                                (command.token, command.mode, expires_ms))
         self._audit.admin(f"token create {command.token[:8]} for a {command.mode} member", actor=command.actor)
@@ -51,7 +51,7 @@ class Admission:
     def is_unused(self, token: str) -> bool:
         """Returns whether the token with this hash exists, is unused and has not expired."""
         return self._state.db.execute("SELECT 1 FROM tokens WHERE token = ? AND member = '' AND expires_ms > ?",
-                                      (token, self._state.now_ms)).fetchone() is not None
+                                      (token, self._state.access_ms)).fetchone() is not None
 
     def admit(self, command: MemberAdmit) -> dict[str, Any]:
         """Adds a new member as a learner, which does not store chunks yet."""
@@ -70,7 +70,7 @@ class Admission:
             self._members.refresh(member, spec, command.version, command.supports)
             self._certificates.add(member, admitted.name, spec.fingerprint, command.not_after_ms)
             return {"member": member, "mode": admitted.mode}
-        if state.now_ms >= expires_ms:
+        if state.access_ms >= expires_ms:
             raise Refuse(Code.PERMISSION, "the token has expired; make another with raftmft token create")
         old = self._members.get(command.replaces) if command.replaces else None
         if old is not None:
@@ -89,5 +89,5 @@ class Admission:
 
     def sweep(self) -> bool:
         """Deletes tokens one hour after they expire. Until then, the error message can say that a token expired."""
-        self._state.db.execute("DELETE FROM tokens WHERE expires_ms < ?", (self._state.now_ms - 3600_000,))
+        self._state.db.execute("DELETE FROM tokens WHERE expires_ms < ?", (self._state.access_ms - 3600_000,))
         return False

@@ -221,7 +221,7 @@ class PullJobs:
         job, run = self._store.current(command.run, command.attempt)
         if not run.epoch or self._members.epoch(run.member) != run.epoch:
             raise Refuse(Code.CONFLICT, f"the member of the run {run.id} was declared dead or has restarted")
-        if problem := self._store.user_problem(job, self._state.now_ms) or location_problem(job, self._profiles):
+        if problem := self._store.user_problem(job, self._state.access_ms) or location_problem(job, self._profiles):
             raise Refuse(Code.PERMISSION, problem)
         self._sessions.end_by_source(job.session_source, "the run has reconnected")
         self._sessions.begin_pull(job.uid, job.settings.user, run.member, run.epoch, command.address,

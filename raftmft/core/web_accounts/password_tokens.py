@@ -283,7 +283,7 @@ class PasswordTokens:
 
     def _check_client(self, user: UserRow, address: str) -> None:
         """The node checks the login hours, because they depend on its time zones."""
-        if self._identity.bans.match(parse_host(address), self._state.now_ms) is not None:
+        if self._identity.bans.match(parse_host(address), self._state.access_ms) is not None:
             raise Refuse(Code.PERMISSION, "address banned")
         if why := self._profiles.of(user.name).denial_reason(address, self._state.stamp_ms):
             raise Refuse(Code.PERMISSION, why)

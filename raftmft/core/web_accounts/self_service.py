@@ -141,7 +141,7 @@ class SelfService:
                        (user.uid, fingerprint, ",".join(chosen.sources), chosen.expires_ms))
             return self._users.add_key(UserKeyAdd(user.name, command.key, user.name))
         sources, expires_ms = imposed
-        if 0 < expires_ms <= self._state.now_ms:
+        if 0 < expires_ms <= self._state.access_ms:
             raise Refuse(Code.PERMISSION, "an administrator let this key expire; create a new key")
         return self._users.add_key(
             UserKeyAdd(user.name, with_limits(line, sources or None, expires_ms or None), user.name))

@@ -62,10 +62,10 @@ class ReplicatedPolicy:
         return float(self._machine.options.get("login.limit_s"))
 
     def is_banned(self, address: Address | None) -> bool:
-        """Whether the address is banned, according to the later of the state's time and this host's clock.
+        """Whether the address is banned, according to the later of the access time and this host's clock.
 
-        The state's time does not advance while nothing is committed, so by that time alone a ban might never expire.
-        The login itself is still checked against the state's time.
+        The access time does not advance while nothing is committed, so by that time alone a ban might never expire.
+        The login itself is still checked against the access time.
         """
         machine = self._machine
-        return machine.bans.match(address, max(machine.now_ms, int(time.time() * 1000))) is not None
+        return machine.bans.match(address, max(machine.access_ms, int(time.time() * 1000))) is not None

@@ -63,7 +63,8 @@ class AdminsApi:
         await self._epoch.barrier(timed=True)
         machine = self._state.machine
         return {"admins": [
-            {"name": row.name, "role": row.role, "enabled": bool(row.enabled), "signs_in_by": _way(row, machine.now_ms),
+            {"name": row.name, "role": row.role, "enabled": bool(row.enabled),
+             "signs_in_by": _way(row, machine.access_ms),
              "last_sign_in": iso_or_none(row.seen_ms)} for row in machine.admins.list()]}
 
     async def _add(self, call: Call) -> Any:

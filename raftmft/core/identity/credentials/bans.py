@@ -112,7 +112,7 @@ class Bans:
     def active(self) -> Iterator[BanRow]:
         """Yields the bans that are in effect, ordered by the text of their network. The caller may pause."""
         rows = paged(self._rows, "SELECT * FROM bans WHERE network > ? ORDER BY network")
-        return (ban for row in rows if (ban := BanRow(*row)).holds(self._state.now_ms))
+        return (ban for row in rows if (ban := BanRow(*row)).holds(self._state.access_ms))
 
     def match(self, address: Address | None, now_ms: int) -> BanRow | None:
         """Returns a ban that is in effect for this address, or None. Costs one lookup per prefix length in use."""
@@ -138,14 +138,14 @@ class Bans:
             network = parse_network(command.network)
         except ValueError as error:
             raise Refuse(Code.INVALID, str(error)) from None
-        if command.until_ms and not state.now_ms < command.until_ms <= MAX_UNTIL_MS:
+        if command.until_ms and not state.access_ms < command.until_ms <= MAX_UNTIL_MS:
             raise Refuse(Code.INVALID, "a ban must end in the future")
         is_new = not self._rows("SELECT 1 FROM bans WHERE network = ?", str(network))
         if is_new and self._rows("SELECT count(*) FROM bans")[0][0] >= self.limit:
             raise Refuse(Code.LIMIT, f"there are {self.limit} bans already; remove some, or ban whole networks")
         reason = clipped(command.reason, MAX_REASON_CHARS)
         state.db.execute("INSERT OR REPLACE INTO bans VALUES (?,?,?,?,?)",
-                         (str(network), command.until_ms, reason, clipped(command.actor), state.now_ms))
+                         (str(network), command.until_ms, reason, clipped(command.actor), state.access_ms))
         self.forget()
         until = f" until {datetime.fromtimestamp(command.until_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
         self._audit.admin(f"ban add {network}{until if command.until_ms else ''}{': ' if reason else ''}{reason}",
@@ -168,7 +168,7 @@ class Bans:
         """Deletes up to EXPIRE_AT_ONCE expired bans. Returns True if there may be more."""
         done = self._state.db.execute(
             "DELETE FROM bans WHERE network IN (SELECT network FROM bans WHERE until_ms > 0 AND until_ms <= ? "
-            "ORDER BY until_ms, network LIMIT ?)", (self._state.now_ms, EXPIRE_AT_ONCE)).rowcount
+            "ORDER BY until_ms, network LIMIT ?)", (self._state.access_ms, EXPIRE_AT_ONCE)).rowcount
         if done:
             self.forget()
         return done == EXPIRE_AT_ONCE

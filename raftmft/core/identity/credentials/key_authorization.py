@@ -1,7 +1,7 @@
 """Decides from the replicated state whether a user may log in with a public key or certificate.
 
 A node checks a key when the client offers it, so that an unacceptable key is refused like an unknown one.
-`Sessions.login` makes the final decision by the same rules, in log order and at the state's time. A restriction, a
+`Sessions.login` makes the final decision by the same rules, in log order and at the access time. A restriction, a
 revocation or the removal of an authority therefore applies on every node as soon as it is acknowledged.
 
 The worker verifies the signatures of the client and of the authority (protocols/ssh/public_keys.py).
@@ -48,7 +48,7 @@ class KeyAuthorization:
         self._state = state
 
     def judge(self, uid: int, user: str, key: bytes, address: str) -> KeyDecision:
-        """Decides whether the user may log in with this key or certificate from `address`, at the state's time."""
+        """Decides whether the user may log in with this key or certificate from `address`, at the access time."""
         if len(key) > MAX_KEY_BYTES:
             return KeyDecision("a key that is too long")
         if is_certificate(key):
@@ -67,7 +67,7 @@ class KeyAuthorization:
         sources, expires_ms = row
         if not admits(tuple(sources.split(",")) if sources else (), address):
             return KeyDecision("a key that does not count from there")
-        if expires_ms and self._state.now_ms >= expires_ms:
+        if expires_ms and self._state.access_ms >= expires_ms:
             return KeyDecision("an expired key", is_timed=True)
         return KeyDecision("", fingerprint, is_timed=bool(expires_ms))
 
@@ -85,7 +85,7 @@ class KeyAuthorization:
             return KeyDecision(problem)
         description = (f"{fingerprint} id {clipped(text_of(certificate.key_id), 64)} serial {certificate.serial} "
                        f"ca {row[0]}")
-        return KeyDecision(time_problem_of(certificate, self._state.now_ms) or "", description, is_timed=True)
+        return KeyDecision(time_problem_of(certificate, self._state.access_ms) or "", description, is_timed=True)
 
     def _is_revoked(self, authority: str, serial: int, key_id: bytes, fingerprint: str) -> bool:
         values = (authority, f"serial {serial}", f"id {text_of(key_id)}", f"key {fingerprint}")

@@ -64,7 +64,7 @@ class BansApi:
         if "ttl_s" in body:
             # The barrier updates the leader's time, which determines when the ban expires.
             await self._epoch.barrier(timed=True)
-            until_ms = self._state.machine.now_ms + body["ttl_s"] * 1000
+            until_ms = self._state.machine.access_ms + body["ttl_s"] * 1000
         return await self._epoch.value(BanAdd(str(network), until_ms, body.get("reason", ""), call.actor))
 
     async def _remove(self, call: Call) -> Any:
