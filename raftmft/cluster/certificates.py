@@ -2,8 +2,8 @@
 
 Each cluster has one certificate authority (CA), which signs one certificate per member. A member is identified by the
 *fingerprint* of its certificate in the replicated member list. The CA's signature alone does not admit a host, and the
-names in certificates are only informational. Keys are P-256 because every TLS 1.3 implementation supports it. Ed25519
-would be equally fast.
+names and dates in certificates do not matter to members. Keys are P-256 because every TLS 1.3 implementation supports
+it. Ed25519 would be equally fast.
 
 Secrets in the replicated state are *sealed*: encrypted with a key that is derived from the cluster key, and bound to
 the secret's name, so that one sealed secret cannot be substituted for another.
@@ -28,7 +28,9 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from raftmft.cluster import authority_file
+from raftmft.core.state import EARLIEST_MS
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.wire.peer import VERIFY_NO_CHECK_TIME
 
 NODE_DAYS = 90
 AUTHORITY_DAYS = 3650
@@ -36,8 +38,9 @@ BACKDATED = timedelta(days=1)
 CLUSTER_KEY_SIZE = 32
 MAX_COMMON_NAME_BYTES = 64
 """X.509 limits the number of characters, but some programs count bytes."""
-_ALWAYS = datetime(1970, 1, 1, tzinfo=timezone.utc), 1_000_000
-"""The beginning and the days of a validity period that is never an obstacle."""
+_MEMBERS_BEGIN = datetime.fromtimestamp(0, timezone.utc)
+"""Members before version 0.5.0 check dates, and must accept a certificate that was issued while a clock was ahead."""
+_DAY = timedelta(days=1)
 _SEAL_VERSION = b"\x01"
 _NONCE_SIZE = 12
 _SEAL_CONTEXT = "raftmft 2026-01 sealed secret v1"
@@ -73,22 +76,23 @@ def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
     """Creates a self-signed CA for the named cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = common_name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
-    begin = (now or datetime.now(timezone.utc)) - BACKDATED
-    return Issued(_sign_authority(name, key.public_key(), begin, AUTHORITY_DAYS, key.public_key(), key), key_pem(key))
+    period = _authority_period(now or datetime.now(timezone.utc))
+    return Issued(_sign_authority(name, key.public_key(), *period, key.public_key(), key), key_pem(key))
 
 
 def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
-    """Returns a CA with a new key and the name of `old`, and the PEM cross-certificate that `old` issues for it.
-
-    Both are valid from the same date as `old`, in case `now` is too late. Raises ConfigError if it is too early.
-    """
+    """Returns a CA with a new key and the name of `old`, and the PEM cross-certificate that `old` issues for it."""
     former, signer = x509.load_pem_x509_certificate(old.certificate), load_key(old.key)
-    begin, key = former.not_valid_before_utc, ec.generate_private_key(ec.SECP256R1())
-    if now < begin:
-        raise ConfigError("this host's clock shows a time before the cluster was created; correct it and try again")
-    fields = former.subject, key.public_key(), begin, (now - BACKDATED - begin) / timedelta(days=1) + AUTHORITY_DAYS
+    key = ec.generate_private_key(ec.SECP256R1())
+    fields = former.subject, key.public_key(), *_authority_period(now)
     return (Issued(_sign_authority(*fields, key.public_key(), key), key_pem(key)),
             _sign_authority(*fields, signer.public_key(), signer))
+
+
+def _authority_period(now: datetime) -> tuple[datetime, float]:
+    """Returns the beginning and the days of a new CA. It begins by EARLIEST_MS, in case `now` is too late."""
+    earlier_days = max(0, (now - datetime.fromtimestamp(EARLIEST_MS / 1000, timezone.utc)).days)
+    return now - BACKDATED - earlier_days * _DAY, earlier_days + AUTHORITY_DAYS
 
 
 def _sign_authority(name: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime, days: float,
@@ -112,7 +116,7 @@ def public_key_of(key: bytes) -> bytes:
 
 
 def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datetime | None = None) -> bytes:
-    """Issues a PEM certificate for a member id and a PEM public key, valid for NODE_DAYS and backdated by a day.
+    """Issues a PEM certificate for a member id and a PEM public key, which expires NODE_DAYS after `now`.
 
     It is followed by the CA's cross-certificates, if any. Raises ConfigError unless the key is a P-256 public key.
     """
@@ -124,10 +128,9 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
         raise ConfigError("the key to be signed is not a P-256 key; generate it with make_key")
     signer = load_key(authority.key)
     issuer = x509.load_pem_x509_certificate(authority.certificate)
-    begin = (now or datetime.now(timezone.utc)) - BACKDATED
-    days = NODE_DAYS + BACKDATED.days
+    days = ((now or datetime.now(timezone.utc)) - _MEMBERS_BEGIN) / _DAY + NODE_DAYS
     certificate = (
-        certificate_builder(common_name(member), issuer.subject, subject_key, begin, days, signer.public_key())
+        certificate_builder(common_name(member), issuer.subject, subject_key, _MEMBERS_BEGIN, days, signer.public_key())
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(
@@ -171,6 +174,11 @@ def fingerprint_of_pem(certificate: bytes) -> str:
 def der_of_pem(certificate: bytes) -> bytes:
     """Converts a PEM certificate to DER."""
     return x509.load_pem_x509_certificate(certificate).public_bytes(serialization.Encoding.DER)
+
+
+def begins_at(certificate: bytes) -> datetime:
+    """Returns the time from which a PEM certificate is valid, in UTC."""
+    return x509.load_pem_x509_certificate(certificate).not_valid_before_utc
 
 
 def expires_at(certificate: bytes) -> datetime:
@@ -301,7 +309,7 @@ def _cipher(cluster_key: bytes) -> ChaCha20Poly1305:
 def _harden(context: ssl.SSLContext, files: CertificateFiles) -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
-    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    context.verify_flags |= ssl.VERIFY_X509_STRICT | VERIFY_NO_CHECK_TIME
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_cert_chain(files.certificate, files.key)
     context.load_verify_locations(cadata=trust_anchors(files))
@@ -310,18 +318,7 @@ def _harden(context: ssl.SSLContext, files: CertificateFiles) -> ssl.SSLContext:
 
 def trust_anchors(files: CertificateFiles) -> str:
     """Returns the PEM certificates against which those of other members are verified."""
-    return b"".join(map(_anchor, authority_file.trusted(files.authority.read_bytes()))).decode()
-
-
-def _anchor(authority: x509.Certificate) -> bytes:
-    """Returns a trust anchor with the CA's name and key that never expires (see DESIGN.md).
-
-    OpenSSL takes anchors only as certificates. It checks their dates but not their signatures, so any key can sign.
-    """
-    key = authority.public_key()
-    if not isinstance(key, ec.EllipticCurvePublicKey):
-        raise CorruptFile("keys/ca.crt is not the certificate of a cluster's CA; copy the file from another member")
-    return _sign_authority(authority.subject, key, *_ALWAYS, key, ec.generate_private_key(ec.SECP256R1()))
+    return b"".join(map(certificate_pem, authority_file.trusted(files.authority.read_bytes()))).decode()
 
 
 def common_name(text: str) -> x509.Name:

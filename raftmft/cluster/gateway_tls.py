@@ -13,6 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from raftmft.memory_file import memory_file
+from raftmft.wire.peer import VERIFY_NO_CHECK_TIME
 
 
 def new_identity(common_name: str) -> tuple[bytes, bytes]:
@@ -29,6 +30,7 @@ def gateway_context(certificate: bytes, key: bytes, member_certificate: bytes) -
     """Returns the context of a gateway's member port. It has no tickets, which would skip the check of a member."""
     context = _context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate, key)
     context.verify_mode, context.num_tickets = ssl.CERT_REQUIRED, 0
+    context.verify_flags |= VERIFY_NO_CHECK_TIME
     context.load_verify_locations(cadata=member_certificate)
     return context
 

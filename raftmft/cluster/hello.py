@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 import trio
 
 from raftmft.cluster.certificates import CertificateFiles, client_context, server_context
-from raftmft.cluster.succession import WAS_REMOVED, chain_of
+from raftmft.cluster.succession import WAS_REMOVED, chain_of, full_chain
 from raftmft.cluster.tls import TlsStream
 from raftmft.errors import RaftmftError
 from raftmft.wire import frames, peer
@@ -71,12 +71,13 @@ class LocalIdentity:
     client: ssl.SSLContext
     chain: Callable[[], Chain] = field(default=tuple)
     judge: Judge = nobody_else
+    full_chain: Callable[[], Chain] = field(default=tuple)
 
     @classmethod
     def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> LocalIdentity:
         """Loads the identity from a member's files. The chain is read on each use, because renewals change it."""
         return cls(member, cluster_id, server_context(files), client_context(files),
-                   lambda: chain_of(files.certificate.read_bytes()), judge)
+                   lambda: chain_of(files.certificate.read_bytes()), judge, lambda: full_chain(files))
 
     def reload(self, files: CertificateFiles) -> None:
         """Uses the present files for later handshakes. The contexts are replaced, because one cannot forget a CA."""
@@ -128,7 +129,8 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
     await stream.handshake(HANDSHAKE_TIMEOUT_S)
     member, hello = await _identify(me, stream, directory)
     if hello.channel == peer.LINEAGE:  # the peer does not list our certificate, and closes if it rejects our chain
-        await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, chain=me.chain())))
+        chain = me.full_chain() if hello.wants_full_chain else me.chain()
+        await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, chain=chain)))
         member, hello = await _identify(me, stream, directory)
         if hello.channel == peer.LINEAGE:
             raise FrameError("the peer asked for this member's certificate chain twice")
@@ -139,8 +141,10 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
 
 async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member: str) -> peer.Welcome:
     chain = () if channel == peer.BULK else me.chain()
-    await stream.send_all(peer.encode_hello(peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain)))
-    welcome = peer.decode_welcome(await _read_greeting(stream))
+    hello = peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain, wants_full_chain=channel == peer.LINEAGE)
+    await stream.send_all(peer.encode_hello(hello))
+    limit = peer.MAX_LINEAGE if hello.wants_full_chain else peer.MAX_HELLO
+    welcome = peer.decode_welcome(await _read_greeting(stream, limit))
     if welcome.refusal:
         # The peer is not authenticated until its chain has been evaluated.
         believed = PeerRemovedUs if welcome.is_removed and channel != peer.LINEAGE else PeerRefused
@@ -184,14 +188,14 @@ async def _refuse(me: LocalIdentity, stream: TlsStream, text: str, *, is_removed
     await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, text, is_removed=is_removed)))
 
 
-async def _read_greeting(stream: TlsStream) -> object:
-    """Reads exactly one frame of at most MAX_HELLO bytes. The data after it belongs to the channel."""
+async def _read_greeting(stream: TlsStream, limit: int = peer.MAX_HELLO) -> object:
+    """Reads exactly one frame of at most `limit` bytes. The data after it belongs to the channel."""
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
         raise trio.BrokenResourceError("the peer closed the connection before it identified itself")
     length = int.from_bytes(head, "big")
-    if not 0 < length <= peer.MAX_HELLO:
-        raise FrameError(f"a greeting of {length} bytes is outside 1..{peer.MAX_HELLO}")
+    if not 0 < length <= limit:
+        raise FrameError(f"a greeting of {length} bytes is outside 1..{limit}")
     body = bytearray(length)
     if not await stream.receive_exactly_into(memoryview(body)):
         raise trio.BrokenResourceError("the peer closed the connection in the middle of its greeting")

@@ -1,8 +1,8 @@
 """The server and client sides of the join protocol (wire/joining.py), for hosts that are not members yet.
 
 The member authenticates with a TLS certificate from the CA whose fingerprint is in the host's token. The host
-authenticates with the token's secret, which it reveals only to such a member. Validity periods are checked separately
-from signatures, and only after the clocks have been compared, so that a wrong clock is reported as such.
+authenticates with the token's secret, which it reveals only to such a member. The two clocks must agree, but the
+dates of certificates are ignored.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import socket
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from datetime import datetime, timezone
 from functools import partial
 from hmac import compare_digest
 from typing import Any
@@ -29,7 +28,7 @@ from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, NotApplied, O
 from raftmft.text.addresses import address_of
 from raftmft.wire import frames, joining
 from raftmft.wire.frames import FrameError
-from raftmft.wire.joining import Admitted, Challenge, Greeting, JoinRequest, RenewRequest
+from raftmft.wire.joining import Admitted, Challenge, Greeting, JoinRequest
 from raftmft.wire.token import JoinToken
 
 MAX_ANSWERING = 8
@@ -115,7 +114,7 @@ class JoinServer:
             return joining.REFUSED, str(error)
 
 
-async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | RenewRequest], first: str | None = None, *,
+async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest], first: str | None = None, *,
                       clock_ms: Callable[[], int] | None = None, no_quorum_limit_s: float = NO_QUORUM_LIMIT_S,
                       unknown_limit_s: float = UNKNOWN_LIMIT_S, pause_s: float = PAUSE_S,
                       answer_wait_s: float = ANSWER_WAIT_S) -> tuple[Admitted, bytes]:
@@ -125,13 +124,12 @@ async def ask_to_join(token: JoinToken, request: Callable[[], JoinRequest | Rene
     host may have been admitted, and RaftmftError if it is refused. A request with the same key can be repeated safely,
     because the host is admitted only once.
     """
-    def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest | RenewRequest:
-        asked = request()
-        if isinstance(asked, JoinRequest) and not proved(token.proof_key):
+    def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest:
+        if not proved(token.proof_key):
             raise ConfigError(f"{address} could not prove that it is a current member: the token is forged or was "
                               "created before the cluster key was rotated, or that host was removed; create a new "
                               "token with raftmft token create")
-        return asked
+        return request()
 
     addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
     began = trio.current_time()
@@ -213,7 +211,7 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
 
 
 def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address: str, now_ms: int) -> None:
-    """Raises ConfigError unless the member has a valid certificate of the token's cluster and the clocks agree.
+    """Raises ConfigError unless the member has a certificate of the token's cluster and the clocks agree.
 
     A successor of the token's CA is accepted too, for a member that was offline during a rotation.
     """
@@ -232,10 +230,6 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
         raise ConfigError(f"{address} belongs to a different cluster than the token, or the cluster's CA has been "
                           "rotated; create a new token with raftmft token create")
     check_clock(now_ms, greeting.clock_ms, address)
-    now = datetime.fromtimestamp(now_ms / 1000, timezone.utc)
-    if not leaf.not_valid_before_utc <= now <= leaf.not_valid_after_utc:
-        raise ConfigError(f"the certificate of {address} has expired or is not valid yet; renew it on that member, or "
-                          "join through another member")
 
 
 def check_clock(now_ms: int, theirs_ms: int, address: str) -> None:

@@ -73,8 +73,9 @@ class PrefaceGuard:
             raise FrameError("a stale relay preface: check the members' clocks")
         if preface.nonce in self._seen:
             raise FrameError("a replayed relay preface")
-        # A preface older than FRESH_S is refused as stale, so its nonce can be forgotten.
-        while self._seen and now - next(iter(self._seen.values())) > FRESH_S * 1000:
+        # A preface older than FRESH_S is refused as stale, so its nonce can be forgotten. The same applies to one
+        # from before the clock was set back, which would otherwise keep all later nonces from being forgotten.
+        while self._seen and not -2 * FRESH_S <= (now - next(iter(self._seen.values()))) / 1000 <= FRESH_S:
             self._seen.popitem(last=False)
         if len(self._seen) >= MAX_NONCES:
             raise FrameError("too many relayed connections within half a minute")

@@ -10,13 +10,24 @@ certificate is still in node.next.crt, and `settle` completes the renaming. One 
 from __future__ import annotations
 
 import os
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from raftmft.cluster.certificates import CertificateFiles, Issued, write_file
+from raftmft.cluster.certificates import (
+    BACKDATED,
+    NODE_DAYS,
+    CertificateFiles,
+    Issued,
+    begins_at,
+    expires_at,
+    write_file,
+)
+
+LIFETIME = timedelta(days=NODE_DAYS)
+RENEW_BEFORE = (LIFETIME + BACKDATED) / 3
 
 
 def next_to(files: CertificateFiles) -> tuple[Path, Path]:
@@ -50,11 +61,13 @@ def settle(files: CertificateFiles) -> None:
         left.unlink(missing_ok=True)
 
 
-def is_due(certificate: bytes, now: datetime) -> bool:
-    """Returns whether two thirds of the certificate's validity period have passed."""
-    loaded = x509.load_pem_x509_certificate(certificate)
-    begin, end = loaded.not_valid_before_utc, loaded.not_valid_after_utc
-    return now >= begin + (end - begin) * 2 / 3
+def is_due(certificate: bytes, now: datetime, *, may_shorten: bool = True) -> bool:
+    """Returns whether the certificate expires soon, or was issued by a clock that was ahead of `now`.
+
+    Without `may_shorten`, an expiry that is too late is no reason for a renewal.
+    """
+    left = expires_at(certificate) - now
+    return left <= RENEW_BEFORE or now < begins_at(certificate) or (may_shorten and left > LIFETIME + BACKDATED)
 
 
 def utc(now_ms: int) -> datetime:

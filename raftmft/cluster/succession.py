@@ -9,8 +9,8 @@ members that do not list it.
 `objection` follows a chain backward to the first known certificate. If that certificate may open a link, so may its
 successor. This grants no additional access:
 
-- A chain must end at a listed, unexpired certificate whose key made the endorsement. Anyone who can make one could have
-  presented that certificate itself, to the same member, until the same date.
+- A chain must end at a listed certificate whose key made the endorsement. Anyone who can make one could have
+  presented that certificate itself, to the same member. Dates play no part in either case.
 - A member that knows of a revocation, retirement or removal accepts no chain through that certificate, because the
   newest known certificate decides. A member that does not know yet trusts a stolen host exactly as it would without the
   renewal, and learns of the revocation from the log as usual.
@@ -19,7 +19,9 @@ successor. This grants no additional access:
   that of the listed certificate.
 
 The chain is stored in the certificate's file, after the certificate, as PEM blocks that other readers ignore. The
-certificate and its chain are therefore always replaced together.
+certificate and its chain are therefore always replaced together. Older endorsements are in an *archive* beside it, and
+are sent only on request. If the archive is lost, only a member that has missed more than MAX_ENDORSEMENTS renewals is
+affected, and it can connect through any other member.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ import base64
 import binascii
 import re
 from collections.abc import Callable
-from datetime import datetime
+from pathlib import Path
 
 import msgpack
 from cryptography import x509
@@ -36,12 +38,18 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from raftmft.cluster.certificates import Issued, der_of_pem, fingerprint, fingerprint_of_pem, sign
+from raftmft.cluster.certificates import (
+    CertificateFiles,
+    Issued,
+    der_of_pem,
+    fingerprint,
+    fingerprint_of_pem,
+    sign,
+    write_file,
+)
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE, Chain
+from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_FULL_CHAIN, MAX_SIGNATURE, Chain
 
-LONG_AWAY = ("one of its predecessors has expired, so this member was offline for too long: remove the member and join "
-             "this host again with a new data directory")
 WAS_REMOVED = "its member was removed from this cluster"
 """The only objection that the refused peer acts on: it stops (hello.py)."""
 _CONTEXT = b"raftmft certificate succession v1\0"
@@ -55,21 +63,41 @@ is revoked, retired or another member's), and None if it is unknown.
 """
 
 
-def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str, now: datetime) -> bytes:
+def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str) -> bytes:
     """Returns the PEM `certificate` followed by its chain.
 
-    The chain consists of the unexpired endorsements of `old`, followed by the endorsement that `old` gives to
+    The chain consists of the endorsements of `old`, followed by the endorsement that `old` gives to
     `certificate`. Only the last MAX_ENDORSEMENTS are kept.
     """
     old_der = der_of_pem(old.certificate)
     signature = sign(old.key, _statement(cluster_id, member, fingerprint(old_der), fingerprint_of_pem(certificate)))
     chain = [*chain_of(old.certificate), (old_der, signature)]
-    while chain and x509.load_der_x509_certificate(chain[0][0]).not_valid_after_utc < now:
-        del chain[0]
     return certificate + b"".join(_block(*link) for link in chain[-MAX_ENDORSEMENTS:])
 
 
-def chain_of(certificate: bytes) -> Chain:
+def archive_chain(files: CertificateFiles) -> None:
+    """Saves the endorsements that the next renewal would drop from the certificate's file. Raises OSError."""
+    if len(chain := full_chain(files)) >= MAX_ENDORSEMENTS:
+        write_file(_archive(files), b"".join(_block(*link) for link in chain), mode=0o644)
+
+
+def full_chain(files: CertificateFiles) -> Chain:
+    """Returns the chain of the member's certificate, preceded by the archived endorsements that lead to it."""
+    recent = chain_of(files.certificate.read_bytes())
+    try:
+        archived = chain_of(_archive(files).read_bytes(), MAX_FULL_CHAIN)
+    except OSError:
+        return recent
+    if not recent or recent[0] not in archived:  # the archive is from an earlier identity of this host
+        return recent
+    return (archived[:archived.index(recent[0])] + recent)[-MAX_FULL_CHAIN:]
+
+
+def _archive(files: CertificateFiles) -> Path:
+    return files.certificate.with_suffix(".endorsements")
+
+
+def chain_of(certificate: bytes, limit: int = MAX_ENDORSEMENTS) -> Chain:
     """Returns the chain that follows a PEM certificate, oldest first.
 
     A chain is optional, so a damaged or overlong one is treated as empty.
@@ -84,13 +112,13 @@ def chain_of(certificate: bytes) -> Chain:
         if type(signature) is not bytes or len(der) > MAX_CERTIFICATE or len(signature) > MAX_SIGNATURE:
             return ()
         links.append((der, signature))
-    return tuple(links) if len(links) <= MAX_ENDORSEMENTS else ()
+    return tuple(links) if len(links) <= limit else ()
 
 
-def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, standing: Standing, now: datetime) -> str:
+def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, standing: Standing) -> str:
     """Returns "" if the DER `certificate` can be trusted as that of `member`, and otherwise a one-line reason."""
-    if len(chain) > MAX_ENDORSEMENTS:
-        return f"it comes with more than {MAX_ENDORSEMENTS} endorsements"
+    if len(chain) > MAX_FULL_CHAIN:
+        return f"it comes with more than {MAX_FULL_CHAIN} endorsements"
     successor, seen = fingerprint(certificate), set[str]()
     known = standing(successor)
     for der, signature in reversed(chain):
@@ -100,28 +128,24 @@ def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, st
         predecessor = fingerprint(der)
         if predecessor in seen:
             return "its endorsements form a cycle"
-        until = _signed_until(der, _statement(cluster_id, member, predecessor, successor), signature)
-        if until is None:
+        if not _has_signed(der, _statement(cluster_id, member, predecessor, successor), signature):
             return "one of its endorsements is forged, or belongs to another member or cluster"
-        if until < now:
-            return LONG_AWAY
         successor, known = predecessor, standing(predecessor)
     if known is None:
         return "no certificate that is listed here endorses it"
     return "" if known else "it or one of its predecessors is retired, revoked, or belongs to another member"
 
 
-def _signed_until(der: bytes, statement: bytes, signature: bytes) -> datetime | None:
-    """Returns the certificate's expiry time if its key signed the statement, and otherwise None."""
+def _has_signed(der: bytes, statement: bytes, signature: bytes) -> bool:
+    """Returns whether the certificate's key signed the statement."""
     try:
-        certificate = x509.load_der_x509_certificate(der)
-        key = certificate.public_key()
+        key = x509.load_der_x509_certificate(der).public_key()
         if not isinstance(key, ec.EllipticCurvePublicKey):
-            return None
+            return False
         key.verify(signature, statement, ec.ECDSA(hashes.SHA256()))
-        return certificate.not_valid_after_utc
+        return True
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        return None
+        return False
 
 
 def _statement(cluster_id: str, member: str, old: str, new: str) -> bytes:

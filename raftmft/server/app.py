@@ -30,7 +30,6 @@ from raftmft.server.autoscaling.startup import autoscaler_tasks
 from raftmft.server.components import Components
 from raftmft.server.fault_injection import fault_injectors
 from raftmft.server.panel.port import AdminPort
-from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -107,7 +106,6 @@ class Node(Components):
             essential("load-report", self._report_load),
             essential("load-sampling", self.pressure.run),
             essential("drill-faults", faults.run),
-            Task("expired-certificate", self._renew_if_expired),
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
             Task("feature-callbacks", self.state.raise_feature_errors),
@@ -219,7 +217,3 @@ class Node(Components):
         await self.removed.wait()
         raise MemberRemoved(
             "this member was removed from its cluster; add this host again with raftmft join --replace")
-
-    async def _renew_if_expired(self) -> None:
-        await self.renewal.run_expired(self.seed.cluster_id, lambda: [
-            address_text(*address) for member, address in self.roster.peer_addresses().items() if member != self.me])

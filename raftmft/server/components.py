@@ -189,7 +189,7 @@ class Components:
     def _make_links(self, opened: NodeFiles, secret: Discovery | None) -> None:
         files = self.data_dir.certificates
         placeholder_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys sets the current key
-        self.roster = Roster(self.seed, self.state, self._members_changed, now_ms)
+        self.roster = Roster(self.seed, self.state, self._members_changed)
         me = hello.LocalIdentity.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
         self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
         self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), placeholder_key,
@@ -349,7 +349,7 @@ class Components:
             self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.ports: ClientPorts = ClientPorts(self)
         self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
-                                 self.is_leader, self.ports.check_names, now_ms)
+                                 self.is_leader, self.ports.check_names, now_ms, self.driver.cluster_time_ms)
         limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
             self.me, self.state.machine, self.links, self.epoch, self.workers,
             self.ports.sftp.origins, self._is_dead)

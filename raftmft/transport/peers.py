@@ -28,6 +28,7 @@ from raftmft.transport.connection import (
     fail,
 )
 from raftmft.transport.stream import reason_of
+from raftmft.wire.peer import VERIFY_NO_CHECK_TIME
 from raftmft.wire.worker.members import Credentials, Members
 
 log = logging.getLogger(__name__)
@@ -139,7 +140,7 @@ class Peers:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname = False
             context.verify_mode = ssl.CERT_REQUIRED
-            context.verify_flags |= ssl.VERIFY_X509_STRICT
+            context.verify_flags |= ssl.VERIFY_X509_STRICT | VERIFY_NO_CHECK_TIME
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             if is_server:
                 context.num_tickets = 0

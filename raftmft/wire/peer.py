@@ -34,7 +34,13 @@ VERSION = OLDEST = 1
 """The newest and oldest supported protocol versions. Two members use the newest that both support."""
 MAX_HELLO = 16 << 10
 MAX_ENDORSEMENTS, MAX_CERTIFICATE, MAX_SIGNATURE = 8, 1 << 10, 128
-"""A peer may miss eight renewals within a certificate's lifetime, where one is usual. A certificate has 500 bytes."""
+"""The limits of the chain in an ordinary greeting. A certificate has 500 bytes."""
+MAX_FULL_CHAIN = 256
+"""The endorsements that a Hello with `wants_full_chain` can get. They cover 40 years of automatic renewals."""
+MAX_LINEAGE = MAX_HELLO + MAX_FULL_CHAIN * (MAX_CERTIFICATE + MAX_SIGNATURE)
+"""The maximum size of the Welcome that carries them."""
+VERIFY_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which `ssl` does not name. Peers are identified by fingerprint, at any date."""
 MAX_CONTROL = MAX_FRAME
 MAX_BULK_BODY = MAX_STORED
 MAX_BULK_HEADER = 64 << 10
@@ -73,6 +79,7 @@ class Hello:
     channel: str
     member: str
     chain: Chain = ()
+    wants_full_chain: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,14 +163,15 @@ _BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, Get
 def encode_hello(hello: Hello) -> bytes:
     """Returns the frame of a Hello."""
     return frames.encode({"raftmft": hello.version, "cluster": hello.cluster_id, "channel": hello.channel,
-                          "member": hello.member, "chain": hello.chain})
+                          "member": hello.member, "chain": hello.chain, "full_chain": hello.wants_full_chain})
 
 
 def decode_hello(value: Any) -> Hello:
     """Decodes a Hello of any version."""
     fields = _fields(value, "raftmft", "cluster", "channel", "member", "chain")
     hello = Hello(_number(fields["raftmft"]), _text(fields["cluster"], MAX_NAME),
-                  _text(fields["channel"], MAX_NAME), _text(fields["member"], MAX_NAME), _chain(fields["chain"]))
+                  _text(fields["channel"], MAX_NAME), _text(fields["member"], MAX_NAME), _chain(fields["chain"]),
+                  fields.get("full_chain") is True)
     if hello.channel not in (CONTROL, BULK, LINEAGE):
         raise FrameError("a hello for an unknown channel")
     return hello
@@ -181,7 +189,8 @@ def decode_welcome(value: Any) -> Welcome:
     if type(fields["removed"]) is not bool:
         raise FrameError("a welcome that does not say whether the dialing member was removed")
     return Welcome(_number(fields["raftmft"]), _text(fields["member"], MAX_NAME),
-                   _text(fields["refusal"], MAX_TEXT * 4, empty=True), _chain(fields["chain"]), fields["removed"])
+                   _text(fields["refusal"], MAX_TEXT * 4, empty=True), _chain(fields["chain"], MAX_FULL_CHAIN),
+                   fields["removed"])
 
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:
@@ -326,8 +335,8 @@ def _text(value: Any, limit: int, *, empty: bool = False) -> str:
     return value
 
 
-def _chain(value: Any) -> Chain:
-    if type(value) is not list or len(value) > MAX_ENDORSEMENTS:
+def _chain(value: Any, limit: int = MAX_ENDORSEMENTS) -> Chain:
+    if type(value) is not list or len(value) > limit:
         raise FrameError("a chain of the wrong type or length")
     for link in value:
         if type(link) is not list or len(link) != 2 or not all(type(part) is bytes for part in link) or (

@@ -19,12 +19,12 @@ from tests.support.peers.peer_nodes import make_files
 KEY = b"k" * 32
 
 
-def test_a_members_certificate_lives_90_days_and_began_yesterday():
+def test_a_members_certificate_expires_in_90_days_and_is_never_too_early():
     now = datetime(2026, 3, 1, tzinfo=timezone.utc)
     authority = certificates.make_authority("c", now=now)
     issued = certificates.issue_member(authority, "n1", now=now)
     certificate = x509.load_pem_x509_certificate(issued.certificate)
-    assert certificate.not_valid_before_utc == now - timedelta(days=1)
+    assert certificate.not_valid_before_utc.timestamp() == 0
     assert certificate.not_valid_after_utc == certificates.expires_at(issued.certificate) == now + timedelta(days=90)
     certificate.verify_directly_issued_by(x509.load_pem_x509_certificate(authority.certificate))
     assert len(issued.fingerprint) == 64

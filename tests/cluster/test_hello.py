@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -23,7 +22,6 @@ from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 pytestmark = pytest.mark.slow
 
-NOW = datetime.now(timezone.utc)
 AUTHORITY = certificates.make_authority("test")
 BOTH_WAYS = pytest.mark.parametrize("dialler", ["old", "new"])
 
@@ -46,10 +44,10 @@ class Member:
         certificates.write_member_files(self.files, AUTHORITY.certificate, self.issued)
         self.me = LocalIdentity.load(self.name, CLUSTER, self.files, self.judge)
 
-    def renew(self, times: int = 1, now: datetime = NOW) -> None:
+    def renew(self, times: int = 1) -> None:
         for _ in range(times):
             made = certificates.issue_member(AUTHORITY, self.name)
-            chained = succession.succeed(self.issued, made.certificate, CLUSTER, self.name, now)
+            chained = succession.succeed(self.issued, made.certificate, CLUSTER, self.name)
             self.issued = Issued(chained, made.key)
         self.load()
 
@@ -63,7 +61,7 @@ class Member:
             return None if fingerprint not in self.directory else self.directory[fingerprint] == member
 
         self.judged.append(member)
-        objection = succession.objection(CLUSTER, member, certificate, chain, standing, NOW)
+        objection = succession.objection(CLUSTER, member, certificate, chain, standing)
         if not objection:
             self.directory[certificates.fingerprint(certificate)] = member
         return objection
@@ -134,31 +132,25 @@ async def test_both_may_have_renewed(pair: dict[str, Member], dialler: str) -> N
 
 
 @BOTH_WAYS
-@pytest.mark.parametrize("how", ["revoked", "too often", "no chain", "another's chain", "expired", "never listed"])
+@pytest.mark.parametrize("how", ["revoked", "too often", "no chain", "another's chain", "never listed"])
 async def test_a_member_that_no_peer_accepts_is_notified(
         pair: dict[str, Member], tmp_path: Path, dialler: str, how: str) -> None:
     old, new = pair["old"], pair["new"]
     first = new.issued
-    if how == "expired":
-        aged = certificates.issue_member(AUTHORITY, "new", now=NOW - timedelta(days=91))
-        old.directory = {aged.fingerprint: "new", old.issued.fingerprint: "old"}
-        new.issued = aged
-        new.renew(now=NOW - timedelta(days=2))
-    else:
-        new.renew(peer.MAX_ENDORSEMENTS + 1 if how == "too often" else 1)
+    new.renew(peer.MAX_ENDORSEMENTS + 1 if how == "too often" else 1)
     if how == "revoked":
         old.revoked.add(first.fingerprint)
     elif how == "no chain":
-        new.me = replace(new.me, chain=tuple)
+        new.me = replace(new.me, chain=tuple, full_chain=tuple)
     elif how == "another's chain":
         third = Member(tmp_path / "third", "third")
         old.lists(third)
         third.renew()
-        new.me = replace(new.me, chain=third.me.chain)
+        new.me = replace(new.me, chain=third.me.chain, full_chain=third.me.chain)
     elif how == "never listed":
         del old.directory[first.fingerprint]
     reason = ("refused the link: your certificate is not listed" if dialler == "new" else
-              "its certificate is not listed: .*(endorses|retired|forged|expired)")
+              "its certificate is not listed: .*(endorses|retired|forged)")
     with pytest.raises(PeerRefused, match=reason):
         await link(pair[dialler], new if dialler == "old" else old)
     assert new.issued.fingerprint not in old.directory and not old.welcomed and not new.welcomed

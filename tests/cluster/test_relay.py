@@ -84,6 +84,14 @@ def test_after_a_rekey_only_the_new_key_counts():
         n2.check(new)
 
 
+def test_nonces_are_still_forgotten_after_the_clock_was_set_back(monkeypatch):
+    monkeypatch.setattr(relay_module, "MAX_NONCES", 2)
+    n1, n2, clock = guards()
+    for step_ms in (86_400_000, -86_400_000, 31_000, 31_000):
+        clock.now += step_ms
+        n2.check(n1.make("n2", "192.0.2.7", 9, 30))
+
+
 def test_the_memory_of_nonces_is_bounded_and_never_lets_a_replay_in(monkeypatch):
     monkeypatch.setattr(relay_module, "MAX_NONCES", 5)
     n1, n2, clock = guards()

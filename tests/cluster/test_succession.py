@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftmft.cluster import certificates as certs
-from raftmft.cluster.succession import chain_of, objection, succeed
-from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_SIGNATURE
+from raftmft.cluster.succession import archive_chain, chain_of, full_chain, objection, succeed
+from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_FULL_CHAIN, MAX_SIGNATURE
 
 NOW = datetime(2026, 3, 1, tzinfo=timezone.utc)
 AUTHORITY = certs.make_authority("c", now=NOW)
@@ -22,7 +22,7 @@ def after(old: certs.Issued, member: str = MEMBER, cluster: str = CLUSTER, now: 
           new: certs.Issued | None = None) -> certs.Issued:
     """`old`, renewed once."""
     new = new or certs.issue_member(AUTHORITY, member, now=now)
-    return certs.Issued(succeed(old, new.certificate, cluster, member, now), new.key)
+    return certs.Issued(succeed(old, new.certificate, cluster, member), new.key)
 
 
 def line_of(count: int) -> list[certs.Issued]:
@@ -38,9 +38,9 @@ OTHER = certs.issue_member(AUTHORITY, "id-n2", now=NOW)
 
 
 def judge(shown: certs.Issued, known: dict[str, bool], member: str = MEMBER, cluster: str = CLUSTER,
-          now: datetime = NOW, chain: tuple[tuple[bytes, bytes], ...] | None = None) -> str:
+          chain: tuple[tuple[bytes, bytes], ...] | None = None) -> str:
     return objection(cluster, member, certs.der_of_pem(shown.certificate),
-                     chain_of(shown.certificate) if chain is None else chain, known.get, now)
+                     chain_of(shown.certificate) if chain is None else chain, known.get)
 
 
 @pytest.mark.parametrize("missed", [1, 2, 3])
@@ -106,18 +106,30 @@ def test_loops_and_too_long_chains_end() -> None:
     assert len(chain) == MAX_ENDORSEMENTS, "a member keeps the last few"
     assert judge(line[-1], {line[2].fingerprint: True}) == ""
     assert "no certificate that" in judge(line[-1], {line[1].fingerprint: True})
-    whole = (*chain_of(line[3].certificate)[:1], *chain)
+    whole = chain[:1] * (MAX_FULL_CHAIN + 1)
     assert "more than" in judge(line[-1], {line[0].fingerprint: True}, chain=whole)
 
 
-def test_an_expired_certificate_vouches_for_nobody_and_leaves_the_chain() -> None:
-    second = after(LINE[0], now=NOW + timedelta(days=60))
-    known, end = {LINE[0].fingerprint: True}, certs.expires_at(LINE[0].certificate)
-    assert judge(second, known, now=end) == ""
-    assert "has expired" in judge(second, known, now=end + timedelta(seconds=1))
-    third = after(second, now=NOW + timedelta(days=120))
-    assert [der for der, _ in chain_of(third.certificate)] == [certs.der_of_pem(second.certificate)]
-    assert chain_of(after(LINE[0], now=NOW + timedelta(days=120)).certificate) == ()
+def test_an_expired_certificate_endorses_its_successor_while_it_is_listed() -> None:
+    second = after(LINE[0], now=NOW + timedelta(days=4000))
+    assert judge(second, {LINE[0].fingerprint: True}) == ""
+    assert "revoked" in judge(second, {LINE[0].fingerprint: False})
+
+
+def test_the_archive_extends_a_chain_unless_it_is_damaged_or_of_another_identity(tmp_path: Path) -> None:
+    files = certs.CertificateFiles(tmp_path / "ca.crt", tmp_path / "node.crt", tmp_path / "node.key")
+    line = line_of(2 * MAX_ENDORSEMENTS + 3)
+    for count, issued in enumerate(line):
+        files.certificate.write_bytes(issued.certificate)
+        for _ in range(2):  # a renewal may be interrupted and repeated
+            assert len(full_chain(files)) == count
+            archive_chain(files)
+    assert judge(line[-1], {line[0].fingerprint: True}, chain=full_chain(files)) == ""
+    files.certificate.write_bytes(LINE[2].certificate)
+    assert full_chain(files) == chain_of(LINE[2].certificate)
+    files.certificate.write_bytes(line[-1].certificate)
+    (tmp_path / "node.endorsements").write_bytes(b"damaged")
+    assert full_chain(files) == chain_of(line[-1].certificate)
 
 
 def test_a_chain_follows_its_certificate_and_disturbs_nobody(tmp_path: Path) -> None:

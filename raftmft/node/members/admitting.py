@@ -81,7 +81,7 @@ class Admitting:
             await trio.sleep(LOOK_EVERY_S)
 
     async def renew(self, table: dict[str, Any]) -> Admitted:
-        """Issues a new certificate to a member that cannot open links because its certificate has expired.
+        """Issues a new certificate to a member before version 0.5.0 whose certificate has expired.
 
         The expired certificate must still be listed, and its key must have signed the request. Raises RaftmftError or
         FrameError.

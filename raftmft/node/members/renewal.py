@@ -4,8 +4,10 @@ one.
 Every member can sign its own certificate, because the CA's key is sealed with the cluster key. This is safe because a
 signature alone admits no host: only listed certificates are trusted. A renewal is committed before the new pair is
 used, and the old certificate is retired afterward, so the member always has a listed certificate. For members that are
-offline in the meantime, the old key endorses the new certificate (cluster/succession.py). An endorsement by an expired
-certificate is not accepted.
+offline in the meantime, the old key endorses the new certificate (cluster/succession.py).
+
+A renewal needs two clocks to agree that it is due: this host's and the cluster's. The later one dates the new
+certificate, and so no longer finds it due. Clocks that disagree therefore cause no series of renewals.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from datetime import datetime
 
 import trio
 from cryptography import x509
@@ -22,32 +25,24 @@ from raftmft.cluster.certificates import (
     CertificateFiles,
     Issued,
     expires_at,
-    fingerprint_of_pem,
     issue_member,
     load_member,
-    make_key,
-    public_key_of,
-    sign,
     write_file,
 )
-from raftmft.cluster.joining import ask_to_join
-from raftmft.cluster.renewing import is_due, prepare, take, utc
-from raftmft.cluster.succession import succeed
+from raftmft.cluster.renewing import LIFETIME, is_due, prepare, take, utc
+from raftmft.cluster.succession import archive_chain, succeed
 from raftmft.core.commands import AuthorityAdopt, CertAdd, CertRetire
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.keys.authority import Authority
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_error, note_run
-from raftmft.wire.joining import RenewRequest, statement
-from raftmft.wire.token import SECRET_BYTES, JoinToken
 
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 60.0
 RETRY_S = 5.0
-EXPIRED_LINE = ("the certificate of this member has expired (%s), so other members refuse its links. Check this host's "
-                "clock. Requesting a new certificate from the other members")
 
 
 class Renewal:
@@ -66,11 +61,7 @@ class Renewal:
         while True:
             pause_s = LOOK_EVERY_S
             try:
-                await self._tell()
-                if is_due(self._files.certificate.read_bytes(), utc(self._clock_ms())):
-                    await self.renew()
-                async with self._one_at_a_time:  # a renewal in progress lists a certificate that is not in use yet
-                    await self._retire_others()
+                await self.step()
             except (RaftmftError, OSError) as error:
                 note_error(error)
                 log.warning("certificate maintenance is postponed: %s", error)
@@ -78,46 +69,25 @@ class Renewal:
             note_run()
             await trio.sleep(pause_s)
 
-    def warn_if_expired(self) -> bool:
-        """Returns whether the certificate has expired according to this host's clock, and logs an error if so."""
-        until = expires_at(self._files.certificate.read_bytes())
-        if utc(self._clock_ms()) < until:
-            return False
-        log.error(EXPIRED_LINE, until.isoformat())
-        return True
+    async def step(self) -> None:
+        """Renews the certificate if it is due, and retires unused ones. Raises RaftmftError or OSError."""
+        await self._tell()
+        if self._is_due(utc(self._clock_ms())) and self._is_due(await self._cluster_time()):
+            await self.renew()
+        async with self._one_at_a_time:  # a renewal in progress lists a certificate that is not in use yet
+            await self._retire_others()
 
-    async def run_expired(self, cluster_id: str, addresses: Callable[[], Sequence[str]]) -> None:
-        """Renews an expired certificate through another member's JoinServer, retrying until it succeeds.
+    def _is_due(self, now: datetime) -> bool:
+        return is_due(self._files.certificate.read_bytes(), now, may_shorten=self._may_shorten())
 
-        Returns immediately if the certificate has not expired. `addresses` returns the other members' HOST:PEERPORT.
-        """
-        while self.warn_if_expired():
-            try:
-                await self._renew_by_join_server(cluster_id, addresses())
-                return
-            except (RaftmftError, OSError) as error:
-                log.error("cannot renew the expired certificate yet: %s", error)
-            await trio.sleep(RETRY_S)
+    def _may_shorten(self) -> bool:
+        """False while a member may check dates. It would refuse a certificate from a time when clocks were behind."""
+        return self._state.machine.settings.level >= RELEASE_0_5
 
-    async def _renew_by_join_server(self, cluster_id: str, addresses: Sequence[str]) -> None:
-        old, key = load_member(self._files), make_key()
-        public_key = public_key_of(key)
-        authority = fingerprint_of_pem(self._files.authority.read_bytes())
-
-        def request() -> RenewRequest:
-            at = self._clock_ms()
-            said = statement(cluster_id, self._me, public_key, at)
-            return RenewRequest(self._me, old.certificate, public_key, at, sign(old.key, said))
-
-        token = JoinToken(cluster_id, authority, bytes(SECRET_BYTES), 0, tuple(addresses))
-        answer, trusted = await ask_to_join(token, request, clock_ms=self._clock_ms)
-        issued = Issued(answer.certificate, key)
-        async with self._one_at_a_time:
-            await self._trust(trusted)  # the CA may have been rotated in the meantime
-            await trio.to_thread.run_sync(prepare, self._files, issued)
-            await trio.to_thread.run_sync(take, self._files)
-            self._load()
-        log.info("renewed this member's expired certificate: %s", issued.fingerprint[:16])
+    async def _cluster_time(self) -> datetime:
+        """Brings the state up to date, and returns the median of the voters' clocks."""
+        await self._epoch.barrier(timed=True)
+        return utc(self._state.machine.stamp_ms or self._clock_ms())
 
     def _load(self) -> None:
         for reload in self._reloads:
@@ -154,14 +124,16 @@ class Renewal:
         check retires whichever certificate is not in use.
         """
         async with self._one_at_a_time:
-            await self._epoch.barrier()
+            now = max(await self._cluster_time(), utc(self._clock_ms()))
             await self._retire_others()  # interrupted attempts must not use up the member's MAX_LISTED certificates
             authority = self._authority.for_members()
             await self._trust(authority.certificate)
-            now = utc(self._clock_ms())
+            old = load_member(self._files)
+            if not self._may_shorten():
+                now = max(now, expires_at(old.certificate) - LIFETIME)
             issued = issue_member(authority, self._me, now=now)
-            issued = replace(issued, certificate=succeed(
-                load_member(self._files), issued.certificate, self._cluster_id, self._me, now))
+            issued = replace(issued, certificate=succeed(old, issued.certificate, self._cluster_id, self._me))
+            await trio.to_thread.run_sync(archive_chain, self._files)
             await trio.to_thread.run_sync(prepare, self._files, issued)
             await self._add(issued.certificate, issued.fingerprint)
             await trio.to_thread.run_sync(take, self._files)

@@ -8,12 +8,12 @@ from collections.abc import Callable
 import trio
 
 from raftmft.cluster import certificates
-from raftmft.cluster.certificates import BACKDATED, Issued, seal, succeed_authority
+from raftmft.cluster.certificates import BACKDATED, Issued, begins_at, seal, succeed_authority
 from raftmft.cluster.renewing import utc
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.members.authorities import MAX_AUTHORITIES
-from raftmft.errors import RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.vault import AUTHORITY_KEY
 from raftmft.node.members.renewal import Renewal
@@ -41,15 +41,20 @@ def due_ms(authority: Authority) -> int:
 
 
 class Rollover:
-    """Runs on every member. `on_change` is called whenever the CA for the client ports may have changed."""
+    """Runs on every member. `on_change` is called whenever the CA for the client ports may have changed.
+
+    `cluster_time_ms` is the median of the voters' clocks on the leader, whose own clock must not cause a rotation.
+    """
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, authority: Authority, renewal: Renewal,
                  cluster_key: Callable[[], bytes], leads: Callable[[], bool], on_change: Callable[[], None],
-                 clock_ms: Callable[[], int], *, stagger_s: float = STAGGER_S, key_wait_s: float = KEY_WAIT_S) -> None:
+                 clock_ms: Callable[[], int], cluster_time_ms: Callable[[], int], *,
+                 stagger_s: float = STAGGER_S, key_wait_s: float = KEY_WAIT_S) -> None:
         self._me, self._machine, self._epoch = me, state.machine, epoch
         self.stagger_s, self.key_wait_s = stagger_s, key_wait_s
         self._authority, self._renewal, self._cluster_key = authority, renewal, cluster_key
         self._leads, self._on_change, self._clock_ms = leads, on_change, clock_ms
+        self._cluster_time_ms = cluster_time_ms
         self._changed = trio.Event()
         state.subscribe(lambda *_: self._changed.set(), _CHANGES)
         state.on_installed(lambda: self._changed.set())
@@ -99,7 +104,7 @@ class Rollover:
         await self._propose(overlap_ms, actor)
 
     def _is_due(self) -> bool:
-        return self._machine.settings.level >= RELEASE_0_4 and self._clock_ms() >= due_ms(self._authority)
+        return self._machine.settings.level >= RELEASE_0_4 and self._cluster_time_ms() >= due_ms(self._authority)
 
     async def _await_cluster_key(self) -> None:
         """Waits briefly for the rotation of the cluster key that follows the removal of a member."""
@@ -110,7 +115,11 @@ class Rollover:
 
     async def _propose(self, overlap_ms: int, actor: str) -> None:
         """Each attempt has a key of its own, because a removed host may be able to decrypt a rejected command."""
-        base, keys, now_ms = self._authority.rows()[0].certificate, self._authority.keys(), self._clock_ms()
+        base, keys = self._authority.rows()[0].certificate, self._authority.keys()
+        now_ms = max(self._clock_ms(), self._cluster_time_ms())  # a clock that is behind must not shorten the overlap
+        if overlap_ms and utc(now_ms) < begins_at(base.encode()):
+            raise ConfigError("the cluster's CA is not valid yet; correct this host's clock, or use --overlap 0s if it "
+                              "is right")
         new, cross = succeed_authority(Issued(base.encode(), keys[0]), utc(now_ms))
         sealed = seal(self._cluster_key(), AUTHORITY_KEY, b"".join([new.key, *keys][:MAX_AUTHORITIES]))
         until_ms = min(now_ms + overlap_ms, self._authority.end_ms() - MARGIN_MS) if overlap_ms else 0

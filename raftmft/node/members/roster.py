@@ -20,7 +20,6 @@ from dataclasses import dataclass, replace
 import msgpack
 
 from raftmft.cluster.certificates import fingerprint as fingerprint_of
-from raftmft.cluster.renewing import utc
 from raftmft.cluster.succession import WAS_REMOVED, objection
 from raftmft.core import commands as c
 from raftmft.core.commands import MemberSpec
@@ -64,9 +63,8 @@ class Roster:
     removed or replaced. It must not block.
     """
 
-    def __init__(self, seed: Seed, state: ReplicatedState, on_change: Callable[[set[str]], None],
-                 clock_ms: Callable[[], int]) -> None:
-        self._seed, self._state, self._on_change, self._clock_ms = seed, state, on_change, clock_ms
+    def __init__(self, seed: Seed, state: ReplicatedState, on_change: Callable[[set[str]], None]) -> None:
+        self._seed, self._state, self._on_change = seed, state, on_change
         self._introduced: tuple[int, tuple[Contact, ...]] = (0, ())
         self._endorsed: dict[str, tuple[bytes, Chain]] = {}
         self.is_cut_off = False
@@ -162,7 +160,7 @@ class Roster:
             contact = known.get(fingerprint)
             return None if contact is None else contact.member == member
 
-        return objection(self._seed.cluster_id, member, certificate, chain, standing, utc(self._clock_ms()))
+        return objection(self._seed.cluster_id, member, certificate, chain, standing)
 
     def _is_of_this_cluster(self) -> bool:
         """False for an empty state, and for one from before a restore or recovery, whose members may still exist."""

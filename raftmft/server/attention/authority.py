@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.cluster.certificates import begins_at
 from raftmft.cluster.renewing import utc
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
@@ -22,6 +23,9 @@ def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> 
                   else "It has not been replaced yet; check the clocks and the leader's log.")
         end_ms = authority.end_ms()
         sentences.append(f"The cluster's CA {'expires' if now_ms < end_ms else 'expired'} on {_day(end_ms)}. {advice}")
+    if utc(now_ms) < begins_at(rows[0].certificate.encode()):
+        sentences.append("The cluster's CA is not valid yet, so clients refuse it. If this host's clock is right, run "
+                         "raftmft ca rotate --overlap 0s.")
     if switch_ms := authority.switch_ms():
         if switch_ms - now_ms <= MAX_OVERLAP_MS + DAY_MS:  # A later switch is the result of a wrong clock.
             sentences.append(f"The overlap of the cluster's previous CA ends on {_day(switch_ms)}. {_CLIENTS} by then.")

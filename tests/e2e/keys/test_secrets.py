@@ -10,7 +10,6 @@ import shutil
 import socket
 import stat
 import time
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -98,7 +97,7 @@ class Thief:
         authority = Issued(files.authority.read_bytes(),
                            unseal(self.key, AUTHORITY_KEY, bytes.fromhex(self.seed.sealed_ca_key)))
         made = issue_member(authority, self.seed.me)
-        chained = succeed(load_member(files), made.certificate, self.seed.cluster_id, self.seed.me, datetime.now(UTC))
+        chained = succeed(load_member(files), made.certificate, self.seed.cluster_id, self.seed.me)
         folder.mkdir(exist_ok=True)
         written = CertificateFiles(*(folder / path.name for path in (files.authority, files.certificate, files.key)))
         write_member_files(written, authority.certificate, Issued(chained, made.key))

@@ -1,4 +1,4 @@
-"""A member renews its certificate by itself while it serves, and through the join listener after it has expired."""
+"""A member renews its certificate by itself while it serves. Older versions can use the join listener."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def test_a_certificate_that_is_due_is_renewed_and_the_old_one_retired(tmp_
     used = certs.load_member(world.files["b"])
     assert world.listed() == {used.fingerprint} and certs.expires_at(used.certificate) > NOW + timedelta(days=89)
     assert objection(CLUSTER, "b", certs.der_of_pem(used.certificate), chain_of(used.certificate),
-                     {old: True}.get, NOW) == "", "the old one vouches for it to who was away"
+                     {old: True}.get) == "", "the old one vouches for it to who was away"
 
 
 async def test_a_certificate_that_is_not_due_stays_and_its_expiry_is_reported(tmp_path: Path) -> None:
@@ -59,21 +59,6 @@ async def test_a_commit_that_fails_leaves_the_old_pair_in_use(tmp_path: Path, mo
     with pytest.raises(RaftmftError):
         await world.renewal().renew()
     assert certs.load_member(world.files["b"]) == world.issued["b"]
-
-
-async def test_an_expired_certificate_is_renewed_through_the_join_listener(tmp_path: Path) -> None:
-    world = World(tmp_path, timedelta(days=100))
-    await world.make()
-    renewal = world.renewal()
-    assert renewal.warn_if_expired()
-    async with world.door() as address:
-        with trio.fail_after(GUARD_S):
-            await renewal.run_expired(CLUSTER, lambda: [address])
-    used = certs.load_member(world.files["b"])
-    assert used.fingerprint in world.listed() and not renewal.warn_if_expired()
-    assert chain_of(used.certificate) == (), "an expired one vouches for nobody"
-    await renewal.renew()
-    assert len(chain_of(certs.load_member(world.files["b"]).certificate)) == 1
 
 
 @pytest.mark.parametrize("how", ["revoked", "removed", "another key", "unlisted", "another member"])

@@ -5,7 +5,7 @@ state is outdated.
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime, timedelta, timezone
+from datetime import datetime, timezone
 from pathlib import Path
 
 import msgpack
@@ -34,8 +34,7 @@ class World:
         self.state = ReplicatedState(open_machine(folder / "state.db"))
         self.gone: list[set[str]] = []
         seed = Seed("test", "c0ffee", me, seed_members, 3, "ssh-ed25519 AAAA", "00", "00", founder=me == ME.id)
-        self.now_ms = int(NOW.timestamp() * 1000)
-        self.roster = Roster(seed, self.state, self.gone.append, lambda: self.now_ms)
+        self.roster = Roster(seed, self.state, self.gone.append)
         self.index = 0
 
     def ok(self, command: c.Command) -> None:
@@ -152,7 +151,7 @@ class Line:
         world.ok(c.CertAdd(member, self.held[0].fingerprint, 5))
         while len(self.held) < count:
             new = certs.issue_member(AUTHORITY, member, now=NOW)
-            self.held.append(certs.Issued(succeed(self.held[-1], new.certificate, "c0ffee", member, NOW), new.key))
+            self.held.append(certs.Issued(succeed(self.held[-1], new.certificate, "c0ffee", member), new.key))
         self.fingerprints = [issued.fingerprint for issued in self.held]
 
     def show(self, number: int = -1, member: str = "") -> str:
@@ -211,7 +210,7 @@ def test_a_member_vouches_for_itself_alone(world: World) -> None:
     assert "another member" in line.show(member=MEMBERS[2].id) and "another member" in line.show(member="id-n9")
     thief = Line(world, 1, MEMBERS[2].id).held[0]
     forged = certs.issue_member(AUTHORITY, MEMBERS[1].id, now=NOW)
-    chained = succeed(thief, forged.certificate, "c0ffee", MEMBERS[1].id, NOW)
+    chained = succeed(thief, forged.certificate, "c0ffee", MEMBERS[1].id)
     assert "another member" in world.roster.endorsed(MEMBERS[1].id, certs.der_of_pem(chained), chain_of(chained))
     assert set(world.roster.directory()) & {line.fingerprints[1], forged.fingerprint} == set()
 
@@ -223,19 +222,11 @@ def test_a_newer_endorsed_certificate_takes_the_place_of_the_one_before(world: W
     assert world.gone[-1] == {MEMBERS[1].id}, "its older link is closed"
 
 
-def test_a_certificate_that_has_expired_vouches_for_nobody(world: World) -> None:
-    line = Line(world, 2)
-    world.now_ms += int(timedelta(days=90).total_seconds() * 1000)
-    assert line.show() == ""
-    world.now_ms += 1000
-    assert "has expired" in line.show()
-
-
 def test_a_joined_host_that_started_late_trusts_the_members_that_its_seed_vouches_for(tmp_path: Path) -> None:
     first = certs.issue_member(AUTHORITY, MEMBERS[1].id, now=NOW)
     world = World(tmp_path, (MEMBERS[0], replace(MEMBERS[1], fingerprint=first.fingerprint), NEW), NEW.id)
     new = certs.issue_member(AUTHORITY, MEMBERS[1].id, now=NOW)
-    chained = succeed(first, new.certificate, "c0ffee", MEMBERS[1].id, NOW)
+    chained = succeed(first, new.certificate, "c0ffee", MEMBERS[1].id)
     assert world.roster.endorsed(MEMBERS[1].id, certs.der_of_pem(chained), chain_of(chained)) == ""
     assert world.roster.directory()[new.fingerprint] == MEMBERS[1].id
 

@@ -40,7 +40,7 @@ class Epoch:
     def __init__(self, state: ReplicatedState) -> None:
         self.state, self.index = state, 0
 
-    async def barrier(self) -> None:
+    async def barrier(self, *, timed: bool = False) -> None:
         await trio.lowlevel.checkpoint()
 
     async def value(self, command: c.Command) -> dict[str, Any]:
