@@ -13,6 +13,8 @@ from bench.common.latency import NODE_HOST, distant_members
 from bench.common.servers import server_of
 from bench.common.sftp import MIB, Sftp, sessions, write_new
 from bench.storage.growth_site import Site, populated_site
+from raftmft.node.host.datadir import DataDir
+from raftmft.server.offline.disk_replacement import accept_disks
 from tests.support.cluster.harness import wait_for
 
 ROUND_TRIP_S, FILE_BYTES = 0.02, 4096
@@ -39,7 +41,7 @@ def repair_beside(site: Site, session: Sftp, commands: list[str], files: int) ->
 
     site.cluster.kill("n3")
     shutil.rmtree(chunks := site.cluster.folder / "n3/chunks")
-    chunks.mkdir()
+    accept_disks(DataDir(chunks.parent))
     site.cluster.restart("n3")
     wait_for("n3 to rejoin", lambda: site.metric("has_quorum", "n3"), LONGEST_REPAIR_S)
     began, before = time.monotonic(), repaired()

@@ -76,6 +76,8 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "resume": ("raftmft.cli.backup.resume", "resume", "End the pause of a restored cluster."),
         "recover": ("raftmft.cli.server.recover", "recover",
                     "Recover from one member after a permanent loss of quorum."),
+        "replace-disk": ("raftmft.cli.server.replace_disk", "replace_disk",
+                         "Accept a new disk for this member's content."),
     },
     "Diagnostics": {
         "doctor": ("raftmft.cli.cluster.doctor", "doctor", "Check this host and its connections to other members."),

@@ -22,6 +22,7 @@ from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.config.plans import PlanFinisher
 from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.systemd import report_start, report_stop
+from raftmft.node.host.volumes import watch_content
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.members.faults import Faults
 from raftmft.node.runtime.state import close_state
@@ -61,6 +62,7 @@ class Node(Components):
             self.tasks.start(nursery, self._member_tasks())
             nursery.start_soon(self._serve_clients)
             nursery.start_soon(self._watch_removal)
+            nursery.start_soon(watch_content, self.data_dir, self.label_identity, self.repair_mark.reset)
             nursery.start_soon(self._abandon_disk_wait)
             nursery.start_soon(report_start, self.serving, self.ports.opened)
             nursery.start_soon(HEARTBEAT.run)  # It ends with the components, so a shutdown that hangs is noticed too.

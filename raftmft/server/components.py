@@ -180,6 +180,7 @@ class Components:
 
     def _make_store(self, opened: NodeFiles) -> None:
         self.storage, self.repair_mark = opened.storage, opened.repair_mark
+        self.label_identity = opened.label_identity
         self.local_chunks = LocalChunks(self.storage)
         self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
                                lambda member: self.gossip.load_of(member),

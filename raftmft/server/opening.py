@@ -19,9 +19,11 @@ from raftmft.cluster.repair_marker import Marker
 from raftmft.errors import PromisesLost
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
+from raftmft.node.host.volumes import check_disks, label_disks
 from raftmft.node.runtime.state import open_journal, prepare_state
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore
+from raftmft.store.files import label_identity
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +55,10 @@ class NodeFiles:
         except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
             self.storage.close()
             raise
+        check_disks(data_dir)  # again, because a disk may have been mounted meanwhile
+        if not label_disks(data_dir):
+            self.repair_mark.reset()
+        self.label_identity = label_identity(self.storage.directory)
 
 
 @contextmanager

@@ -26,6 +26,7 @@ from raftmft.node.host.restart import start_again
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.host.sockets import Listeners, open_listeners
 from raftmft.node.host.systemd import report_start
+from raftmft.node.host.volumes import check_disks
 from raftmft.node.members.spare import restore_identity_files
 from raftmft.node.runtime.state import open_state
 from raftmft.server.app import Node
@@ -85,6 +86,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     data_dir.pid_file.write_text(f"{os.getpid()}\n")
     try:
         while True:
+            check_disks(data_dir)
             record = _record(data_dir, settings)
             if record is not None and not trio.run(_rejoin, data_dir, settings, record):
                 return 0

@@ -16,6 +16,9 @@ UNREADABLE = {errno.EIO, errno.EBADMSG, errno.EUCLEAN}
 PAGE = 4096
 FILLED = 64 << 10
 """How many bytes `fill_cache` reads at a time."""
+LABEL = "label"
+"""The file that identifies a content directory (node/host/volumes.py)."""
+CHANGED = "was unmounted, mounted over or emptied while the node was running"
 _READ_AWAY = memoryview(bytearray(FILLED))
 
 
@@ -26,6 +29,15 @@ def fsync_directory(directory: str | os.PathLike[str]) -> None:
         os.fsync(fd)
     finally:
         os.close(fd)
+
+
+def label_identity(directory: str) -> tuple[int, int] | None:
+    """Returns the device and inode of the directory's label, or None if it has none. Raises OSError."""
+    try:
+        status = os.stat(f"{directory}/{LABEL}")
+    except FileNotFoundError:
+        return None
+    return status.st_dev, status.st_ino
 
 
 def try_lock(fd: int) -> bool:

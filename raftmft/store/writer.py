@@ -78,6 +78,8 @@ class SegmentWriter:
         self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
         self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
         self._number = last_number
+        self._device, self._was_labeled = os.stat(self._directory).st_dev, False
+        self._check_directory()
         self._preallocates = self._has_direct = True
         self._current: _Segment | None = None
         self._full: list[_Segment] = []
@@ -255,6 +257,7 @@ class SegmentWriter:
 
     def _next_segment(self) -> _Segment:
         """Creates the next segment and leaves the full one for the next sync to finish. An error changes nothing."""
+        self._check_directory()
         fd, name = self._create()
         try:
             salt = os.urandom(format.SALT_SIZE)
@@ -269,6 +272,14 @@ class SegmentWriter:
         self._current = _Segment(name, fd, salt)
         self._directory_changed = True
         return self._current
+
+    def _check_directory(self) -> None:
+        """Raises StoreBroken if the path no longer leads to the same disk, where a new segment would be lost."""
+        is_labeled = files.label_identity(self._directory) is not None
+        if (self._was_labeled and not is_labeled) or os.stat(self._directory).st_dev != self._device:
+            self._broken = f"{self._directory} {files.CHANGED}; mount the right disk there, then restart the node"
+            raise StoreBroken(self._broken)
+        self._was_labeled = is_labeled
 
     def _create(self) -> tuple[int, str]:
         """Creates and locks an empty file with the writer's next number. Returns its descriptor and name."""

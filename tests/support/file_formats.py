@@ -6,7 +6,7 @@ import fnmatch
 from pathlib import Path
 
 from raftmft.cluster import keyring, repair_queue
-from raftmft.node.host import datadir
+from raftmft.node.host import datadir, volumes
 from raftmft.node.members import spare
 from raftmft.node.runtime import clean_stop
 from raftmft.raft import checkpoint, segment, snapshots
@@ -37,6 +37,8 @@ KNOWN = {
 """All files of a data directory, by what they begin with."""
 ON_DEMAND = {
     "keys/retired.key": keyring.MAGIC,
+    "disks": volumes.MAGIC,
+    "chunks/label": volumes.MAGIC,
     "opens/*": open_journal.MAGIC,
     "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",

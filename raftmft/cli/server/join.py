@@ -18,6 +18,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.former_member import cluster_id_of, kept_members
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
+from raftmft.node.host.volumes import claim_disks
 from raftmft.server.auto.maintenance import join_token
 from raftmft.server.offline.joining import join_cluster
 from raftmft.text.addresses import address_of
@@ -60,6 +61,7 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     kept_before, old_cluster_id = kept_members(made), cluster_id_of(made) if is_used else None
     with (open_port(settings.listen, settings.peer_port) as port,
           made.replacing_member() if is_used else made.made() as clear):
+        claim_disks(made)
         admitted = join_cluster(token, settings, made, clear or (lambda: None), replace=replace, first=member,
                                 listening=None if no_check else port)
     if old_cluster_id not in (None, admitted.cluster_id) and not admitted.is_paused:

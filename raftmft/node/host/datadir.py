@@ -5,7 +5,7 @@
     keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
     raft/          journal.* (the Raft log, term and vote), checkpoint/, snapshot.*
     state/         the state machine's SQLite file, and the transfer index
-    chunks/        segments
+    chunks/        segments, and a label that `disks` repeats (host/volumes.py)
     damaged/       damaged files that were replaced (host/damaged_files.py)
     former-TIME/   the member that was here before a restore (host/former_member.py)
     admin.sock, admin.token (0600), node.pid, lock
@@ -29,7 +29,7 @@ from raftmft.core.commands import MemberSpec
 from raftmft.errors import ConfigError
 from raftmft.node.host import jsonfile
 from raftmft.node.host.owner import as_owner, user_text
-from raftmft.store.files import fsync_directory
+from raftmft.store.files import LABEL, fsync_directory
 
 SEED, SEED_FORMAT = "seed", 2
 CLEAN_MAGIC, CLEAN_FORMAT = b"raftmft clean ", 1
@@ -115,6 +115,16 @@ class DataDir:
     def chunks(self) -> Path:
         """The directory of chunk segments."""
         return self.path / "chunks"
+
+    @property
+    def content_label(self) -> Path:
+        """Identifies the directory of chunk segments (host/volumes.py)."""
+        return self.chunks / LABEL
+
+    @property
+    def disk_record(self) -> Path:
+        """The label that the node expects there. It is kept when the member is replaced."""
+        return self.path / "disks"
 
     @property
     def journal(self) -> Path:
@@ -311,8 +321,8 @@ class DataDir:
         for path in (self.admin_token, self.admin_socket, self.pid_file):
             path.unlink(missing_ok=True)
         if self.keys.is_dir():
-            shutil.rmtree(self.keys)
-        self.keys.mkdir(mode=0o700)
+            _remove_contents(self.keys)
+        self.keys.mkdir(mode=0o700, exist_ok=True)
 
     def forget_member(self) -> None:
         """Removes the seed, the Raft log, the state and the markers. Keys, settings and chunks are kept."""
@@ -320,7 +330,10 @@ class DataDir:
         fsync_directory(self.path)  # The seed goes first, so that a partly removed member cannot start.
         for path in (self.repair_mark, self.stand_in_mark, self.surplus_mark, self.scrub_mark, self.started_mark):
             path.unlink(missing_ok=True)
-        for folder in (self.journal.parent, self.state.parent, self.repair_queue, self.stand_in_queue):
+        for folder in (self.journal.parent, self.state.parent):
+            if folder.is_dir():
+                _remove_contents(folder)
+        for folder in (self.repair_queue, self.stand_in_queue):
             if folder.is_dir():
                 shutil.rmtree(folder)
         for folder in (self.chunks, self.journal.parent, self.state.parent):
@@ -466,6 +479,14 @@ def _hash_line(path: Path) -> bytes:
         while block := file.read(4 << 20):
             digest.update(block)
     return digest.hexdigest().encode() + b"\n"
+
+
+def _remove_contents(folder: Path) -> None:
+    """Durably empties a directory, which may be a mount point or a symbolic link."""
+    for path in folder.iterdir():
+        if path.name != LOST_FOUND:
+            shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+    fsync_directory(folder)
 
 
 def _lock_folder(path: Path) -> int:

@@ -41,8 +41,9 @@ def set_aside(data_dir: DataDir) -> Path:
     """Moves the member's files, except its chunks, into a new subdirectory, and returns that. Raises OSError."""
     folder = data_dir.path / f"{PREFIX}{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     folder.mkdir(mode=0o700)
-    with suppress(FileNotFoundError):
-        shutil.copy(data_dir.path / FILE_NAME, folder)
+    for path in (data_dir.path / FILE_NAME, data_dir.disk_record):
+        with suppress(FileNotFoundError):
+            shutil.copy(path, folder)
     # The seed goes first, so that a partly moved member cannot start.
     for path in (data_dir.seed, data_dir.keys, data_dir.journal.parent, data_dir.state.parent, data_dir.started_mark,
                  data_dir.admin_token):

@@ -1,7 +1,7 @@
 """Reads the table of mounts, and judges from it whether a directory will outlive a restart.
 
-Only the root file system and temporary ones are ever accessed, to follow symbolic links, because a network mount can
-block for as long as its server is down.
+`why_temporary` accesses only the root file system and temporary ones, to follow symbolic links, because a network mount
+can block for as long as its server is down.
 """
 
 from __future__ import annotations
@@ -48,12 +48,7 @@ def parse_mounts(text: str) -> list[Mount]:
 
 def why_temporary(directory: str) -> str:
     """Says why the files in an absolute directory may not last, such as "is in memory (tmpfs)", or returns ""."""
-    try:
-        mounts = parse_mounts(_read(MOUNTINFO))
-    except ValueError:
-        mounts = []
-    if not any(mount.point == _ROOT for mount in mounts):  # in a chroot, or without /proc
-        mounts.insert(0, Mount("", _ROOT, _ROOT, "", ()))
+    mounts = _mounts()
     path = _resolved(PurePosixPath(directory), mounts)
     mount = _mount_of(path, mounts)
     _, on_device = mount.place_of(path)
@@ -74,6 +69,33 @@ def why_temporary(directory: str) -> str:
     if mount.point == _ROOT and any(map(path.is_relative_to, MOUNT_DIRECTORIES)):
         return "is on the root file system, so its volume is probably not mounted"
     return ""
+
+
+def is_separate(directory: Path) -> bool:
+    """Returns whether a local directory is supplied by another mount than its parent."""
+    mounts = _mounts()
+    own, parent = (_mount_of(PurePosixPath(os.path.realpath(path)), mounts) for path in (directory, directory.parent))
+    return own != parent
+
+
+def why_unmounted(directory: Path) -> str:
+    """Says which mount point in fstab should separate a local directory from its parent but does not, or returns ""."""
+    path, parent = (PurePosixPath(os.path.realpath(one)) for one in (directory, directory.parent))
+    mounted = {mount.point for mount in _mounts()}
+    for point in _expected_points():
+        if path.is_relative_to(point) and not parent.is_relative_to(point) and point not in mounted:
+            return f"needs the disk at {point}, which is in {FSTAB} but is not mounted"
+    return ""
+
+
+def _mounts() -> list[Mount]:
+    try:
+        mounts = parse_mounts(_read(MOUNTINFO))
+    except ValueError:
+        mounts = []
+    if not any(mount.point == _ROOT for mount in mounts):  # in a chroot, or without /proc
+        mounts.insert(0, Mount("", _ROOT, _ROOT, "", ()))
+    return mounts
 
 
 def _mount_of(path: PurePosixPath, mounts: Sequence[Mount]) -> Mount:

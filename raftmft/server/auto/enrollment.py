@@ -31,6 +31,7 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import FILE_NAME, render
+from raftmft.node.host.volumes import WrongDisk, check_disks
 from raftmft.server.auto.environment import Auto
 from raftmft.server.auto.record import ClusterRecord, RecordUnavailable
 from raftmft.server.auto.succession import POLL_S, may_start, record_new_cluster
@@ -55,6 +56,7 @@ def enter(auto: Auto, data_dir: DataDir) -> None:
         if auto.is_maintenance:
             _stay_in_maintenance(auto, data_dir, wait)
         prepare_directory(data_dir)
+        _await_disks(data_dir, wait)
         while True:
             with data_dir.replacing_member() as clear:
                 _write_settings(auto, data_dir)
@@ -77,6 +79,20 @@ def prepare_directory(data_dir: DataDir) -> None:
                               "directory")
         data_dir.path.chmod(0o700)
         settings.touch(0o600)
+
+
+def _await_disks(data_dir: DataDir, wait: Waiting) -> None:
+    """Keeps the container running without the lock while a disk is wrong, so that `replace-disk` can be run in it."""
+    has_waited = False
+    while True:
+        try:
+            check_disks(data_dir)
+            if not (has_waited and (data_dir.path / "lock").exists() and data_dir.is_locked()):
+                return
+        except WrongDisk as error:
+            wait.report(str(error), "WrongDisk")
+            has_waited = True
+        time.sleep(PAUSE_S)
 
 
 def _write_settings(auto: Auto, data_dir: DataDir) -> None:

@@ -18,6 +18,7 @@ from raftmft.node.chunks.space import FILLING_SHARE, LEAST_ROOM_BYTES, look_at
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import LEAST_FILES
 from raftmft.node.host.settings import Settings
+from raftmft.node.host.volumes import WrongDisk, check_disks
 
 SYNCS, SYNCS_LIMIT_S = 20, 2.0
 SLOW_MS, TOO_SLOW_MS = 20, 500
@@ -31,6 +32,7 @@ def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
     files, findings = data_dir.certificates, []
     for check, run in (
         ("disk sync", lambda: _sync(data_dir)),
+        ("disks", lambda: _disks(data_dir)),
         ("free space", lambda: _space(settings, data_dir)),
         ("open files", _limit),
         ("SQLite", _sqlite),
@@ -66,6 +68,14 @@ def _sync(data_dir: DataDir) -> Finding:
     return judged("disk sync", f"{usual_ms:.1f} ms (median), {1000 * max(times):.1f} ms (slowest)",
                   "every upload waits for a sync; use a faster or less busy disk", warning=usual_ms > SLOW_MS,
                   problem=usual_ms > TOO_SLOW_MS)
+
+
+def _disks(data_dir: DataDir) -> Finding:
+    try:
+        check_disks(data_dir)
+    except WrongDisk as error:
+        return Finding("disks", PROBLEM, error.what, error.advice)
+    return judged("disks", "the content directory is this member's", "")
 
 
 def _space(settings: Settings, data_dir: DataDir) -> Finding:

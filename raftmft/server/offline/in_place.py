@@ -10,6 +10,7 @@ from raftmft.cluster.certificates import write_file
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.former_member import has_history, set_aside
 from raftmft.node.host.settings import FILE_NAME, Settings
+from raftmft.node.host.volumes import claim_disks
 from raftmft.store.disk import SegmentStore
 from raftmft.store.files import fsync_directory
 
@@ -32,6 +33,7 @@ class Replacement(DataDir):
         """Like DataDir.made. The target is locked during the block, and is unchanged if the block raises."""
         target = self._target
         with target.replacing_member() as clear:
+            claim_disks(target)
             shutil.rmtree(self.path, ignore_errors=True)
             with super().made():
                 yield

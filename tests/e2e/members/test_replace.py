@@ -144,6 +144,7 @@ def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Host
     # What only b and c hold: a survives with its names alone.
     shutil.rmtree(a.data_dir / "chunks")
     (a.data_dir / "chunks").mkdir(mode=0o700)
+    assert hosts.json(a, "replace-disk")["replaced"]
     recover(hosts, a)
     hosts.start(a)
     wait_for("the loss to be told", lambda: json.loads(hosts.run(

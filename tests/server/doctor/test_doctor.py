@@ -43,7 +43,7 @@ async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock)
     findings = await doctor.Doctor("a", settings, data_dir, parts, parts, parts, works, True, soon,
                                    host_limit_s=60).examine()
     assert {one.check: one.verdict for one in findings} == {
-        **dict.fromkeys(("node", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"), "clock of b": clock,
+        **dict.fromkeys(("node", "disks", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"), "clock of b": clock,
         **dict.fromkeys(("last stop", "versions", "admin port", "free space", "open files", "copies"), "warning"),
         **dict.fromkeys(("disk sync", "certificate", "DNS", "advertised address"), "problem")}
     assert all(bool(one.advice) == (one.verdict != "ok") for one in findings)
