@@ -24,6 +24,7 @@ from pathlib import Path
 
 from tests.support import tiers
 from tests.support.cluster.harness import OPENSSH_ALLOCATOR, Cluster, wait_for
+from tests.support.cluster.released import MixedCluster, add_old_members_option
 
 KINDS = ("leader", "follower", "all")
 FILES = 40
@@ -155,9 +156,11 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=10, help="of each kind")
     parser.add_argument("--seed", type=int, default=0, help="of the first round; each further one has the next")
     parser.add_argument("--kind", choices=[*KINDS, "every"], default="every", help="who is killed")
+    add_old_members_option(parser)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="kills") as folder:
-        cluster = Cluster(Path(folder) / "c")
+        cluster = MixedCluster(Path(folder) / "c")
+        cluster.old_members = options.old_members
         try:
             cluster.start()
             for seed in range(options.seed, options.seed + options.rounds):

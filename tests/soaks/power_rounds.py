@@ -29,6 +29,7 @@ from raftmft.raft import segment
 from tests.support import tiers
 from tests.support.cluster.harness import OPENSSH_ALLOCATOR, Cluster, wait_for
 from tests.support.cluster.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
+from tests.support.cluster.released import add_old_members_option
 
 SIZES = (0, 1, 4096, 4096, 4096, 70_000, 300_000, 1 << 20, (1 << 20) + 1, 2_500_000)
 CLIENTS_PER_NODE = 2
@@ -359,6 +360,7 @@ def main() -> int:
     parser.add_argument("--sweeping", action="store_true", help="only rounds in which space is reclaimed")
     parser.add_argument("--forget", default="", metavar="PART", help="sync no file whose path has this in it, to see "
                         "that it is caught: /raft/journal, /chunks/, /raft/checkpoint")
+    add_old_members_option(parser)
     options = parser.parse_args()
     if reason := why_not():
         parser.error(reason)
@@ -373,6 +375,7 @@ def main() -> int:
             continue
         with tempfile.TemporaryDirectory(prefix="raftmft-power-") as folder:
             cluster = PoweredCluster(Path(folder) / "c", bent + (forgetting(options.forget) if options.forget else ""))
+            cluster.old_members = options.old_members
             try:
                 cluster.start()
                 rounds = Rounds(cluster, Path(folder))

@@ -21,10 +21,10 @@ from typing import Any
 
 from tests.support.cluster import injection
 from tests.support.cluster.harness import RAFTMFT, Cluster, wait_for
+from tests.support.cluster.released import MixedCluster
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.suite import forked
 
-CHECKOUT = Path(__file__).parents[3]
 DISK_BYTES = 2 << 30
 COMMIT_EVERY_S = 300
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, struct.pack("I", 2)  # EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
@@ -160,7 +160,7 @@ class StallingDisk(PowerDisk):
         self._below.rmdir()
 
 
-class PoweredCluster(Cluster):
+class PoweredCluster(MixedCluster):
     """Three nodes, each on a PowerDisk. `bent` is Python that their processes run before anything else."""
 
     def __init__(self, folder: Path, bent: str = "", kind: type[PowerDisk] = PowerDisk) -> None:
@@ -201,8 +201,9 @@ class PoweredCluster(Cluster):
         if not site.exists():
             site.mkdir()
             (site / "sitecustomize.py").write_text(self._bent)
-        path = os.pathsep.join([str(site), str(CHECKOUT)])
-        return subprocess.Popen(command, env={**os.environ, "PYTHONPATH": path}, **options)
+        program = self.program_of(Path(command[-1]).name)
+        path = os.pathsep.join([str(site), str(program)])
+        return subprocess.Popen(command, cwd=program, env={**os.environ, "PYTHONPATH": path}, **options)
 
     def kill(self, *names: str) -> None:
         """SIGKILL to these, also if they are still starting; their disks keep their power."""

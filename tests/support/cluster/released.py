@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import argparse
 import compileall
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import chdir, contextmanager
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 from tests.support.cluster.harness import Cluster
@@ -27,7 +29,8 @@ LATEST = list(VERSIONS)[-1]
 """The benchmarks compare with this release, and the upgrade soak begins with it."""
 LIBRARIES = Path(sys.prefix) / "released"
 """The release of asyncssh that 0.1.0 and 0.2.0 need. `scripts/setup test-all` installs it."""
-_GIT = ("git", "-C", Path(__file__).parents[3], "--git-dir=.git")
+CHECKOUT = Path(__file__).parents[3]
+_GIT = ("git", "-C", CHECKOUT, "--git-dir=.git")
 """Without --git-dir, git would use any repository that a source archive was unpacked in."""
 
 
@@ -66,3 +69,43 @@ def released_commands(cluster: Cluster, commit: str) -> Iterator[None]:
     search_path = os.pathsep.join(map(str, [program, *libraries_of(commit)]))
     with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
         yield
+
+
+class MixedCluster(Cluster):
+    """A cluster in the middle of an upgrade: its last `old_members` nodes keep running the latest release."""
+
+    old_members = 0
+    old_names: Sequence[str] = ()
+
+    def start(self) -> MixedCluster:
+        if not self.old_members:
+            super().start()
+            return self
+        creator = Cluster(self.folder)
+        creator.options = self.options
+        try:
+            start_released(creator, LATEST)
+        finally:
+            creator.stop()
+        self.about = creator.about
+        self.old_names = self.names[-self.old_members:]
+        self.restart(*self.names)
+        self.settle()
+        versions = {member["name"]: member["version"] for member in self.status()["members"]}
+        assert all(versions[name] == VERSIONS[LATEST] for name in self.old_names), versions
+        return self
+
+    def program_of(self, name: str) -> Path:
+        """The directory with the package that this node runs."""
+        return self.folder.with_name("released") if name in self.old_names else CHECKOUT
+
+    def start_node(self, name: str, *options: str, **popen_options: Any) -> subprocess.Popen[bytes]:
+        program = self.program_of(name)
+        return super().start_node(name, *options, cwd=program, env={**os.environ, "PYTHONPATH": str(program)},
+                                  **popen_options)
+
+
+def add_old_members_option(parser: argparse.ArgumentParser) -> None:
+    """Adds the option of a soak that sets `MixedCluster.old_members`."""
+    parser.add_argument("--old-members", type=int, default=0, choices=range(3), metavar="N",
+                        help=f"this many members, at most 2, run version {VERSIONS[LATEST]}")
