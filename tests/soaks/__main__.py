@@ -39,6 +39,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
     "sim": ("Raft with its disks, network and clocks in virtual time", seeds("tests.sim", 20)),
     "kills": ("SIGKILL of leader, follower and all nodes under uploads",
               seeds("tests.soaks.kill_rounds", 10, "--rounds")),
+    "health": ("slow, hung, reverted and damaged hosts; then as many members are killed as `status` allows",
+               seeds("tests.soaks.health", 6, "--rounds")),
     "resume": ("uploads whose node is killed go on through another", seeds("tests.soaks.resume_rounds", 10, "--rounds",
                                                                            "--kind", "all")),
     "powercut": ("all hosts lose power at once (as root)", seeds("tests.soaks.power_rounds", 10, "--rounds")),
@@ -78,14 +80,17 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="scripts/soak", description="Goes on where the tests stop.", formatter_class=argparse.RawTextHelpFormatter,
         epilog="kinds:\n" + "\n".join(f"  {kind:9} {about}" for kind, (about, _) in KINDS.items())
+        + "\n\nOther options, such as --old-members 1, are passed to the kind's program.\n"
+        + "With --seed or --rounds, that program runs only once."
         + "\n\nexample: ./scripts/soak kills resume --minutes 30")
     parser.add_argument("kind", nargs="+", choices=KINDS, metavar="KIND")
     parser.add_argument("--minutes", type=float, default=10.0, help="for each kind; a round that began is finished")
-    options = parser.parse_args()
+    options, passed_on = parser.parse_known_args()
+    runs_once = any(word.startswith(("--seed", "--rounds")) for word in passed_on)
     for kind in options.kind:
         began = time.monotonic()
         for done, words in enumerate(KINDS[kind][1](), 1):
-            command = [sys.executable, "-m", *words]
+            command = [sys.executable, "-m", *words, *passed_on]
             variables = {"PYTHONHASHSEED": "0", SOAK_VARIABLE: MODES.get(kind, "full")}
             shown = shlex.join([*(f"{name}={value}" for name, value in variables.items()), *command])
             print(f"--- {kind}, round {done}: {shown}", flush=True)
@@ -93,7 +98,7 @@ def main() -> int:
                 print(f"{kind} failed in round {done} (exit code {code}); the command above runs it again")
                 return 1
             minutes = (time.monotonic() - began) / 60
-            if minutes >= options.minutes:
+            if runs_once or minutes >= options.minutes:
                 print(f"--- {kind}: all well after {minutes:.0f} minutes and round {done}", flush=True)
                 break
     return 0

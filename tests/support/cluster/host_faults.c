@@ -1,14 +1,16 @@
-/* A library to preload that delays a process's syncs and shifts its wall clock. See host_faults.py. */
+/* A library to preload that delays a process's syncs, drops its packets and shifts its clock. See host_faults.py. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <linux/filter.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
@@ -19,7 +21,7 @@
 
 /* The control file, which all processes of a host share with the test. `_Control` in host_faults.py mirrors it. */
 struct control {
-    volatile int64_t clock_offset_s, sync_delay_ms, delayed_syncs;
+    volatile int64_t clock_offset_s, sync_delay_ms, delayed_syncs, loss_percent;
     char under[1024];
 };
 
@@ -89,6 +91,39 @@ ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset) {
     REAL(pwrite64);
     if (control()->sync_delay_ms && (fcntl(fd, F_GETFL) & O_DSYNC)) delay_sync(fd);
     return real(fd, data, size, offset);
+}
+
+/* Attaches or detaches a socket filter that drops incoming packets at random, so that TCP really retransmits. */
+static void filter_packets(int fd) {
+    static int was_lossy;
+    int percent = control()->loss_percent, domain = 0;
+    socklen_t size = sizeof domain, attached = 0;
+    if (percent) was_lossy = 1;
+    if (!was_lossy || getsockopt(fd, SOL_SOCKET, SO_DOMAIN, &domain, &size) || domain == AF_UNIX) return;
+    if (getsockopt(fd, SOL_SOCKET, SO_GET_FILTER, NULL, &attached) || !attached == !percent) return;
+    struct sock_filter code[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, SKF_AD_OFF + SKF_AD_RANDOM),
+        BPF_JUMP(BPF_JMP | BPF_JGE | BPF_K, UINT32_MAX / 100 * percent, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, UINT32_MAX),
+        BPF_STMT(BPF_RET | BPF_K, 0),
+    };
+    struct sock_fprog program = {sizeof code / sizeof *code, code};
+    if (setsockopt(fd, SOL_SOCKET, percent ? SO_ATTACH_FILTER : SO_DETACH_FILTER, &program, sizeof program) && percent) {
+        perror("host_faults.c cannot drop packets");
+        abort();
+    }
+}
+
+ssize_t recv(int fd, void *data, size_t size, int flags) {
+    REAL(recv);
+    filter_packets(fd);
+    return real(fd, data, size, flags);
+}
+
+ssize_t recvfrom(int fd, void *restrict data, size_t size, int flags, __SOCKADDR_ARG from, socklen_t *restrict length) {
+    REAL(recvfrom);
+    filter_packets(fd);
+    return real(fd, data, size, flags, from, length);
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {

@@ -1,4 +1,4 @@
-"""Faults of a host whose node stays alive: slow syncs, hung syncs, and a wrong wall clock.
+"""Faults of a host whose node stays alive: slow syncs, hung syncs, lost packets, and a wrong wall clock.
 
 A preloaded library (host_faults.c) applies them, so they also reach workers, SQLite, OpenSSL, released versions, and a
 node that restarts itself. It reads them from the file `DATA_DIR.faults`, which `HostFaults` changes at any time, before
@@ -29,7 +29,7 @@ FOREVER_S = 1e9
 
 class _Control(ctypes.Structure):
     _fields_ = (("clock_offset_s", ctypes.c_int64), ("sync_delay_ms", ctypes.c_int64),
-                ("delayed_syncs", ctypes.c_int64), ("under", ctypes.c_char * 1024))
+                ("delayed_syncs", ctypes.c_int64), ("loss_percent", ctypes.c_int64), ("under", ctypes.c_char * 1024))
 
 
 class HostFaults:
@@ -63,6 +63,11 @@ class HostFaults:
     def release_syncs(self) -> None:
         """Ends the delay, also for syncs that are waiting."""
         self._control.sync_delay_ms = 0
+
+    def lose_packets(self, percent: int) -> None:
+        """Drops this share of incoming TCP and UDP packets, from each socket's next read on. Zero ends the loss."""
+        assert percent < 100, "a socket that receives nothing would never notice the end of the fault"
+        self._control.loss_percent = percent
 
     def shift_clock(self, offset_s: int) -> None:
         """Sets the wall clock this far ahead of the machine's. Zero corrects it."""

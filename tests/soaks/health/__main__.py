@@ -1,0 +1,147 @@
+"""Tests the promise that, once `status` has said "can lose N" for 15 s, any N members can be killed.
+
+Each round starts a new cluster with clients, applies its events, and asks every member for its status. It then kills
+the highest number that any member has promised, and expects uploads to work and every acknowledged file to be served.
+After the faults have ended, every member must say "ok" and serve every file.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from tests.soaks.health import events
+from tests.soaks.health.plan import CYCLE, EVENTS, Plan, choose_victims, plan_round, promised
+from tests.soaks.health.site import Site
+from tests.support.cluster import host_faults
+from tests.support.cluster.released import add_old_members_option
+from tests.support.cluster.upload_load import compare
+
+ASK_EVERY_S = 0.5
+SERVED_WITHIN_S = 45.0
+"""Generous, because `./scripts/bench slow-disk` and `failover` measure the pauses."""
+
+
+def wait_for_promise(site: Site) -> int:
+    """Returns the highest promise, once no member says more than that. Old releases make no such promise.
+
+    "Can lose 0" is accepted only while a fault lasts. Otherwise, the cluster is still repairing itself.
+    """
+    answers: dict[str, list[tuple[float, int | None]]] = {
+        name: [(time.monotonic(), None)] for name in site.names if name not in site.old_names}
+    least = 0 if site.impaired or site.switched_off or "lossy-links" in site.plan.events else 1
+    stop = threading.Event()
+
+    def ask(name: str) -> None:
+        while not stop.wait(ASK_EVERY_S):
+            status = site.status(name)
+            has_quorum = status.get("verdict", "no-quorum") != "no-quorum"
+            answers[name].append((time.monotonic(), status["can_lose"]["members"] if has_quorum else None))
+
+    def highest() -> list[int]:
+        current = [list(said) for said in answers.values() if time.monotonic() - said[-1][0] < 4 * ASK_EVERY_S]
+        wanted = max([least, *(said[-1][1] or 0 for said in current)])
+        return [wanted] if wanted in map(promised, current) else []
+
+    for name in answers:  # a thread each, because a member with a hung disk may not answer
+        threading.Thread(target=ask, args=[name], daemon=True).start()
+    try:
+        return site.wait(f'status to say "can lose {least}" or more for 15 s', highest)[0]
+    finally:
+        stop.set()
+        (site.folder / "can_lose.json").write_text(json.dumps(answers))
+
+
+def check_service(site: Site) -> None:
+    site.wait_for_uploads(SERVED_WITHIN_S)
+    uploads, nodes = list(site.load.acknowledged), site.working()
+    with ThreadPoolExecutor(len(nodes)) as threads:
+        list(threads.map(lambda node: compare(site, node, uploads, SERVED_WITHIN_S), nodes))
+    site.report(f"uploads work, and {len(uploads)} files are equal through {', '.join(nodes)}")
+
+
+def run_round(site: Site) -> None:
+    """AssertionError says what the cluster has failed to do."""
+    site.start()
+    site.start_clients()
+    site.wait_for_uploads()
+    endings = []
+    for event, name in site.plan.events.items():
+        site.report(f"{event} {name}")
+        endings.append(events.START[event](site, name))
+    count = wait_for_promise(site)
+    if site.old_names and count > 1:  # an old release acknowledges a file before its third copy is stored
+        site.stop_clients()
+        count = wait_for_promise(site)
+    affected = {*site.plan.events.values(), *site.names[site.plan.members:]}
+    status = site.status(min(site.working(), key=affected.__contains__))
+    victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng)
+    site.switch_off(*victims)
+    site.report(f"can lose {count} {status.get('reasons')}; killed {', '.join(victims) or 'nobody'}")
+    site.start_clients()
+    check_service(site)
+    for end in filter(None, endings):
+        end()
+    site.impaired.clear()
+    site.switch_on(*victims)
+    site.wait_until_ok()
+    site.report('the faults have ended, and status is "ok"')
+    check_service(site)
+    crashed = [name for name in site.names if "Traceback" in site.log(name)]
+    assert not crashed, f"the logs of {crashed} contain a traceback"
+
+
+def passes(plan: Plan) -> bool:
+    """Runs a round. Its files are kept if it fails."""
+    print(plan, flush=True)
+    folder = Path(tempfile.mkdtemp(prefix="soak-health-"))
+    site = Site(folder / "c", plan)
+    try:
+        run_round(site)
+    except Exception as error:
+        site.report(f"FAILED: {error if isinstance(error, AssertionError) else traceback.format_exc()}")
+        (folder / "clients.log").write_text("\n".join(site.load.failures))
+        for name in site.running() if site.about else ():
+            status = site.status(name)
+            (folder / f"{name}.status.json").write_text(json.dumps(status, indent=1))
+            print(f"  {name}:", *(status.get(key) for key in ("verdict", "leader", "can_lose", "reasons")))
+        print(f"logs and data: {folder}\nto repeat this round: {plan.command}", flush=True)
+        return False
+    finally:
+        site.destroy()
+        site.stop_clients()
+    shutil.rmtree(folder)
+    return True
+
+
+def main() -> int:
+    """1 if a round failed."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seed", type=int, default=0, help="of the first round; each further one has the next")
+    parser.add_argument("--rounds", type=int, default=len(CYCLE), help="the default covers every event")
+    parser.add_argument("--members", type=int, choices=(3, 5), default=0, help="default: 3 and 5 in turn")
+    parser.add_argument("--events", nargs="+", choices=EVENTS, default=(), metavar="EVENT",
+                        help=f"apply exactly these in each round: {', '.join(EVENTS)}")
+    parser.add_argument("--keep-going", action="store_true", help="continue after a failed round")
+    add_old_members_option(parser)
+    options = parser.parse_args()
+    try:
+        plans = [plan_round(seed, options.members, options.old_members, options.events)
+                 for seed in range(options.seed, options.seed + options.rounds)]
+    except ValueError as error:
+        parser.error(str(error))
+    with host_faults.preloaded():
+        results = map(passes, plans)
+        return 0 if all(list(results) if options.keep_going else results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
