@@ -308,3 +308,17 @@ def test_bandwidth(tmp_path: Path) -> None:
     (line,) = run("bandwidth", "--seconds", "1", "--rate", "500000", "--only", "group steady download",
                   "--dir", str(tmp_path))
     assert [row["limit"] for row in json.loads(line)["rows"]] == ["group"]
+
+
+@pytest.mark.soak
+def test_slow_disk(tmp_path: Path) -> None:
+    """Ignores the exit code, which depends on the machine's other work."""
+    words = "slow-disk", "--only", "hung-follower", "--seconds", "3", "--dir", tmp_path
+    printed = subprocess.run([sys.executable, "-m", "bench", *words], cwd=CHECKOUT, stdout=subprocess.PIPE).stdout
+    assert [row["stopped_per_s"] > 0 for row in json.loads(printed)["rows"]] == [True]
+
+
+@pytest.mark.soak
+def test_overload(tmp_path: Path) -> None:
+    (line,) = run("overload", "--nodes", "1", "--minutes", "0.05", "--clients", "2", "--dir", str(tmp_path))
+    assert json.loads(line)["per_s"] > 0
