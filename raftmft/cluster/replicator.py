@@ -145,13 +145,15 @@ class Replicator:
     - `reachable(member)` returns whether it was heard from recently (PeerLinks.hears).
     - `ranking(id)` returns all storing members in rendezvous order, owners first.
     - `has_space(member)` returns whether the member accepts new content.
+    - `is_avoided(member)` returns whether it is slow or stalled. It is then sent only copies that a put has to await.
     - `chains` enables chain replication.
     """
 
     def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
                  reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]],
-                 has_space: Callable[[str], bool] = lambda member: True, *, timings: PutTimings | None = None) -> None:
-        self._me, self._chain, self._ranking = me, chain, ranking
+                 has_space: Callable[[str], bool] = lambda member: True, *, timings: PutTimings | None = None,
+                 is_avoided: Callable[[str], bool] = lambda member: False) -> None:
+        self._me, self._chain, self._ranking, self._is_avoided = me, chain, ranking, is_avoided
         self.timings = timings or PutTimings()
         self._alive, self._reachable, self._has_space = alive, reachable, has_space
         self._nursery: trio.Nursery | None = None
@@ -218,7 +220,8 @@ class Replicator:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
         alone, full = ShortageTimer(started), ShortageTimer(started)
-        self._start_all(job, [owner for owner in self._with_space(job.chunk_id, owners) if self._alive(owner)])
+        self._start_all(job, [owner for owner in self._with_space(job.chunk_id, owners)
+                              if self._alive(owner) and not self._is_avoided(owner)])
         if len(job.copies) == len(owners) >= job.need:  # sent to all owners: nothing to decide until one answers
             await job.change()
             job.need = wanted()
@@ -241,8 +244,8 @@ class Replicator:
             stall_s = self.timings.stall_s * slowdown
             hopeful = sum(1 for m, copy in job.copies.items()
                           if m in job.stored_by or (copy.running and now - copy.started_at < stall_s))
-            for member in candidates:
-                if hopeful >= max(job.need, len(owners)):
+            for member in sorted(candidates, key=self._is_avoided):
+                if hopeful >= (job.need if self._is_avoided(member) else max(job.need, len(owners))):
                     break
                 if self._alive(member) and self._has_space(member) and job.may_start(member, now):
                     if member not in owners:

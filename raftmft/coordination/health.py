@@ -1,9 +1,40 @@
-"""The one measure of a member's health, from the work that it completes. Pure: the caller supplies the time."""
+"""The one measure of a member's health, from the work that it completes. Pure: the caller supplies the time.
+
+Every member judges all members from their load reports. A disk's *usual* time is compared with the *high* time of most
+other members, so noise, and a slowdown that reaches all at slightly different moments, single nobody out.
+cluster/DESIGN.md, "Member health", lists the consequences.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import math
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import NamedTuple
+
+from raftmft.coordination.swim import SMALL_CLUSTER, Disk, Load, MemberView, SyncTimes, Work
+from raftmft.coordination.work_meters import MAX_STEP_S
+
+SLOW_FACTOR = 4
+LOG_FLOOR_S, CONTENT_FLOOR_S = 0.1, 0.25
+"""A disk that syncs within this time is never slow."""
+UNUSABLE_S = 2.0
+"""A disk that takes this long is slow whatever the others take: an operation may wait for two syncs, and has 4.5 s."""
+RECOVERED_SHARE, RECOVERY_S = 0.6, 3.0
+"""A disk has recovered once it has stayed below this share of the limits for this long."""
+RELAPSE_S, MAX_RECOVERY_S = 60.0, 24.0
+"""A relapse within RELAPSE_S doubles that time, because a throttled disk is quick as long as it gets no work."""
+LATE_S, GOSSIP_S_PER_MEMBER = 5.0, 0.25
+"""The limit for the age of a report and of an unapplied entry. Reports take longer to spread in a large cluster."""
+SILENT_S = 2.0
+"""The leader does not count a member as following if it has acknowledged nothing for this long."""
+LEADERLESS_S, MAX_LEADERLESS_S = 3.0, 4.0
+"""A member is behind once it has spent this much more time without the leader than with it, as on a lossy link."""
+FAILED_AFTER_S = 3.0
+MAX_COMMITS = 1200
 
 
 class Condition(StrEnum):
@@ -13,7 +44,7 @@ class Condition(StrEnum):
     BEHIND = "behind"
     """It answers, but does not follow the leader, or has not applied what was committed some seconds ago."""
     SLOW = "slow"
-    """One of its disks takes much longer than those of a majority."""
+    """One of its disks takes much longer than those of a majority, or too long for any operation."""
     STALLED = "stalled"
     """One of its disks completes nothing."""
     UNREACHABLE = "unreachable"
@@ -26,7 +57,7 @@ class Health:
 
     condition: Condition = Condition.HEALTHY
     reason: str = ""
-    """A clause such as "its log disk takes 3.0 s per sync, against 2 ms on a majority". Empty if it is healthy."""
+    """A clause such as "its log disk takes 3.0 s per sync". Empty if it is healthy."""
     log_sync_s: float | None = None
     content_sync_s: float | None = None
     lag_s: float | None = None
@@ -36,3 +67,167 @@ class Health:
     def is_working(self) -> bool:
         """Whether the cluster can rely on this member."""
         return self.condition is Condition.HEALTHY
+
+
+@dataclass(frozen=True, slots=True)
+class Assessment:
+    """The health of the members that have reported and are not dead, and what follows from it."""
+
+    members: Mapping[str, Health] = field(default_factory=dict)
+    avoided: frozenset[str] = frozenset()
+    """The members that are behind, slow or stalled. It is empty if no voter is working, since none is better then."""
+    failing: frozenset[str] = frozenset()
+    """Those of them that cannot complete an operation within its deadline, provided that a majority is working."""
+    failed: frozenset[str] = frozenset()
+    """Those that have been failing for FAILED_AFTER_S. They lose their sessions and jobs, like dead members."""
+    has_working_majority: bool = False
+    vote_s: float = 0.0
+    """How long the quickest majority of the voters takes to sync a vote, or 0.0 if that is negligible."""
+    pause_s: float = 0.0
+    """How long the event loop of the most overloaded voter pauses."""
+
+
+class _Finding(NamedTuple):
+    condition: Condition
+    reason: str
+    is_severe: bool = False
+
+
+@dataclass(slots=True)
+class _Record:
+    """What is remembered about a member. `disk` is its last finding on a disk, which is kept for `recovery_s`."""
+
+    disk: _Finding | None = None
+    disk_at_s: float = -math.inf
+    recovery_s: float = 0.0
+    leaderless_s: float = 0.0
+    failing_s: float = 0.0
+
+
+class HealthJudge:
+    """Judges all members, including this one. `stall_s` is that of Raft's Timing."""
+
+    def __init__(self, stall_s: float) -> None:
+        self._stall_s = stall_s
+        self._clock_s, self._assessed_s = 0.0, math.inf
+        self._records: dict[str, _Record] = {}
+        self._commits: deque[tuple[int, float]] = deque(maxlen=MAX_COMMITS)
+        """Increasing indexes, with the time at which a member first reported each as applied."""
+
+    def assess(self, seen: Mapping[str, MemberView], voters: Collection[str], contacts: Mapping[str, float],
+               now_s: float) -> Assessment:
+        """Takes gossip's view and `RaftStatus.contacts`. Call it every SAMPLE_S."""
+        step_s = min(max(0.0, now_s - self._assessed_s), MAX_STEP_S)
+        self._clock_s, self._assessed_s = self._clock_s + step_s, now_s
+        self._records = {member: self._records.get(member) or _Record() for member in seen}
+        limit_s = LATE_S + GOSSIP_S_PER_MEMBER * max(0, len(seen) - SMALL_CLUSTER)
+        members: dict[str, Health] = {}
+        loads: dict[str, Load] = {}
+        for member, view in seen.items():
+            if view.load is None or view.state == "dead":
+                self._records[member].leaderless_s = self._records[member].failing_s = 0.0
+            elif view.load_age_s > limit_s:
+                members[member] = Health(Condition.UNREACHABLE, f"its last report is {view.load_age_s:.0f} s old")
+            else:
+                loads[member] = view.load
+        following = {member for member, load in loads.items()
+                     if _follows(load) and contacts.get(member, 0.0) < SILENT_S}
+        if following:
+            self._note_commit(max(loads[member].applied_index for member in following))
+        works = {member: load.work for member, load in loads.items() if load.work is not None}
+        highs_ms = (sorted(work.log.high_ms for work in works.values()),
+                    sorted(work.content.high_ms for work in works.values()))
+        for member, load in loads.items():
+            record, work = self._records[member], load.work
+            change_s = step_s if following and member not in following else -step_s
+            record.leaderless_s = min(max(0.0, record.leaderless_s + change_s), MAX_LEADERLESS_S)
+            lag_s = max(0.0, self._lag_s(load.applied_index) - seen[member].load_age_s)
+            disk, progress = self._judge_disks(record, load, highs_ms), _judge_progress(record, lag_s, limit_s)
+            is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
+            record.failing_s = record.failing_s + step_s if is_failing else 0.0
+            condition, reason, _ = disk or progress or _Finding(Condition.HEALTHY, "")
+            members[member] = Health(condition, reason, _sync_s(work.log) if work else None,
+                                     _sync_s(work.content) if work else None, lag_s)
+        return self._conclude(members, voters, [works[voter] for voter in voters if voter in works])
+
+    def _conclude(self, members: dict[str, Health], voters: Collection[str], works: list[Work]) -> Assessment:
+        working = sum(members[voter].is_working for voter in voters if voter in members)
+        has_majority = 2 * working > len(voters)
+        avoided = frozenset(member for member, health in members.items()
+                            if working and health.condition not in (Condition.HEALTHY, Condition.UNREACHABLE))
+        failing = frozenset(member for member in avoided if has_majority and self._records[member].failing_s)
+        failed = frozenset(member for member in failing if self._records[member].failing_s >= FAILED_AFTER_S)
+        vote_s = max(sorted(work.log.usual_ms for work in works)[: len(voters) // 2 + 1], default=0) / 1000
+        return Assessment(members, avoided, failing, failed, has_majority,
+                          min(vote_s, self._stall_s) if vote_s >= LOG_FLOOR_S else 0.0,
+                          max((work.pause_ms for work in works), default=0) / 1000)
+
+    def _note_commit(self, index: int) -> None:
+        commits, first_s = self._commits, self._clock_s
+        while commits and commits[-1][0] >= index:  # it falls if the member that was ahead has gone
+            first_s = commits.pop()[1]
+        commits.append((index, first_s))
+
+    def _lag_s(self, applied: int) -> float:
+        at = bisect_right(self._commits, (applied, math.inf))
+        return self._clock_s - self._commits[at][1] if at < len(self._commits) else 0.0
+
+    def _judge_disks(self, record: _Record, load: Load, highs_ms: tuple[list[int], list[int]]) -> _Finding | None:
+        """Returns what is wrong with the member's disks, or was until recently."""
+        found = None
+        if load.work is not None:
+            share = RECOVERED_SHARE if record.disk else 1.0
+            found = self._judge_disk("log", load.work.log, highs_ms[0], LOG_FLOOR_S, share)
+            if load.mode != "witness" and not (found and found.is_severe):
+                content = self._judge_disk("content", load.work.content, highs_ms[1], CONTENT_FLOOR_S, share)
+                found = content if content and content.is_severe else found or content
+        elif load.disk >= Disk.STALLED:
+            found = _Finding(Condition.STALLED, "its disk does not respond", is_severe=True)
+        well_s = self._clock_s - record.disk_at_s
+        if found:
+            if record.disk is None:
+                record.recovery_s = min(2 * record.recovery_s, MAX_RECOVERY_S) if well_s < RELAPSE_S else RECOVERY_S
+            record.disk, record.disk_at_s = found, self._clock_s
+            return found
+        if record.disk is None or well_s >= record.recovery_s:
+            record.disk = None
+            return None
+        return _Finding(record.disk.condition, f"its disk was {record.disk.condition} until {math.ceil(well_s)} s ago")
+
+    def _judge_disk(self, name: str, times: SyncTimes, highs_ms: list[int], floor_s: float,
+                    share: float) -> _Finding | None:
+        """`highs_ms` has the sorted times of all members, including this one. `share` scales the limits."""
+        usual_s, pending_s = times.usual_ms / 1000, times.pending_ms / 1000
+        if usual_s < share * floor_s and pending_s < self._stall_s:
+            return None
+        others_ms = list(highs_ms)
+        others_ms.remove(times.high_ms)
+        majority_s = others_ms[len(others_ms) // 2] / 1000 if others_ms else math.inf
+        if pending_s >= max(self._stall_s, min(SLOW_FACTOR * majority_s, 2 * self._stall_s)):
+            return _Finding(Condition.STALLED, f"a sync of its {name} disk has been pending for {pending_s:.0f} s",
+                            is_severe=True)
+        if usual_s < share * max(floor_s, min(SLOW_FACTOR * majority_s, UNUSABLE_S)):
+            return None
+        others = f", against {_duration(majority_s)} on most other members" if majority_s < usual_s / 2 else ""
+        return _Finding(Condition.SLOW, f"its {name} disk takes {_duration(usual_s)} per sync{others}",
+                        is_severe=usual_s >= UNUSABLE_S)
+
+
+def _follows(load: Load) -> bool:
+    return load.has_quorum if load.work is None else load.work.has_leader
+
+
+def _judge_progress(record: _Record, lag_s: float, limit_s: float) -> _Finding | None:
+    if record.leaderless_s >= LEADERLESS_S:
+        return _Finding(Condition.BEHIND, "it does not follow the leader", record.leaderless_s >= MAX_LEADERLESS_S)
+    if lag_s >= limit_s:
+        return _Finding(Condition.BEHIND, f"it has not applied changes from {lag_s:.0f} s ago", is_severe=True)
+    return None
+
+
+def _sync_s(times: SyncTimes) -> float:
+    return max(times.usual_ms, times.pending_ms) / 1000
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:.1f} s" if seconds >= 1 else f"{max(1, round(seconds * 1000))} ms"

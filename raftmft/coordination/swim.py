@@ -103,6 +103,28 @@ class Activity(NamedTuple):
     """Members that share their cores have the same `host_id`, and those that share a quota the same `quota_id`."""
 
 
+class SyncTimes(NamedTuple):
+    """How long a disk's syncs took in the last few seconds (work_meters.py)."""
+
+    usual_ms: int = 0
+    """They took at least this long for three quarters of the time."""
+    high_ms: int = 0
+    """They took at most this long for three quarters of the time, and do so now."""
+    pending_ms: int = 0
+    """The age of the oldest sync in progress."""
+
+
+class Work(NamedTuple):
+    """The part of a load report that shows whether a member completes its work (health.py)."""
+
+    log: SyncTimes = SyncTimes()
+    content: SyncTimes = SyncTimes()
+    has_leader: bool = False
+    """Whether it hears from the leader, or leads a majority."""
+    pause_ms: int = 0
+    """How long its event loop has repeatedly been late in the last minute."""
+
+
 @dataclass(frozen=True, slots=True)
 class Load:
     """A member's report about itself.
@@ -143,6 +165,8 @@ class Load:
     ftps_audience: int = 0
     activity: Activity | None = None
     """None before version 0.4.0."""
+    work: Work | None = None
+    """None before version 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True)

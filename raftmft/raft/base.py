@@ -67,6 +67,9 @@ class BaseEngine(SyncObj):
         """On a leader, the members that may hold a read lease. lease_grants.py keeps it and sets the two callbacks."""
         self.limit_commit: Callable[[int], int] = lambda index: index
         self.on_elected: Callable[[], None] = lambda: None
+        self.avoided: frozenset[str] = frozenset()
+        """The members that should neither lead nor hold a lease. The node sets it, `vote_s` and the grace."""
+        self.vote_s = self._grace_s = 0.0
         self._commit_before_tick = 0
         conf = SyncObjConf(
             autoTick=False, autoTickPeriod=timing.tick_s, appendEntriesUseBatch=True, commandsWaitLeader=False,
@@ -268,6 +271,11 @@ class BaseEngine(SyncObj):
             self._win()
         self._win_waits = False
 
+    def set_grace(self, grace_s: float) -> None:
+        """Lets a connected leader, or a leader's majority, be silent for this long if the timeouts are shorter."""
+        self._grace_s = grace_s
+        self.conf.leaderFallbackTimeout = max(self.timing.step_down_s, grace_s)
+
     def _step_down(self) -> None:
         self._SyncObj__setState(FOLLOWER)
         self._SyncObj__raftLeader = None
@@ -277,7 +285,9 @@ class BaseEngine(SyncObj):
         self._SyncObj__raftElectionDeadline = patches.monotonic() + self._SyncObj__generateRaftTimeout()
 
     def _SyncObj__generateRaftTimeout(self) -> float:
-        return self._rng.uniform(self.timing.election_min_s, self.timing.election_max_s)
+        # An election takes two syncs in a row. With slow disks, each one would time out before its votes arrive.
+        timing = self.timing
+        return self._rng.uniform(timing.election_min_s + 2 * self.vote_s, timing.election_max_s + 4 * self.vote_s)
 
     def _SyncObj__applyLogEntries(self) -> bool:
         # pysyncobj calls this directly after its commit rule, which lets a sole voter commit its whole log. That is

@@ -27,6 +27,10 @@ from raftmft.raft.base import CANDIDATE, FOLLOWER, LEADER, BaseEngine
 from raftmft.raft.messages import PreVote, PreVoteReply, RequestVote, TimeoutNow, Vote
 from raftmft.raft.transport import Peer
 
+LOOK_AGAIN_S = 0.4
+HEAD_START_TIMEOUTS = 3
+"""A member that is not working leaves an election to the others for this many times `election_max_s`."""
+
 
 @dataclass(slots=True)
 class _Round:
@@ -43,6 +47,8 @@ class Elections(BaseEngine):
     """One member's votes and candidacies."""
 
     _round: _Round | None = None
+    _waiting = (-1, 0.0, 0.0)
+    """The term and the `heard_leader_at` after which this member's election first became due, and when that was."""
     stands_for_its_leader = False
     """Whether this member's latest candidacy was requested by the leader."""
 
@@ -58,6 +64,9 @@ class Elections(BaseEngine):
         if (self.state() == LEADER or self._SyncObj__raftElectionDeadline >= patches.monotonic()
                 or not (self.is_alone or self._SyncObj__connectedNodes)):
             return
+        if self._holds_back():
+            self._SyncObj__raftElectionDeadline = patches.monotonic() + self._rng.uniform(0.5, 1) * LOOK_AGAIN_S
+            return
         handed = self._SyncObj__transferInProgress
         if handed or self.is_alone or (self._round is not None and self._round.won):
             self._round, self.stands_for_its_leader = None, handed
@@ -67,6 +76,17 @@ class Elections(BaseEngine):
         question = PreVote(self.term(), self._round.number, *self._log_end())
         for voter in sorted(node.id for node in self._SyncObj__otherNodes):
             self.outbox.late(voter, question)
+
+    def _holds_back(self) -> bool:
+        """Whether a due pre-vote waits, because the leader may only be overloaded or another member should lead."""
+        if self._SyncObj__transferInProgress or self.is_alone or self._round is not None:
+            return False
+        now, leader = patches.monotonic(), self._SyncObj__raftLeader
+        if leader is not None and self.connected_to(leader) and now - self.heard_leader_at < self._grace_s:
+            return True
+        if self._waiting[:2] != (self.term(), self.heard_leader_at):
+            self._waiting = (self.term(), self.heard_leader_at, now)
+        return self.member in self.avoided and now - self._waiting[2] < HEAD_START_TIMEOUTS * self.timing.election_max_s
 
     def _put_off_election(self) -> None:
         self._round = None
@@ -159,13 +179,13 @@ class Elections(BaseEngine):
     # --- leadership transfer -----------------------------------------------------------------------------------------
     def _on_timeout_now(self, node: Peer, message: TimeoutNow) -> None:
         if (message.term == self.term() and self._SyncObj__raftLeader == node
-                and self.member in self.configuration.voters):
+                and self.member in self.configuration.voters and self.member not in self.avoided):
             # A delayed heartbeat may still arrive, and it must not postpone this election.
             self._SyncObj__transferInProgress = True
             self._SyncObj__raftElectionDeadline = float("-inf")
 
     def hand_over(self, to: str | None = None) -> str | None:
-        """Asks a follower that has the whole log (`to`, if given) to take over, and returns its id. Returns None if
+        """Asks a working follower with the whole log (`to`, if given) to take over, and returns its id. Returns None if
         there is no such follower, this member is not the leader, or it still waits for its predecessor's read leases.
         """
         if self.state() != LEADER:
@@ -174,7 +194,8 @@ class Elections(BaseEngine):
             return None  # the successor would begin the wait for earlier leases again, so nothing might ever commit
         last = self.journal.last_index
         ready = [m for m, p in self.progress.items()
-                 if p.match == last and m in self.configuration.voters and self.connected_to(m) and to in (None, m)]
+                 if p.match == last and m in self.configuration.voters and self.connected_to(m) and to in (None, m)
+                 and m not in self.avoided]
         if not ready:
             return None
         # Sent before the sync: it does not depend on this disk, and a stalled disk is one reason for a transfer.

@@ -192,7 +192,7 @@ class Engine(Replication):
         """
         stalled, now = syncing_s >= self.timing.stall_s, patches.monotonic()
         if self.state() == LEADER:
-            if not self._majority_within(self.timing.step_down_s):
+            if not self._majority_within(max(self.timing.step_down_s, self._grace_s)):
                 self._step_down()
             elif stalled and self._majority_within(self.timing.election_min_s, own=0):
                 self.hand_over()

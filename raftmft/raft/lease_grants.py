@@ -146,7 +146,7 @@ class LeaseGrants:
         progress, committed = engine.progress.get(member), engine.configuration_at(engine.commit_index())
         if host is None or not host.is_enabled() or progress is None or member in self._suspended_until_s:
             return False
-        if progress.match < round_.required:
+        if progress.match < round_.required or member in engine.avoided:
             if member in engine.holders:
                 self._suspended_until_s[member] = now_s + SUSPENSION_LEASES * engine.timing.lease_s
             return False

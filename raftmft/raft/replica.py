@@ -145,6 +145,8 @@ class Replica:
         self._is_apply_paused = False
         self._more_commands = False
         self._persisting_since = 0.0
+        self.last_sync = (float("-inf"), 0.0)
+        """When `persist` last returned, and how many seconds it took."""
         self._wanted: tuple[Collection[str], Collection[str], Collection[str]] | None = None
         self._dropped, self._dropped_logged_at = 0, float("-inf")
 
@@ -200,7 +202,10 @@ class Replica:
 
     def persist(self, batch: Batch) -> None:
         """Blocks until the batch is on disk, so call it in a thread. After JournalFailed, the node must stop."""
+        began_s = time.monotonic()
         self.journal.put(batch)
+        ended_s = time.monotonic()
+        self.last_sync = (ended_s, ended_s - began_s)
 
     def persisted(self, batch: Batch) -> None:
         """Marks the batch as durable. Call it after `persist` has returned and before sending the late messages."""

@@ -43,6 +43,8 @@ class Candidate(NamedTuple):
     is_retiring: bool = False
     is_witness: bool = False
     has_booted: bool = True
+    is_avoided: bool = False
+    """Whether it is behind, slow or stalled (coordination/health.py). It then never counts as caught up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +130,7 @@ class VoterPolicy:
             commits.popleft()
         required = max(1, min(status.last_index - CAUGHT_UP_ENTRIES, commits[0][1] if commits else math.inf))
         others = {member.id for member in members} - {status.member}
+        members = [member for member in members if not member.is_avoided]
         answering = {m.id for m in members if m.has_booted and status.contacts.get(m.id, math.inf) < FRESH_S}
         caught_up = {member for member in answering if status.matched.get(member, 0) >= required}
         self._caught_up_since_s = {member: self._caught_up_since_s.get(member, now_s) for member in caught_up}

@@ -106,6 +106,7 @@ class Node(Components):
             essential("client-listeners", self.ports.run),
             essential("bandwidth-limits", self.bandwidth.run),
             essential("load-report", self._report_load),
+            essential("member-health", self.health_monitor.run),
             essential("load-sampling", self.pressure.run),
             essential("drill-faults", faults.run),
             Task("spare-identity", self.spare.run),

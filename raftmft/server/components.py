@@ -94,6 +94,7 @@ from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.divergence import Divergence
 from raftmft.node.members.handover import Handover
+from raftmft.node.members.health_monitor import HealthMonitor
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
@@ -214,7 +215,8 @@ class Components:
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
         self.pool = BulkPool(self.dial, self.view.is_link_broken)
         self.replicator = Replicator(self.me, self.pool.chain, self.view.reaches, self.links.hears,
-                                     lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
+                                     lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes,
+                                     is_avoided=self.view.is_avoided)
         self.restore_source = source = BackupSource(self.state, self.storage)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
                                has_space=self.space.has_space, backup=source, get_many=self.pool.get_many,
@@ -269,6 +271,8 @@ class Components:
         self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
                                         lambda: self.workers)
         self.gossip.subscribe(self.worker_peers.gossiped)
+        self.health_monitor = HealthMonitor(self.data_dir, self.replica, self.local_chunks, self.gossip, self.view,
+                                            self.worker_peers.refresh)
         self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
         self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
         relay_server = RelayServer(self.prefaces, lambda sock, preface: self.ports.arrived(sock, preface))
@@ -353,13 +357,14 @@ class Components:
                                  self.is_leader, self.ports.check_names, now_ms, self.driver.cluster_time_ms)
         limit_waiter: SessionLimitWaiter = SessionLimitWaiter(
             self.me, self.state.machine, self.links, self.epoch, self.workers,
-            self.ports.sftp.origins, self._is_dead)
+            self.ports.sftp.origins, self._is_dead, lambda member: member in self.view.assessment.failing)
         self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
-        self.duties: LeaderDuties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
+        self.duties: LeaderDuties = LeaderDuties(self.driver, self.state, bootstrap, self.view.lost, self.me,
+                                                 lambda: self.view.assessment.avoided)
         self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer, self.view.states,
                                  self.features.get(BackupFeature).lacks_share, self.duties.nominate)
@@ -380,7 +385,7 @@ class Components:
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed,
-            activity=self.pressure.activity(*self.view.arrivals()),
+            activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,
             ftps_audience=self.ports.ftp_routing.audience,

@@ -32,7 +32,19 @@ from typing import Any, TypeGuard
 import msgpack
 from blake3 import blake3
 
-from raftmft.coordination.swim import MAX_INCARNATION, MAX_RUMOURS, Activity, Disk, Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import (
+    MAX_INCARNATION,
+    MAX_RUMOURS,
+    Activity,
+    Disk,
+    Kind,
+    Load,
+    Message,
+    Rumour,
+    State,
+    SyncTimes,
+    Work,
+)
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
@@ -49,7 +61,7 @@ _HEAD = len(_PREFIX) + MAC_SIZE
 _MAC_CONTEXT = "raftmft 2026 gossip datagram mac v1"
 _HELLO, _WELCOME = 16, 17
 _BIG = 1 << 63
-_SPACE_FIELDS = 6
+_SPACE_FIELDS, _WORK_FIELDS = 6, 8
 _SMALL = (1 << 32) - 1
 """Limits the disk figures so that five load reports fit in a datagram. As a number of MiB, it is 4 PiB."""
 
@@ -256,7 +268,8 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         *_small((load.disk_mib, load.room_mib, load.live_mib, load.reclaimable_mib, load.copied_per_min,
                  load.https_port, load.https_audience)),
         _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
-        None if load.activity is None else _small(load.activity))
+        None if load.activity is None else _small(load.activity),
+        None if (work := load.work) is None else _small((*work.log, *work.content, work.has_leader, work.pause_ms)))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -280,7 +293,8 @@ def _load_in(value: Any) -> Load:
         ):
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
                 more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]),
-                _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]))
+                _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]),
+                _work_in(more[_SPACE_FIELDS + 6 :]))
     raise FrameError("a malformed load report")
 
 
@@ -311,6 +325,14 @@ def _activity_in(more: list[Any]) -> Activity | None:
     match more:
         case [list(numbers), *_] if len(numbers) >= size and all(map(_count, numbers[:size])):
             return Activity(*numbers[:size])
+    return None
+
+
+def _work_in(more: list[Any]) -> Work | None:
+    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
+    match more:
+        case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and all(map(_count, numbers[:_WORK_FIELDS])):
+            return Work(SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7])
     return None
 
 

@@ -67,7 +67,7 @@ class RulesFeature(Feature):
         view, self._transfers = node.view, node.features.get(TransfersFeature).index
         self.checks = attention.rule_checks(node.state, node.settings)
         self.inspector = InspectionRunner(node.me, node.state, node.epoch, node.vault, node.contents, node.settings,
-                                          lambda: [member.id for member in view.storing() if view.alive(member.id)])
+                                          lambda: [member.id for member in view.storing() if view.is_usable(member.id)])
         self.inspector.on_result = node.outages.inspected
         mail = node.features.get(MailFeature)
         mail.mailer.link_action = partial(mail_servers.link_action, self._machine)
@@ -76,7 +76,7 @@ class RulesFeature(Feature):
             self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
             lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers,
             mail.mailer), hand_over=node.features.get(ConnectionsFeature).mounts.hand_over)
-        self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.dead, node.certificate_expiries)
+        self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.lost, node.certificate_expiries)
 
     def tasks(self) -> list[Task]:
         return [Task("rule-events", self._delivery.run), *self._scheduler.tasks(),

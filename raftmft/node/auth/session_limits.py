@@ -3,6 +3,7 @@
 The leader ends a dead member's sessions a few seconds after the failure (node/members/leader.py). Ending them sooner
 would interrupt the transfers of a member that is only slow. Sessions that a dead member or gateway merely relayed are
 ended here, by the node that serves them, because after a power failure TCP would take 15 minutes to report the loss.
+A member that answers but is failing (coordination/health.py) is waited for like a dead one.
 
 A pooled HTTPS session without a running request is only a cache, so it is ended to make space for the login.
 """
@@ -37,9 +38,10 @@ class SessionLimitWaiter:
     """Checks that the sessions that block a login are alive."""
 
     def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,
-                 origins: Origins, is_dead: Callable[[str], bool]) -> None:
+                 origins: Origins, is_dead: Callable[[str], bool], is_failing: Callable[[str], bool]) -> None:
         self._me, self._machine, self._links, self._epoch = me, machine, links, epoch
         self._workers, self._origins, self._is_dead = workers, origins, is_dead
+        self._is_failing = is_failing
         self._waiting = trio.CapacityLimiter(MAX_WAITING)
         links.handle(OPERATION, self._answer)
 
@@ -54,7 +56,7 @@ class SessionLimitWaiter:
                 while member := min(reached_limit(user)[1] - alive, default=""):
                     pooled = self._machine.sessions.pooled_under_limit(user, login, member, MAX_IDLE_ENDED)
                     if await (self._make_space(pooled) if member == self._me
-                              else self._ask(member, relays=True, pooled=pooled)):
+                              else self._ask(member, relays=True, pooled=pooled)) and not self._is_failing(member):
                         alive.add(member)
                     else:
                         await trio.sleep(LOOK_EVERY_S)

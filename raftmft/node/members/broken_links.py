@@ -74,7 +74,8 @@ class BrokenLinks:
 
         async with trio.open_nursery() as nursery:
             for voter in filter(self._links.hears, self._driver.status().configuration.voters):
-                nursery.start_soon(ask, voter)
+                if not self._view.is_avoided(voter):
+                    nursery.start_soon(ask, voter)
         mine = await self._reached(lost)  # afterwards, because a member that was only paused now answers here too
         better = [voter for voter, theirs in sorted(reached.items()) if theirs > mine and (theirs - mine) & lost]
         return max(better, key=lambda voter: len(reached[voter]), default=None)

@@ -7,14 +7,14 @@ A member that is no longer listed is removed from the Raft configuration.
 Each step is derived from the current state, so if the leader dies between two steps, the next leader continues. The
 feature level is raised in the same way.
 
-A member's sessions expire only if gossip reports it as dead *and* it has sent no Raft acknowledgment for 3 s
-(docs/contract.md, "Identity, time, epochs").
+A member's sessions expire if gossip reports it as dead *and* it has sent no Raft acknowledgment for 3 s, or if it is
+alive but has failed (docs/contract.md, "Identity, time, epochs").
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 import trio
 
@@ -40,9 +40,10 @@ class LeaderDuties:
     """Runs on every member, but acts only on the leader. All of its commands are idempotent."""
 
     def __init__(self, driver: RaftDriver, state: ReplicatedState, bootstrap: Bootstrap | None,
-                 dead_members: Callable[[], Mapping[str, float]], me: str) -> None:
+                 dead_members: Callable[[], Mapping[str, float]], me: str,
+                 avoided: Callable[[], Collection[str]] = frozenset) -> None:
         self._driver, self._state, self._bootstrap, self._dead = driver, state, bootstrap, dead_members
-        self._me = me
+        self._me, self._avoided = me, avoided
         self._voters = VoterPolicy()
 
     async def run(self) -> None:
@@ -81,7 +82,9 @@ class LeaderDuties:
                 continue
             epoch = machine.members.epoch(member)
             if machine.sessions.count(member) or machine.writers.has(member):
-                log.warning("member %s is dead; ending its sessions", member, extra=fields(member=member, epoch=epoch))
+                log.warning("member %s is %s; ending its sessions", member,
+                            "not working" if member in self._avoided() else "dead",
+                            extra=fields(member=member, epoch=epoch))
                 expiry = Envelope(ExpireMember(member, epoch))
                 while (await self._driver.propose(expiry, timeout_s=ATTEMPT_S)).value.get("more"):
                     pass
@@ -105,7 +108,8 @@ class LeaderDuties:
         if status.role != "leader":
             return
         candidates = [Candidate(row.id, row.zone, is_retiring=row.mode in ("draining", "leaving"),
-                                is_witness=row.mode == "witness", has_booted=row.epoch > 0) for row in rows]
+                                is_witness=row.mode == "witness", has_booted=row.epoch > 0,
+                                is_avoided=row.id in self._avoided()) for row in rows]
         plan = self._voters.plan(status, candidates, self._state.machine.options.voter_limit, trio.current_time())
         if not status.is_settled:
             return

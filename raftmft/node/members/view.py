@@ -4,15 +4,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.coordination import routing
-from raftmft.coordination.health import Condition, Health
-from raftmft.coordination.swim import Load, MemberView
+from raftmft.coordination.health import Assessment, Condition, Health
+from raftmft.coordination.swim import Disk, Load, MemberView
 from raftmft.core.members import placement
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import REPAIR_RATE_KEY
@@ -40,6 +40,8 @@ class ClusterView:
         self._storing: list[placement.StorageMember] = []
         self._alive_since: dict[str, float] = {}
         self._ownership: dict[int, Callable[[bytes], bool]] = {}
+        self.assessment = Assessment()
+        """The members' health, which health_monitor.py keeps current."""
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
@@ -98,7 +100,8 @@ class ClusterView:
         floor = placement.least_holders(len(storing), len(status.configuration.voters))
         if floor >= wanted or not self.has_quorum():
             return wanted
-        return max(floor, min(wanted, sum(self.is_here(member.id) for member in storing)))
+        failed = self.assessment.failed
+        return max(floor, min(wanted, sum(self.is_here(member.id) and member.id not in failed for member in storing)))
 
     def can_store(self, has_space: Callable[[str], bool]) -> bool:
         """Returns whether a write quorum of the storing members is alive and has space for an inline upload.
@@ -129,11 +132,11 @@ class ClusterView:
     def takers(self, chunk_id: bytes, has_space: Callable[[str], bool]) -> tuple[str, ...]:
         """Returns all storing members in the order in which they are sent a chunk.
 
-        The live members with space are ranked as if the others did not exist, and the others follow them. As a result,
-        an owner's stand-in is the next member of its own zone.
+        The usable members with space are ranked as if the others did not exist, and the others follow them. As a
+        result, an owner's stand-in is the next member of its own zone.
         """
         storing = self.storing()
-        here = [member for member in storing if self.alive(member.id) and has_space(member.id)]
+        here = [member for member in storing if self.is_usable(member.id) and has_space(member.id)]
         if len(here) == len(storing):
             return placement.ranking(chunk_id, storing)
         away = [member for member in storing if member not in here]
@@ -143,9 +146,11 @@ class ClusterView:
         """Returns all members in the order in which they are asked for a chunk.
 
         Members that own no chunks come last. They are included because a leaving member may have the last copy.
+        Only avoided members come after them.
         """
         ranking = self.ranking(chunk_id)
-        return (*ranking, *(member.id for member in self.members() if member.id not in ranking))
+        places = (*ranking, *(member.id for member in self.members() if member.id not in ranking))
+        return tuple(sorted(places, key=self.is_avoided)) if self.assessment.avoided else places
 
     def owns(self, chunk_id: bytes) -> bool:
         """Returns whether this member should store the chunk."""
@@ -168,7 +173,17 @@ class ClusterView:
 
     def health(self, member_id: str) -> Health:
         """Returns whether a member, which may be this one, does its work. The call is cheap."""
-        return Health() if self.alive(member_id) else Health(Condition.UNREACHABLE, "it does not answer")
+        if not self.alive(member_id):
+            return Health(Condition.UNREACHABLE, "it does not answer")
+        return self.assessment.members.get(member_id) or Health()
+
+    def is_avoided(self, member_id: str) -> bool:
+        """Returns whether the member should get only work that no other can do."""
+        return member_id in self.assessment.avoided
+
+    def is_usable(self, member_id: str) -> bool:
+        """Returns whether the member is alive and not avoided."""
+        return member_id not in self.assessment.avoided and self.alive(member_id)
 
     def reaches(self, member_id: str) -> bool:
         """Returns whether the member is worth contacting. Gossip alone may know of it only through other members."""
@@ -233,7 +248,10 @@ class ClusterView:
     def _live_loads(self) -> dict[str, Load]:
         loads = {member: view.load for member, view in self._seen().items()
                  if view.state == "alive" and view.load is not None}
-        return {**loads, self._seed.me: self._my_load()}
+        loads[self._seed.me] = self._my_load()
+        for member in self.assessment.avoided.intersection(loads):  # routing makes a stalled member the last resort
+            loads[member] = replace(loads[member], disk=max(loads[member].disk, Disk.STALLED))
+        return loads
 
     def arrivals(self) -> tuple[int, int]:
         """Returns `Activity.arrivals` and `Activity.burst` for this member."""
@@ -255,6 +273,10 @@ class ClusterView:
         contacts = self._driver.status().contacts
         dead = [member for member, state in self.states().items() if state == "dead"]
         return {member: contacts.get(member, float("inf")) for member in dead}
+
+    def lost(self) -> dict[str, float]:
+        """Like `dead`, with an infinite time for each member that is alive but has failed."""
+        return self.dead() | dict.fromkeys(self.assessment.failed, float("inf"))
 
     def facts(self) -> Facts:
         """Collects the input of the status document."""

@@ -93,8 +93,8 @@ class MemberView(Protocol):
     def loads(self) -> Mapping[str, Mapping[str, Any]]:
         """Returns each member's last reported load."""
 
-    def dead(self) -> dict[str, float]:
-        """Returns the seconds since the last Raft acknowledgment for each member that gossip reports as dead."""
+    def lost(self) -> dict[str, float]:
+        """Returns the seconds since the last Raft acknowledgment for each member that is dead or has failed."""
 
     def has_quorum(self) -> bool:
         """Returns whether this node is in contact with a majority."""
@@ -116,12 +116,12 @@ class JobNode(Protocol):
 
 
 def dead_members(dead: Mapping[str, float]) -> set[str]:
-    """Returns the members of `MemberView.dead` that have also stopped acknowledging Raft messages."""
+    """Returns the members of `MemberView.lost` that have also stopped acknowledging Raft messages."""
     return {member for member, silent_s in dead.items() if silent_s >= DEAD_AFTER_S}
 
 
 def lost_members(dead: Mapping[str, float], contacts: Mapping[str, float]) -> set[str]:
-    """Returns the members whose work must move, given `MemberView.dead` and the contacts of the Raft status."""
+    """Returns the members whose work must move, given `MemberView.lost` and the contacts of the Raft status."""
     return dead_members(dead) | {member for member, silent_s in contacts.items() if silent_s >= CUT_OFF_AFTER_S}
 
 
@@ -134,7 +134,7 @@ def available_members(view: MemberView, driver: RaftDriver, *, omits_draining: b
 
 
 def _unfit_members(view: MemberView, driver: RaftDriver, with_draining: bool) -> set[str]:
-    unfit = lost_members(view.dead(), driver.status().contacts)
+    unfit = lost_members(view.lost(), driver.status().contacts)
     if with_draining:
         unfit |= {member for member, load in view.loads().items() if load["mode"] == "draining"}
         unfit |= {row.id for row in view.members() if row.mode == "draining" or not row.stores}

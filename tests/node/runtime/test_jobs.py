@@ -111,7 +111,7 @@ class Cluster:
     def status(self):
         return SimpleNamespace(contacts={name: trio.current_time() - at for name, at in self.silent_since.items()})
 
-    def dead(self):
+    def lost(self):
         return {name: self.status().contacts.get(name, 0) for name in self.reported_dead}
 
     def loads(self):

@@ -1,0 +1,58 @@
+"""Summarizes a member's own syncs and pauses for its load report. Pure: the caller supplies the measurements.
+
+The meters are sampled every SAMPLE_S instead of at each sync. That costs nothing per entry, and it weights a sync by
+its duration, so many quick syncs do not hide a disk that spends most of its time in slow ones.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+
+from raftmft.coordination.swim import SyncTimes
+
+SAMPLE_S = 0.25
+MAX_STEP_S = 2 * SAMPLE_S
+"""The most time that counts between two samples, so that a pause of this process is not blamed on a disk or a peer."""
+WINDOW_STALLS = 1.5
+"""The window as a multiple of `stall_s`. A single delay that is too short for a stall does not reach `usual_ms`."""
+PROBE_EVERY_S, PROBE_AGAIN_S, QUICK_S = 2.0, 0.25, 0.05
+"""A disk is probed if it has completed no sync for the first time, or the second if its last sync was not quick."""
+PAUSE_SAMPLES = 240
+
+
+class SyncMeter:
+    """Measures one disk. `stall_s` is that of Raft's Timing."""
+
+    def __init__(self, stall_s: float) -> None:
+        count = math.ceil(WINDOW_STALLS * stall_s / SAMPLE_S)
+        self._samples = deque([0.0] * count, maxlen=count)
+        self._ended_s, self._took_s, self._pending_s = -math.inf, 0.0, 0.0
+
+    def sample(self, last_sync: tuple[float, float], pending_s: float, bulk_s: float = 0.0) -> SyncTimes:
+        """Takes the end and the duration of the last completed sync, and the age of the oldest one in progress.
+
+        `bulk_s` is the age of a write whose duration depends on its size. It can show a stall, but not a slow disk.
+        """
+        self._ended_s, self._took_s = last_sync
+        self._pending_s = min(max(pending_s, bulk_s), self._pending_s + MAX_STEP_S)
+        self._samples.append(max(self._took_s, min(pending_s, self._pending_s)))
+        ordered, quarter = sorted(self._samples), len(self._samples) // 4
+        high_s = max(ordered[-1 - quarter], self._took_s, self._pending_s)
+        return SyncTimes(round(1000 * ordered[quarter]), round(1000 * high_s), round(1000 * self._pending_s))
+
+    def is_probe_due(self, now_s: float) -> bool:
+        """Returns whether the last completed sync is too old to describe the disk."""
+        return now_s - self._ended_s >= (PROBE_EVERY_S if self._took_s < QUICK_S else PROBE_AGAIN_S)
+
+
+class PauseMeter:
+    """Measures how long an overloaded event loop keeps its tasks waiting."""
+
+    def __init__(self) -> None:
+        self._samples = deque([0.0, 0.0], maxlen=PAUSE_SAMPLES)
+
+    def sample(self, late_s: float) -> int:
+        """Takes a timer's delay, and returns `Work.pause_ms`. The longest is omitted: one pause is not overload."""
+        self._samples.append(max(0.0, late_s))
+        return round(1000 * sorted(self._samples)[-2])

@@ -1,0 +1,77 @@
+"""Measures this member's work, judges all members, and passes the result on (cluster/DESIGN.md, "Member health")."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+from contextlib import closing
+
+import trio
+
+from raftmft.cluster.gossip import Gossip
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.coordination.health import Assessment, Health, HealthJudge
+from raftmft.coordination.swim import Work
+from raftmft.coordination.work_meters import SAMPLE_S, PauseMeter, SyncMeter
+from raftmft.logs.lines import fields
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.disk_probe import DiskProbe
+from raftmft.node.members.raft_health import apply_health
+from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.tasks import note_run
+from raftmft.raft.replica import Replica
+from raftmft.wakeups import beat, next_beat
+
+log = logging.getLogger(__name__)
+
+
+class HealthMonitor:
+    """Keeps `work` and the view's `assessment` current. `on_change` is called when other members are avoided."""
+
+    def __init__(self, data_dir: DataDir, replica: Replica, chunks: LocalChunks, gossip: Gossip, view: ClusterView,
+                 on_change: Callable[[], None]) -> None:
+        self._data_dir, self._replica, self._chunks = data_dir, replica, chunks
+        self._gossip, self._view, self._on_change = gossip, view, on_change
+        self.work = Work()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        replica, engine = self._replica, self._replica.engine
+        stall_s = engine.timing.stall_s
+        judge, pauses = HealthJudge(stall_s), PauseMeter()
+        log_meter, content_meter = SyncMeter(stall_s), SyncMeter(stall_s)
+        with (closing(DiskProbe(self._data_dir.journal.parent)) as log_probe,
+              closing(DiskProbe(self._data_dir.chunks)) as content_probe):
+            while True:
+                due_s = next_beat(SAMPLE_S)
+                await beat(SAMPLE_S)
+                self.work = Work(
+                    log_meter.sample(max(replica.last_sync, log_probe.last_sync),
+                                     max(replica.persisting_s, log_probe.pending_s)),
+                    content_meter.sample(content_probe.last_sync, content_probe.pending_s, self._chunks.syncing_s),
+                    engine.has_quorum(), pauses.sample(trio.current_time() - due_s))
+                now_s = time.monotonic()
+                if log_meter.is_probe_due(now_s) or log_probe.pending_s:
+                    log_probe.begin()
+                if content_meter.is_probe_due(now_s):
+                    content_probe.begin()
+                self._adopt(judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now_s))
+                note_run()
+
+    def _adopt(self, assessment: Assessment) -> None:
+        before, self._view.assessment = self._view.assessment, assessment
+        apply_health(self._replica, assessment)  # the driver's next tick sends a resulting message
+        for member, health in assessment.members.items():
+            if health.is_working != before.members.get(member, Health()).is_working:
+                self._log_change(member, health)
+        if assessment.avoided != before.avoided:
+            self._on_change()
+
+    def _log_change(self, member: str, health: Health) -> None:
+        name = row.name if (row := self._view.member(member)) else member
+        if health.is_working:
+            log.info("member %s is working again", name, extra=fields(member=member))
+        else:
+            log.warning("member %s is %s: %s; see raftmft status", name, health.condition, health.reason,
+                        extra=fields(member=member))

@@ -1,0 +1,24 @@
+"""Applies the members' health to Raft. Only timing and the choice of the leader depend on it, so safety does not."""
+
+from __future__ import annotations
+
+from raftmft.coordination.health import Assessment
+from raftmft.raft.base import LEADER
+from raftmft.raft.replica import Replica
+
+GRACE_PAUSES, MAX_GRACE_S = 10, 2.0
+"""Under overload, a connected member may be silent for this many of the measured pauses, up to the limit."""
+
+
+def apply_health(replica: Replica, assessment: Assessment) -> None:
+    """Passes an assessment to the engine. A leader that is not working makes one attempt to hand over.
+
+    It may be called during a sync, and needs no disk.
+    """
+    engine = replica.engine
+    engine.avoided, engine.vote_s = assessment.avoided, assessment.vote_s
+    engine.set_grace(min(MAX_GRACE_S, GRACE_PAUSES * assessment.pause_s))
+    # Without a working majority, a successor would have to wait for this member too.
+    if engine.state() == LEADER and replica.member in assessment.avoided and assessment.has_working_majority:
+        replica.pause_appending()
+        engine.hand_over()
