@@ -26,6 +26,8 @@ the whole state.
 """
 KEEP_BYTES = 128 << 20
 """How much log is kept for lagging followers even though a snapshot covers it."""
+REWRITE_BYTES = 4 << 20
+"""How much recent log a repair keeps, so that followers that lag slightly need no snapshot."""
 DISK_SHARE = 32
 """The log between two snapshots and KEEP_BYTES are each limited to the size of the disk divided by this number."""
 
@@ -118,6 +120,8 @@ class Compaction:
 
     def is_due(self) -> bool:
         """Whether a snapshot is due, given how much was applied since the last one or since startup."""
+        if self.latest_index < self._journal.base_index:  # after a repair, there is nothing to offer to followers
+            return True
         new = self._machine.applied - max(self.latest_index, self._journal.base_index)
         due_bytes = min(SNAPSHOT_BYTES * max(1, self._state_bytes // STATE_STEP_BYTES), self._share_bytes)
         return new >= SNAPSHOT_ENTRIES or (new > 0 and self._journal.bytes_written - self._log_bytes >= due_bytes)
@@ -142,6 +146,18 @@ class Compaction:
         self._offer(snapshot)
         if len(self._indexes) > 1:
             self._journal.compact(min(self._indexes[0], self.droppable()), min(KEEP_BYTES, self._share_bytes))
+
+    def repair_base(self) -> int | None:
+        """Returns the index for `repair`, or None while entries that are not applied exist only on disk."""
+        index = min(self._journal.recent_base(REWRITE_BYTES), self._machine.applied)
+        return index if index >= self._journal.memory_base else None
+
+    def repair(self, index: int) -> bool:
+        """Has the journal rewritten without the entries up to `index`. Returns False if they are still needed."""
+        if index > max(self._journal.base_index, min(self.latest_index, self.droppable())):
+            return False
+        self._journal.rewrite_after(index)
+        return True
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """Installs an offered snapshot that was fetched to this disk. `load` loads it into the state machine.

@@ -5,7 +5,9 @@ Only `create` and `sync` guarantee durability. Every method may raise OSError, a
 
 from __future__ import annotations
 
+import errno
 import fcntl
+import mmap
 import os
 from typing import Protocol
 
@@ -13,10 +15,17 @@ from raftmft.errors import ConfigError
 
 NEW = ".new"
 """The suffix of a file that is still being created."""
+UNREADABLE = (errno.EIO, errno.EBADMSG, errno.EUCLEAN)
+"""The errors with which file systems report a bad sector or a failed checksum."""
+BLOCK_BYTES = 4096
 
 
 class File(Protocol):
     """An open, locked, append-only file."""
+
+    @property
+    def size(self) -> int:
+        """The number of bytes in the file."""
 
     def read(self) -> bytes:
         """Returns the whole content."""
@@ -65,6 +74,11 @@ class OsFile:
             raise ConfigError(f"{path} is in use by another process: stop that node first") from None
         self._end = os.fstat(fd).st_size
 
+    @property
+    def size(self) -> int:
+        """The number of bytes in the file."""
+        return self._end
+
     def read(self) -> bytes:
         """Returns the whole content."""
         parts, offset = [], 0
@@ -102,6 +116,26 @@ class OsFile:
         if self._fd >= 0:
             fd, self._fd = self._fd, -1
             os.close(fd)
+
+
+def read_uncached(path: str, size: int) -> bytes:
+    """Returns up to `size` bytes from the start of a file. They come from the disk, as cached pages hide damage."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        with mmap.mmap(-1, size + -size % mmap.PAGESIZE) as aligned:
+            try:
+                fcntl.fcntl(fd, fcntl.F_SETFL, os.O_DIRECT)
+                if os.preadv(fd, [aligned], 0) >= size:
+                    return aligned[:size]
+            except OSError as error:
+                if error.errno != errno.EINVAL:  # the file system has no O_DIRECT
+                    raise
+        fcntl.fcntl(fd, fcntl.F_SETFL, 0)
+        os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        with open(fd, "rb", closefd=False) as file:
+            return file.read(size)
+    finally:
+        os.close(fd)
 
 
 class OsDisk:

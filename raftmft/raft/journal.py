@@ -4,6 +4,7 @@ Changes accumulate in memory as records. `take()` packs them into one *batch*, `
 thread, touching only the file), and `settle()` marks it durable. One batch is written at a time, so a crash can tear
 only the last batch of the last segment. Recovery follows from this: a bad batch with nothing valid after it was never
 acknowledged and is truncated. Anything else is damage, and the journal is refused without being modified.
+salvage.py then decides whether it can be repaired. A running member repairs it with `rewrite_after`.
 
 A new segment starts once the current one exceeds SEGMENT_BYTES. `compact` deletes the oldest segments once a snapshot
 covers them. The log then begins at `base_index`, of which only the term is known. `reset_to` restarts the log after an
@@ -23,17 +24,17 @@ from typing import Any
 from pysyncobj.journal import Journal as PysyncobjJournal
 
 from raftmft.errors import PromisesLost, RaftmftError
-from raftmft.raft import configuration, segment
-from raftmft.raft.disk import Disk, OsDisk
+from raftmft.raft import segment
+from raftmft.raft.anchor import Anchor, LogImage, read_anchor
+from raftmft.raft.disk import UNREADABLE, Disk, OsDisk
+from raftmft.raft.journal_index import ENTRY_COST_BYTES, JournalIndex, NoBeginningError
 from raftmft.raft.messages import LogEntry
-from raftmft.raft.stretches import Segment, Stretch, delete_segments, read_stretch
+from raftmft.raft.stretches import Segment, delete_segments, last_run, number_of, read_stretch, segment_names
 
 logger = logging.getLogger(__name__)
 
 SEGMENT_BYTES = 8 << 20
 MEMORY_BYTES = 32 << 20
-ENTRY_COST_BYTES = 150
-"""The approximate memory that an entry needs in addition to its command."""
 STRETCH_BYTES = 64 << 10
 NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 
@@ -52,37 +53,29 @@ class Batch:
     fresh: bool
 
 
-class Journal(PysyncobjJournal):
+class Journal(JournalIndex, PysyncobjJournal):
     """This member's durable Raft state. Opening a journal reads all of it and truncates a torn tail. It raises
     PromisesLost if the journal is damaged, and CorruptFile if it has another version's format.
 
     `path` is the prefix of its file names. `was_closed` means that the last run ended with `close`, so a bad last batch
     is damage, not a torn write. Memory and disk are known to agree up to `durable_index`.
+
+    `on_gap(names, base_index)` is called before the segments that precede a missing one are deleted, and may raise.
     """
 
-    def __init__(self, path: str, *, disk: Disk | None = None, was_closed: bool = False) -> None:
+    def __init__(self, path: str, *, disk: Disk | None = None, was_closed: bool = False,
+                 on_gap: Callable[[list[str], int], None] = lambda names, base_index: None) -> None:
+        JournalIndex.__init__(self, STRETCH_BYTES)
         self.path = path
         self.await_space: Callable[[bool], bool] = lambda refused: not refused
         """Called by `put` before it writes, and with True if the disk was full. May block. False fails the journal."""
         self.run_deletion: Callable[[Callable[[], None]], None] = lambda delete: delete()
         """Gets a function that deletes obsolete segments, which may be called later and in another thread."""
-        self.last_index = 0
-        """The index of the last entry, 0 for an empty log."""
         self.durable_index = 0
-        self.base_index = 0
         self.bytes_written = 0
         """The number of bytes written since the journal was opened."""
         self.closed_whole = False
         """Whether `close` completed, so that no write is torn. This is `was_closed` at the next start."""
-        self.configurations: list[tuple[int, bytes]] = []
-        """(index, command) of the configuration at the base, if there is one, and of each one in the log."""
-        self._entries: list[LogEntry] = []
-        self._memory = 0
-        self._terms: list[tuple[int, int]] = []
-        self._stretches: list[Stretch] = []
-        self._read: tuple[Stretch, int, list[LogEntry]] | None = None
-        self._term, self._vote = 0, ""
-        self._commit = self._commit_written = 1
         self._pending: list[bytes] = []
         self._dirty_from: int | None = None
         self._cut_to: int | None = None
@@ -90,23 +83,91 @@ class Journal(PysyncobjJournal):
         self._under_way: Batch | None = None
         self._failure: str | None = None
         self._disk = disk or OsDisk()
-        self._segments: list[Segment] = []
-        self._void: list[Segment] = []
         self._compact_to: tuple[int, int] | None = None
-        self._written = (0, 0, b"")
+        self._rewrite_after: int | None = None
         try:
-            if not _recover(self, self._disk, was_closed):
+            if not self._recover(self._disk, was_closed, on_gap):
                 part, data = self._new_segment()
                 part.file, part.size = self._disk.create(part.path, data), len(data)
                 self._segments.append(part)
         except BaseException:
             self._close_files()
             raise
+        self._settled = (self._segments[-1], self._segments[-1].size, self.last_index)
+        """The segment, the offset and the index at which the last durable batch ends."""
 
     @staticmethod
     def exists(path: str) -> bool:
         """Whether any file of a journal with this path exists."""
         return bool(OsDisk().names(path + "."))
+
+    def _recover(self, disk: Disk, was_closed: bool, on_gap: Callable[[list[str], int], None]) -> bool:
+        """Loads a new Journal from its files. Returns False if there are none. CorruptFile leaves them unchanged."""
+        names = segment_names(disk, self.path)
+        if not names:
+            if disk.names(self.path):
+                file = disk.open(self.path)
+                if file is not None:
+                    try:
+                        segment.read_head(self.path, file.read())
+                    finally:
+                        file.close()
+            return False
+        run = last_run(names)
+        while not self._replay(disk, run, was_closed):
+            # Compaction deleted this segment and those before it, but it reappeared after a power failure.
+            self._close_files()
+            self._segments, self._void, run = [], [], run[1:]
+            if not run:
+                raise PromisesLost(f"{names[-1]} truncates entries that precede its own base")
+        if stray := names[: len(names) - len(run)]:
+            on_gap(stray, self.base_index)
+        for name in stray:
+            disk.remove(name)
+        self._remove_void()
+        return True
+
+    def _replay(self, disk: Disk, run: list[str], was_closed: bool) -> bool:
+        """Reads the segments in `run`. Returns False if the first one cannot begin the log."""
+        torn: tuple[Segment, int] | None = None
+        for name in run:
+            file = disk.open(name)
+            assert file is not None
+            part = Segment(name, 0, (0, 0, b""))
+            part.file = file
+            self._segments.append(part)
+            try:
+                data = file.read()
+            except OSError as error:
+                if error.errno not in UNREADABLE:
+                    raise
+                raise PromisesLost(f"{name} cannot be read ({error.strerror})") from None
+            part.salt = segment.read_head(name, data)
+            try:
+                end = self._replay_segment(part, data)
+            except NoBeginningError:
+                return False
+            if end < len(data):
+                later = segment.later_batch(data, part.salt, end)
+                if later is not None or name != run[-1] or was_closed:
+                    what = "more segments follow" if name != run[-1] else "it was closed cleanly"
+                    what = what if later is None else f"intact records follow at byte {later}"
+                    raise PromisesLost(f"{name} is damaged at byte {end}: the record there fails its checksum and "
+                                       f"{what}")
+                torn = (part, len(data) - end)
+            self._trim(min(self._commit, self.last_index))
+        last = self._segments[-1]
+        assert last.file is not None
+        if anchor := read_anchor(disk, self.path):
+            anchor.check_end(last.path, last.salt, last.size)
+        if torn is not None:
+            text = "%s: truncated %d bytes of an unfinished write at byte %d"
+            logger.warning(text, last.path, torn[1], last.size)
+            last.file.truncate(last.size)
+        # A killed process may have left unsynced bytes. They count as durable from here on, so sync them.
+        last.file.sync()
+        self.durable_index = self.last_index
+        return True
 
     # --- the log -----------------------------------------------------------------------------------------------------
     @property
@@ -119,18 +180,9 @@ class Journal(PysyncobjJournal):
         """Whether a batch was taken and is not settled yet."""
         return self._under_way is not None
 
-    def term_at(self, index: int) -> int | None:
-        """Returns the term of the entry at `index`, or None if there is no such entry or it is below the base."""
-        if not self._terms or index < 1 or not self.base_index <= index <= self.last_index:
-            return None
-        first, term = self._terms[-1]
-        if index >= first:
-            return term
-        return self._terms[bisect_right(self._terms, (index, 1 << 62)) - 1][1]
-
     def slice(self, first: int, last: int) -> list[LogEntry]:
         """Returns the entries from `first` to `last`, inclusive. If `first` must be read from disk, it may return
-        fewer, but at least one. Raises CorruptFile if they cannot be read.
+        fewer, but at least one. Raises LogDamaged if they cannot be read.
         """
         assert self.base_index < first <= last <= self.last_index
         start = self._entries[0][1]
@@ -168,29 +220,6 @@ class Journal(PysyncobjJournal):
         self._pending.append(segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, index))
         self._cut_to = index if self._cut_to is None else min(index, self._cut_to)
         self._dirty(index)
-
-    def _remember(self, entries: list[LogEntry]) -> None:
-        kind, last_term = configuration.KIND, self._terms[-1][1] if self._terms else None
-        for command, index, term in entries:
-            self._memory += len(command) + ENTRY_COST_BYTES
-            if term != last_term:
-                self._terms.append((index, term))
-                last_term = term
-            if command[:1] == kind:
-                self.configurations.append((index, command))
-        self._entries += entries
-        self.last_index = self._entries[-1][1] if self._entries else 0
-
-    def _forget_from(self, index: int) -> None:
-        start = self._entries[0][1]
-        assert max(start, self.base_index) < index <= self.last_index
-        self._memory -= sum(len(entry[0]) + ENTRY_COST_BYTES for entry in self._entries[index - start :])
-        del self._entries[index - start :]
-        self.last_index = index - 1
-        while self._terms[-1][0] >= index:
-            self._terms.pop()
-        while self.configurations and self.configurations[-1][0] >= index:
-            self.configurations.pop()
 
     def _dirty(self, index: int) -> None:
         self.durable_index = min(self.durable_index, index - 1)
@@ -237,36 +266,59 @@ class Journal(PysyncobjJournal):
         self._void += self._segments
         self._segments, self._pending, self._cut_to, self._reset = [], [], None, True
         self._written, self._dirty_from, self.durable_index = (index, term, configured), 0, 0
-        self._compact_to = None
+        self._compact_to = self._rewrite_after = None
         self.adopt_base(index, term, configured)
-
-    def adopt_base(self, index: int, term: int, configured: bytes) -> None:
-        """Empties the log in memory and makes it begin after entry `index`."""
-        self.base_index = self.last_index = index
-        self._entries, self._memory = ([(configured or b"\x01", index, term)] if index else []), 0
-        self._terms, self._stretches, self._read = ([(index, term)] if index else []), [], None
-        self.configurations = [(index, configured)] if configured else []
-
-    def _begin_at(self, index: int, term: int, configured: bytes) -> None:
-        self.base_index = index
-        start = self._entries[0][1]
-        if start < index:
-            self._memory -= sum(len(entry[0]) + ENTRY_COST_BYTES for entry in self._entries[: index - start])
-            del self._entries[: index - start]
-        self._terms = [(index, term), *(run for run in self._terms if run[0] > index)]
-        at = bisect_right(self._stretches, index, key=lambda stretch: stretch.first)
-        self._stretches = [s for s in self._stretches[max(0, at - 1) :] if s.segment in self._segments]
-        base = [(index, configured)] if configured else []
-        self.configurations = base + [pair for pair in self.configurations if pair[0] > index]
 
     def _remove_void(self) -> None:
         void, self._void = self._void, []
         self.run_deletion(lambda: delete_segments(self._disk, void))
 
+    # --- damage ------------------------------------------------------------------------------------------------------
+    def durable_segments(self) -> list[tuple[Segment, int]]:
+        """Returns the segments that are on disk, each with the number of its bytes that are durable."""
+        batch = self._under_way
+        sizes = [(part, part.size - (len(batch.data) if batch and batch.segment is part else 0))
+                 for part in self._segments]
+        return [(part, size) for part, size in sizes if size]
+
+    def damaged_segments(self) -> list[Segment]:
+        """Returns the segments with known damage that the next start would read."""
+        return [part for part in self._void + self._segments if part.damage]
+
+    def anchor(self, index: int) -> Anchor | None:
+        """Returns the durable log after the applied entry `index`. It also works after `close`.
+
+        Returns None if those entries are not in memory, or while a truncation or a new base is not durable.
+        """
+        part, offset, last = self._settled
+        if last != self.durable_index or part not in self._segments or not self.memory_base <= index <= last:
+            return None
+        image = LogImage(self._base_at(index), self._term, self._vote, self._entries_after(index)[: last - index])
+        return Anchor(number_of(part.path), part.salt, offset, image)
+
+    def rewrite_after(self, index: int) -> None:
+        """Makes the next batch replace all segments with one that has the term, the vote and the entries after `index`,
+        which a snapshot must cover. Nothing happens if those entries are not in memory by then.
+        """
+        self._rewrite_after = index
+
+    def _rewrite(self, index: int) -> None:
+        """`durable_index` stays valid, because the old segments are deleted only when the new one is durable."""
+        self._pending = [segment.entry(*entry) for entry in self._entries_after(index)]
+        self._void += self._segments
+        self._segments, self._read = [], None
+        self._written = self._base_at(index)
+        self._begin_at(*self._written)
+        self._dirty_from, self._cut_to, self._reset = index + 1, None, True
+
     # --- to disk ---------------------------------------------------------------------------------------------------
     def take(self) -> Batch | None:
         """Returns the pending records as a batch, or None if there are none. The previous batch must be settled."""
         assert self._under_way is None, "the batch taken before was not settled"
+        if self._rewrite_after is not None:
+            if self.memory_base <= self._rewrite_after:
+                self._rewrite(self._rewrite_after)
+            self._rewrite_after = None
         if not self._pending and not (self._reset and self._entries):
             return None
         if self._failure:
@@ -280,6 +332,8 @@ class Journal(PysyncobjJournal):
         offset = part.size + len(data)
         if records:
             data += segment.batch(part.salt, offset, records)
+            if self._reset:  # Damage to the last batch would pass for a torn write, so that one has no entries.
+                data += segment.batch(part.salt, len(data), segment.hard_state(self._term, self._vote))
         self.note_batch(part, offset, part.size + len(data), self._dirty_from, self._cut_to, self.last_index)
         self._pending, self._dirty_from, self._cut_to, self._reset = [], None, None, False
         self.bytes_written += len(data)
@@ -287,36 +341,14 @@ class Journal(PysyncobjJournal):
         return self._under_way
 
     def _new_segment(self) -> tuple[Segment, bytes]:
-        number = max((int(part.path.rpartition(".")[2]) for part in self._segments + self._void), default=0) + 1
+        number = max((number_of(part.path) for part in self._segments + self._void), default=0) + 1
+        if self._reset and self.damaged_segments():
+            number += 1  # a start does not read the segments before a gap
         part = Segment(f"{self.path}.{number:08d}", segment.new_salt(), self._written)
         records = segment.base(*self._written, reset=self._reset)
         records += segment.hard_state(self._term, self._vote)
         records += segment.INDEX_RECORD.pack(segment.COMMIT, 8, self._commit)
         return part, segment.head(part.salt) + segment.batch(part.salt, segment.HEAD_SIZE, records)
-
-    def note_batch(self, part: Segment, offset: int, end: int, dirty_from: int | None, cut_to: int | None,
-                   last_index: int) -> None:
-        """Records where the entries of a batch are in the segment."""
-        part.size = end
-        if cut_to is not None:
-            for each in self._segments:
-                if cut_to <= each.base[0]:
-                    each.can_begin = False
-        if dirty_from is not None:
-            goes_on = dirty_from == self._written[0] + 1 and cut_to is None
-            stretches = self._stretches
-            while stretches and stretches[-1].first >= dirty_from:
-                stretches.pop()
-            stretch = stretches[-1] if stretches else None
-            if dirty_from > last_index:
-                pass  # the batch only truncates
-            elif goes_on and stretch and stretch.end == offset and stretch.segment is part and (
-                    end - stretch.offset <= STRETCH_BYTES):
-                stretch.end = end
-            else:
-                stretches.append(Stretch(dirty_from, part, offset, end))
-        self._written = (last_index, self.term_at(last_index) or 0,
-                         self.configurations[-1][1] if self.configurations else b"")
 
     def put(self, batch: Batch) -> None:
         """Blocks until `batch` is durable, which includes waiting in `await_space` while the disk is full. Raises
@@ -358,6 +390,7 @@ class Journal(PysyncobjJournal):
         """Records that `put(batch)` has returned. Its entries are durable, unless they were replaced since."""
         assert batch is self._under_way and self._failure is None
         self._under_way = None
+        self._settled = (batch.segment, batch.segment.size, batch.last_index)
         last = batch.last_index if self._dirty_from is None else min(batch.last_index, self._dirty_from - 1)
         self.durable_index = max(self.durable_index, last)
         if self._void and not self._reset:
@@ -430,165 +463,3 @@ class Journal(PysyncobjJournal):
 
 
 __all__ = ["Batch", "Journal", "JournalFailed"]
-
-
-class _NoBeginningError(Exception):
-    """The first segment cannot begin the log, because a later record truncates entries before its base."""
-
-
-def _recover(journal: Journal, disk: Disk, was_closed: bool) -> bool:
-    """Loads a new Journal from its files. Returns False if there are none. CorruptFile leaves them unchanged."""
-    names = [name for name in disk.names(journal.path + ".") if name.rpartition(".")[2].isdigit()]
-    if not names:
-        if disk.names(journal.path):
-            file = disk.open(journal.path)
-            if file is not None:
-                try:
-                    segment.read_head(journal.path, file.read())
-                finally:
-                    file.close()
-        return False
-    run = _last_run(names)
-    while not _replay(journal, disk, run, was_closed):
-        # Compaction deleted this segment and those before it, but it reappeared after a power failure.
-        journal._close_files()
-        journal._segments, journal._void, run = [], [], run[1:]
-        if not run:
-            raise PromisesLost(f"{names[-1]} truncates entries that precede its own base")
-    for name in names[: len(names) - len(run)]:
-        disk.remove(name)
-    journal._remove_void()
-    return True
-
-
-def _replay(journal: Journal, disk: Disk, run: list[str], was_closed: bool) -> bool:
-    """Reads the segments in `run`. Returns False if the first one cannot begin the log."""
-    torn: tuple[Segment, int] | None = None
-    for name in run:
-        file = disk.open(name)
-        assert file is not None
-        part = Segment(name, 0, (0, 0, b""))
-        part.file = file
-        journal._segments.append(part)
-        data = file.read()
-        part.salt = segment.read_head(name, data)
-        try:
-            end = _replay_segment(journal, part, data)
-        except _NoBeginningError:
-            return False
-        if end < len(data):
-            later = segment.later_batch(data, part.salt, end)
-            if later is not None or name != run[-1] or was_closed:
-                what = "more segments follow" if name != run[-1] else "it was closed cleanly"
-                what = what if later is None else f"intact records follow at byte {later}"
-                raise PromisesLost(f"{name} is damaged at byte {end}: the record there fails its checksum and {what}")
-            torn = (part, len(data) - end)
-        journal._trim(min(journal._commit, journal.last_index))
-    last = journal._segments[-1]
-    assert last.file is not None
-    if torn is not None:
-        text = "%s: truncated %d bytes of an unfinished write at byte %d"
-        logger.warning(text, last.path, torn[1], last.size)
-        last.file.truncate(last.size)
-    # A killed process may have left unsynced bytes. They count as durable from here on, so sync them.
-    last.file.sync()
-    journal.durable_index = journal.last_index
-    return True
-
-
-def _last_run(names: list[str]) -> list[str]:
-    """Returns the last run of consecutively numbered names. Segments before a gap were deleted by compaction."""
-    numbers = [int(name.rpartition(".")[2]) for name in names]
-    start = len(names) - 1
-    while start and numbers[start - 1] == numbers[start] - 1:
-        start -= 1
-    return names[start:]
-
-
-def _replay_segment(journal: Journal, part: Segment, data: bytes) -> int:
-    """Replays a segment into the journal, and returns the offset after its last valid batch."""
-    view, offset = memoryview(data), segment.HEAD_SIZE
-    while (records := segment.batch_at(view, part.salt, offset, offset)) is not None:
-        end = offset + segment.BATCH_SIZE + len(records)
-        try:
-            if offset == segment.HEAD_SIZE:
-                _replay_base(journal, part, records)
-                part.size = end
-            else:
-                _replay_batch(journal, part, records, offset, end)
-        except ValueError as error:
-            raise PromisesLost(f"{part.path}: the batch at byte {offset} is invalid ({error})") from None
-        offset = end
-    if offset == segment.HEAD_SIZE:
-        raise PromisesLost(f"{part.path} is damaged at byte {offset}: the segment's base is missing")
-    return offset
-
-
-def _replay_base(journal: Journal, part: Segment, records: memoryview) -> None:
-    for at, (kind, body) in enumerate(segment.split(records)):
-        if at == 0:
-            index, term = segment.pair(body)
-            part.base = (index, term, bytes(body[16:]))
-            first = journal._segments[0] is part
-            if kind == segment.RESET:
-                journal._void += journal._segments[:-1]
-                journal._segments = [part]
-                journal.adopt_base(*part.base)
-            elif kind != segment.BASE:
-                raise ValueError("it does not begin with a base")
-            elif first:
-                journal.adopt_base(*part.base)
-            elif part.base[:2] != journal._written[:2]:
-                raise ValueError(f"it continues from entry {index} but the previous segment ends at entry "
-                                 f"{journal._written[0]}")
-            journal._written = part.base
-        elif kind == segment.HARD_STATE:
-            _hard_state(journal, body)
-        elif kind == segment.COMMIT:
-            journal._commit = journal._commit_written = segment.number(body)
-        else:
-            raise ValueError(f"record kind {kind} in a base")
-
-
-def _replay_batch(journal: Journal, part: Segment, records: memoryview, offset: int, end: int) -> None:
-    """Replays one batch. Raises ValueError for records that no correct writer produces."""
-    dirty_from: int | None = None
-    cut_to: int | None = None
-    run: list[LogEntry] = []
-    expected, newest = journal.last_index + 1, journal.term_at(journal.last_index) or 0
-    for kind, body in segment.split(records):
-        if kind == segment.ENTRY:
-            index, term = segment.pair(body)
-            if (index != expected and (journal._entries or run)) or term < newest:
-                raise ValueError(f"entry {index} of term {term} follows entry {expected - 1} of term {newest}")
-            run.append((bytes(body[16:]), index, term))
-            expected, newest = index + 1, term
-            dirty_from = index if dirty_from is None else min(dirty_from, index)
-            continue
-        if run:
-            journal._remember(run)
-            run = []
-        if kind == segment.TRUNCATE:
-            index = segment.number(body)
-            if 1 < index <= journal.base_index:
-                raise _NoBeginningError
-            first = journal._entries[0][1] if journal._entries else 0
-            if not first < index <= journal.last_index:
-                raise ValueError(f"truncation at {index} is outside the log from {first} to {journal.last_index}")
-            journal._forget_from(index)
-            expected, newest = index, journal.term_at(index - 1) or 0
-            cut_to = index if cut_to is None else min(cut_to, index)
-            dirty_from = index if dirty_from is None else min(dirty_from, index)
-        elif kind == segment.HARD_STATE:
-            _hard_state(journal, body)
-        elif kind == segment.COMMIT:
-            journal._commit = journal._commit_written = segment.number(body)
-        else:
-            raise ValueError(f"record kind {kind} is unknown")
-    journal._remember(run)
-    journal.note_batch(part, offset, end, dirty_from, cut_to, journal.last_index)
-
-
-def _hard_state(journal: Journal, body: memoryview) -> None:
-    journal._term = segment.number(body)
-    journal._vote = str(body[8:], "utf-8")

@@ -29,6 +29,7 @@ from raftmft.raft.base import LEADER
 from raftmft.raft.elections import Elections
 from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, within_bytes
 from raftmft.raft.progress import Progress
+from raftmft.raft.stretches import LogDamaged
 from raftmft.raft.transport import Peer
 
 MAX_DEFERRED_ENTRIES = 64
@@ -269,7 +270,12 @@ class Replication(Elections):
         while (with_entries := progress.next <= progress.due and progress.may_send()) or must_send:
             key = progress.next if with_entries else -progress.next
             if key not in shared:
-                shared[key] = self._message(progress.next, with_entries)
+                try:
+                    shared[key] = self._message(progress.next, with_entries)
+                except LogDamaged:  # The repair drops these entries, and the follower is then offered a snapshot.
+                    if heartbeat:
+                        self.outbox.early(member, self._message(progress.next, False), progress.lost)
+                    return
             message = shared[key]
             end = message.prev_index
             if with_entries:

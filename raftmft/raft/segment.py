@@ -57,6 +57,11 @@ def base(index: int, term: int, configuration: bytes, *, reset: bool) -> bytes:
     return ENTRY_HEAD.pack(RESET if reset else BASE, 16 + len(configuration), index, term) + configuration
 
 
+def entry(command: bytes, index: int, term: int) -> bytes:
+    """Returns the record for an entry."""
+    return ENTRY_HEAD.pack(ENTRY, 16 + len(command), index, term) + command
+
+
 def hard_state(term: int, vote: str) -> bytes:
     """Returns the record for a term and the vote in it."""
     body = _U64.pack(term) + vote.encode()
@@ -103,6 +108,22 @@ def later_batch(data: bytes, salt: int, offset: int) -> int | None:
             return later
         later = data.find(MARK, later + 1)
     return None
+
+
+def batches(data: bytes, salt: int, offset: int = HEAD_SIZE) -> Iterator[tuple[int, int, memoryview]]:
+    """Yields (start, end, records) for each valid batch from `offset` on, and skips whatever is between them."""
+    view = memoryview(data)
+    while offset < len(data):
+        if (records := batch_at(view, salt, offset, offset)) is None:
+            offset = later_batch(data, salt, offset) or len(data)
+        else:
+            start, offset = offset, offset + BATCH_SIZE + len(records)
+            yield start, offset, records
+
+
+def unverified_salt(data: bytes) -> int:
+    """Returns the salt field of a header that may be damaged. No batch is valid with a wrong salt."""
+    return int(_HEAD.unpack_from(data)[2]) if len(data) >= HEAD_SIZE else 0
 
 
 def split(records: memoryview) -> Iterator[tuple[int, memoryview]]:

@@ -6,20 +6,26 @@ from dataclasses import dataclass
 
 from raftmft.errors import PromisesLost
 from raftmft.raft import segment
-from raftmft.raft.disk import Disk, File
+from raftmft.raft.disk import UNREADABLE, Disk, File
 from raftmft.raft.messages import LogEntry
+
+
+class LogDamaged(PromisesLost):
+    """Entries cannot be read back from a segment. That is fatal only if they have yet to be applied."""
 
 
 class Segment:
     """One file of the journal. `can_begin` means that its base was never truncated, so it may become the first one."""
 
-    __slots__ = ("base", "can_begin", "file", "path", "salt", "size")
+    __slots__ = ("base", "can_begin", "damage", "file", "path", "salt", "size")
 
     def __init__(self, path: str, salt: int, base: tuple[int, int, bytes]) -> None:
         self.path, self.salt, self.base = path, salt, base
         self.file: File | None = None
         self.size = 0
         self.can_begin = True
+        self.damage = ""
+        """Describes the damage that was found in the file, if any."""
 
 
 @dataclass(slots=True, eq=False)
@@ -32,13 +38,47 @@ class Stretch:
     segment: Segment
     offset: int
     end: int
+    is_damaged: bool = False
+
+
+def segment_names(disk: Disk, path: str) -> list[str]:
+    """Returns the paths of the segments of the journal `path`, oldest first."""
+    return [name for name in disk.names(path + ".") if name.rpartition(".")[2].isdigit()]
+
+
+def number_of(name: str) -> int:
+    """Returns the number in a segment's path."""
+    return int(name.rpartition(".")[2])
+
+
+def last_run(names: list[str]) -> list[str]:
+    """Returns the last run of consecutively numbered names. Segments before a gap are not part of the log."""
+    start = len(names) - 1
+    while start > 0 and number_of(names[start - 1]) == number_of(names[start]) - 1:
+        start -= 1
+    return names[start:]
 
 
 def read_stretch(stretch: Stretch, end: int) -> list[LogEntry]:
     """Replays the stretch up to the offset `end`, and returns the resulting consecutive entries.
 
-    Raises PromisesLost if the stretch is damaged.
+    Raises LogDamaged if the stretch is damaged. It is then not read again, because a bad sector can block for seconds.
     """
+    part = stretch.segment
+    if not stretch.is_damaged:
+        try:
+            return _read(stretch, end)
+        except LogDamaged as damage:
+            part.damage = damage.what
+        except OSError as error:
+            if error.errno not in UNREADABLE:
+                raise
+            part.damage = f"{part.path} cannot be read ({error.strerror})"
+        stretch.is_damaged = True
+    raise LogDamaged(part.damage)
+
+
+def _read(stretch: Stretch, end: int) -> list[LogEntry]:
     part = stretch.segment
     assert part.file is not None
     data = part.file.read_at(stretch.offset, end - stretch.offset)
@@ -46,8 +86,8 @@ def read_stretch(stretch: Stretch, end: int) -> list[LogEntry]:
     while stretch.offset + at < end:
         records = segment.batch_at(view, part.salt, at, stretch.offset + at)
         if records is None:
-            raise PromisesLost(f"{part.path} is damaged at byte {stretch.offset + at}: the record there fails its "
-                               "checksum")
+            raise LogDamaged(f"{part.path} is damaged at byte {stretch.offset + at}: the record there fails its "
+                             "checksum")
         at += segment.BATCH_SIZE + len(records)
         for kind, body in segment.split(records):
             if kind == segment.ENTRY:

@@ -54,6 +54,8 @@ class Node(Components):
             is_whole = self.replica.journal.closed_whole
             saved = await self.checkpointer.finish() if is_whole else None
         await trio.to_thread.run_sync(partial(close_state, self.state, self.data_dir, saved, journal_is_whole=is_whole))
+        if is_whole:
+            await self.log_scrubber.write_anchor(self.state.applied)
         log.info("stopped cleanly")
 
     async def _run_components(self) -> None:
@@ -109,6 +111,7 @@ class Node(Components):
             essential("member-health", self.health_monitor.run),
             essential("load-sampling", self.pressure.run),
             essential("drill-faults", faults.run),
+            Task("log-scrub", self.log_scrubber.run),
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
             Task("feature-callbacks", self.state.raise_feature_errors),

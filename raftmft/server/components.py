@@ -65,6 +65,7 @@ from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.incoming import IncomingCopies
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
+from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.chunks.logged import LoggedChunks
 from raftmft.node.chunks.outgoing import OutgoingCopies
 from raftmft.node.chunks.presence import Presence
@@ -233,9 +234,15 @@ class Components:
                                  copies=lambda ids: self.copies_on_any(ids, self.view.full_replicas()),
                                  is_busy=is_busy, logged=self.logged, budget=budget,
                                  left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
+        self.log_scrubber: LogScrubber = LogScrubber(
+            opened.journal, self.driver, self.logged,
+            lambda: self.snapshotter.make() if self.state.needs_snapshot_files else self.snapshotter.save(),
+            lambda: self.checkpointer.checkpoint.index, lambda: self.state.machine.options.get(SCRUB_KEY) > 0,
+            self.data_dir.damaged, opened.log_repairs)
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
-                                 lambda ids: files_of(ids, self.state, self.fetcher.read, counts))
+                                 lambda ids: files_of(ids, self.state, self.fetcher.read, counts),
+                                 log_scrubber=self.log_scrubber)
         self.stand_ins = StandIns(
             self.me, self.view.storing, self.view.replicas, self.view.dead,
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= ENCRYPTION

@@ -10,7 +10,7 @@ import logging
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 from raftmft.cluster.certificates import load_member
 from raftmft.cluster.keyring import KeyRing
@@ -20,7 +20,8 @@ from raftmft.errors import PromisesLost
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.volumes import check_disks, label_disks
-from raftmft.node.runtime.state import open_journal, prepare_state
+from raftmft.node.runtime.log_opening import LogOpener
+from raftmft.node.runtime.state import prepare_state
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore
 from raftmft.store.files import label_identity
@@ -47,7 +48,9 @@ class NodeFiles:
                                         on_lost=self.repair_mark.reset)
         try:
             with _reported("reading the Raft log"):
-                self.journal = open_journal(data_dir)
+                opener = LogOpener(data_dir, lambda: nullcontext(self.storage))
+                self.journal = opener.open()
+                self.log_repairs = opener.repairs
                 self.snapshots = SnapshotFolder(str(data_dir.snapshots))
                 self.snapshots.drop_beyond(self.journal.last_index)
             with _reported("verifying the state and its checkpoint"):

@@ -15,7 +15,7 @@ import trio
 
 from raftmft import traces
 from raftmft.cluster.discovery import Discovery
-from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError, first_exception
+from raftmft.errors import CorruptFile, MemberRemoved, PromisesLost, RaftmftError, first_exception
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.first_process import continue_under_init
 from raftmft.node.host.full_disk import FullDiskWait, explained
@@ -94,8 +94,12 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
                 _run_once(data_dir, settings, drain_timeout_s, log_file, secret)
                 return 0
             except PromisesLost as damage:  # Raised before any component has started.
-                if not settings.heal or write_record(data_dir, damage) is None:
+                if not settings.heal:
                     raise
+                if write_record(data_dir, damage) is None:
+                    raise CorruptFile(f"{damage.what}; nothing was changed. This member knows no other member: run "
+                                      "raftmft recover --dry-run to see what can be saved, or restore a backup"
+                                      ) from None
                 log.error("this member is damaged: %s. Asking the other members to readmit it with a new identity; "
                           "its content is kept", damage.what)
     except BaseExceptionGroup as group:

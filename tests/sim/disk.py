@@ -21,6 +21,10 @@ class SimFile:
         self.fail_append = self.fail_sync = False
         self.syncs = 0
 
+    @property
+    def size(self) -> int:
+        return len(self.content)
+
     def read(self) -> bytes:
         return bytes(self.content)
 

@@ -14,6 +14,7 @@ from raftmft.store import format, index_files, open_journal, runs
 
 KNOWN = {
     "seed.json": b'{\n "raftmft": "seed",\n "format": ',
+    "raft/anchor": b"raftmft-anchor\n",
     "raft/journal.*": segment.MAGIC,
     "raft/snapshot.*": snapshots.MAGIC,
     "raft/checkpoint/state.db": b"SQLite format 3\0",

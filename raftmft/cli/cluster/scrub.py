@@ -24,6 +24,7 @@ def scrub(client: Client, output: str, now: bool, member: str | None) -> int:
 
     Shows each member's progress, and what it found and repaired. A scrub reads every stored copy and compares it with
     its hash, once in the number of days set by the option scrub.days. Damaged copies are replaced from other members.
+    Each member also reads and repairs its Raft log, in every scrub and once an hour.
 
     The exit code is 1 if damage remains because no reachable member has a good copy.
     """
@@ -76,3 +77,7 @@ def _show(days: int, members: list[dict[str, Any]]) -> None:
         rows.append((row["name"], row["state"], _part(row) if now else "", last["ended"][:16] if last else "never",
                      found["bad"], found["repaired"], row["missing"]))
     print_table(("name", "state", "this round", "last ended", "bad", "repaired", "missing"), rows)
+    for row in members:
+        if (raft_log := row.get("log")) and raft_log["bad"]:
+            click.echo(f"{row['name']}: {counted(raft_log['bad'], 'damaged file')} of the Raft log since the node "
+                       f"started, {raft_log['repaired']} repaired; check its disk")

@@ -86,7 +86,7 @@ def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[Ring
 
 def _check(member: Stopped, although_others_answer: bool) -> None:
     is_alone = not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,)
-    if is_alone and not member.is_state_unverified:
+    if is_alone and not member.is_state_unverified and not member.raft_log.loss:
         raise ConfigError(f"{member.survivor.me.name} is already the only member, so there is nothing to recover; "
                           "start it with raftmft node")
     if not although_others_answer and (answering := member.answering()):
@@ -113,7 +113,8 @@ def _document(member: Stopped, cluster_id: str | None) -> dict[str, Any]:
             "recovered": cluster_id is not None, "term": at.term, "last_index": at.last_index,
             "last_term": at.last_term, "commit_index": at.commit_index, "given_up": [m.name for m in survivor.others],
             "users": survivor.users, "files": survivor.files, "file_bytes": survivor.file_bytes,
-            "packed_audit_records": survivor.packed_records, "is_voter": survivor.me.id in at.configuration.voters}
+            "packed_audit_records": survivor.packed_records, "is_voter": survivor.me.id in at.configuration.voters,
+            "log_damage": member.raft_log.loss or None}
 
 
 def _tell(member: Stopped) -> None:
@@ -132,6 +133,8 @@ def _tell(member: Stopped) -> None:
         ("given up", ", ".join(m.name for m in survivor.others) or "nobody"),
     ):
         click.echo(f"{name + ':':10}{text}")
+    if member.raft_log.loss:
+        click.echo(f"{'damage:':10}{member.raft_log.loss}")
     if survivor.packed_records:
         click.echo(f"{'audit:':10}{counted(survivor.packed_records, 'old record')} in packs, which are stored like "
                    "file content and may be lost too; check afterward with raftmft audit verify")

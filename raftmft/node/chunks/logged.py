@@ -10,13 +10,17 @@ store. Two rules ensure that it never exists only in a log entry that is about t
    from its journal if necessary, because the owners may not have applied the entry yet.
 
 The list of unconfirmed chunks is only in memory. After a restart, it is rebuilt from the journal.
+
+The repair of a damaged journal cannot wait for other members. It moves the unconfirmed chunks to this member's store
+instead (`rescue`). A chunk in a damaged entry is one lost copy, like a damaged copy in the store.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
+import trio
 from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks, Place, Storage
@@ -29,7 +33,9 @@ from raftmft.logs.lines import fields
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft import stamped
+from raftmft.raft.messages import LogEntry
 from raftmft.raft.replica import Replica
+from raftmft.raft.stretches import LogDamaged
 from raftmft.store.errors import StoreBroken
 
 log = logging.getLogger(__name__)
@@ -71,11 +77,11 @@ class LoggedChunks:
         return chunk_id in self.unconfirmed or self._local_chunks.find(chunk_id) is not None
 
     def read(self, chunk_id: bytes) -> bytes | None:
-        """Returns an unconfirmed chunk, or None for any other. Raises CorruptFile if the journal cannot be read."""
+        """Returns an unconfirmed chunk, or None for any other and for one whose entry is damaged."""
         index = self.unconfirmed.get(chunk_id)
-        if index is None:
+        if index is None or not (entries := self._readable(index, index)):
             return None
-        command = stamped.envelope_of(self._journal.slice(index, index)[0][0]).command
+        command = stamped.envelope_of(entries[0][0]).command
         assert isinstance(command, _WITH_CHUNK)
         return command.stored
 
@@ -112,25 +118,42 @@ class LoggedChunks:
             self.recall_from = max(self.recall_from, through + 1)
 
     def recall(self) -> bool:
-        """Lists the unconfirmed chunks of the next entries from `recall_from`. Returns whether it can continue now.
-
-        Raises CorruptFile if the journal cannot be read.
-        """
+        """Lists the unconfirmed chunks of the next entries from `recall_from`. Returns whether it can continue now."""
         first, applied = self.recall_from, self._state.applied
         if first is None or first > applied:
             self.recall_from = None
             return False
         if len(self.unconfirmed) >= MAX_UNCONFIRMED:
             return False
-        entries = self._journal.slice(first, min(applied, first + RECALL_ENTRIES - 1))
-        for entry in stamped.decoded(entries):
-            command = entry.envelope.command
-            if (isinstance(command, _WITH_CHUNK) and _is_intact(command)
-                    and not self._local_chunks.find(command.manifest.ids)):
-                chunk_id = command.manifest.ids
-                self.unconfirmed[chunk_id] = max(entry.index, self.unconfirmed.get(chunk_id, 0))
-        self.recall_from = entries[-1][1] + 1
+        entries = self._readable(first, applied)
+        for index, chunk_id, _ in chunks_in(entries):
+            if not self._local_chunks.find(chunk_id):
+                self.unconfirmed[chunk_id] = max(index, self.unconfirmed.get(chunk_id, 0))
+        self.recall_from = (entries[-1][1] if entries else first) + 1
         return True
+
+    async def rescue(self, through: int) -> None:
+        """Durably stores the unconfirmed chunks up to this index, which makes it `droppable`. Raises RaftmftError."""
+        first = self.droppable() + 1
+        while (first := max(first, self._journal.base_index + 1)) <= through:
+            entries = self._readable(first, through)
+            for index, chunk_id, data in chunks_in(entries):
+                is_unlisted = self.recall_from is not None and index >= self.recall_from
+                if (is_unlisted or chunk_id in self.unconfirmed) and not self.store(chunk_id, data):
+                    raise RaftmftError("the chunk store cannot take the small files in the log; free disk space")
+            first = (entries[-1][1] if entries else first) + 1
+            await trio.lowlevel.checkpoint()
+        await self.sync()
+        self.skip_recall(through)
+        for chunk_id in [chunk_id for chunk_id, index in self.unconfirmed.items() if index <= through]:
+            del self.unconfirmed[chunk_id]
+
+    def _readable(self, first: int, last: int) -> list[LogEntry]:
+        """Returns some entries from `first` on, or none if that one is damaged. The journal records the damage."""
+        try:
+            return self._journal.slice(first, min(last, first + RECALL_ENTRIES - 1))
+        except LogDamaged:
+            return []
 
     def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
         for entry, outcome in zip(entries, outcomes, strict=True):
@@ -157,6 +180,14 @@ class LoggedChunks:
         """Forgets the previous log. The leader had compacted those entries, so it had confirmed their chunks."""
         self.unconfirmed.clear()
         self.recall_from, self.last_gap = None, self._state.applied
+
+
+def chunks_in(entries: list[LogEntry]) -> Iterator[tuple[int, bytes, bytes]]:
+    """Yields the index, the id and the content of each chunk in these entries."""
+    for entry in stamped.decoded(entries):
+        command = entry.envelope.command
+        if isinstance(command, _WITH_CHUNK) and _is_intact(command):
+            yield entry.index, command.manifest.ids, command.stored
 
 
 def _is_intact(command: PutFile | ResumablePut | ImportEntry) -> bool:

@@ -28,6 +28,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.runtime.tasks import note_error, note_run
 from raftmft.store import walk
 from raftmft.store.disk import SegmentStore
@@ -119,12 +120,13 @@ class Scrubber:
     """Scrubs this member's copies. `run` must be running.
 
     `days()` returns the option `scrub.days`, and `now_ms()` this host's time. `files_of` returns file names for as many
-    of the given chunks as it finds.
+    of the given chunks as it finds. Each round also has `log_scrubber` read the Raft log.
     """
 
     def __init__(self, storage: SegmentStore, local_chunks: LocalChunks, repairer: Repairer, path: Path,
                  days: Callable[[], int], now_ms: Callable[[], int], files_of: FilesOf, *,
-                 max_sleep_s: float = MAX_SLEEP_S) -> None:
+                 max_sleep_s: float = MAX_SLEEP_S, log_scrubber: LogScrubber | None = None) -> None:
+        self._log_scrubber = log_scrubber
         self._storage, self._local_chunks, self._repairer = storage, local_chunks, repairer
         self.max_sleep_s = max_sleep_s
         self._days, self._now_ms, self._files_of = days, now_ms, files_of
@@ -154,7 +156,8 @@ class Scrubber:
         state = (COMPARING if self._is_comparing else READING if self._mark.is_asked else WAITING if self._days() else
                  OFF)
         return {"state": state, "now": asdict(self._mark.now), "last": asdict(self._mark.last),
-                "done_bytes": self._done_bytes, "all_bytes": self._all_bytes, "missing": self._repairer.missing}
+                "done_bytes": self._done_bytes, "all_bytes": self._all_bytes, "missing": self._repairer.missing,
+                "log": self._log_scrubber.standing() if self._log_scrubber else None}
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Scrubs until cancelled. After a restart, at most one burst is read again."""
@@ -315,6 +318,8 @@ class Scrubber:
         """Checks for missing copies, ends the round, and schedules the next one for the end of its period."""
         mark, self._is_comparing = self._mark, True
         try:
+            if self._log_scrubber is not None:
+                await self._log_scrubber.scrub()
             await self._repairer.check_all()
         finally:
             self._is_comparing = False

@@ -125,18 +125,6 @@ class ReplicatedState:
         self._subscribers.append((subscriber, None if kinds is None else frozenset(kinds)))
 
 
-def open_journal(data_dir: DataDir) -> Journal:
-    """Opens this member's journal.
-
-    Raises PromisesLost if the member had a journal that is lost or damaged. Raises CorruptFile or ConfigError if
-    another version wrote the journal or the clean-stop marker.
-    """
-    began = data_dir.started_mark.exists() or data_dir.state.exists()
-    if began and not Journal.exists(str(data_dir.journal)):
-        raise PromisesLost(f"{data_dir.journal} is lost, and a member must not vote without its Raft log")
-    return Journal(str(data_dir.journal), was_closed=data_dir.was_clean())
-
-
 def open_state(data_dir: DataDir) -> ReplicatedState:
     """Opens the state that `prepare_state` has left. The caller brings it up to date from the journal."""
     data_dir.take_clean_mark()

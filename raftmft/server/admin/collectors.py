@@ -103,6 +103,7 @@ def _of_content(node: Components) -> dict[str, float]:
         "unsynced_bytes": node.storage.writer.unsynced_bytes + node.local_chunks.delayed_bytes,
         "chunk_syncs": node.local_chunks.syncs,
         "repaired_chunks": node.repairer.repaired, "scrubbed_bytes": node.scrubber.read_bytes,
+        "raft_log_damaged_files": node.log_scrubber.bad, "raft_log_repaired_files": node.log_scrubber.repaired,
         "damaged_chunks": node.storage.damaged, **node.gc.numbers()}
 
 

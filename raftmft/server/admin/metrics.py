@@ -122,6 +122,8 @@ COUNTERS = {
     "task_failures": "Internal errors in this node's background tasks and jobs since it started; see raftmft task list",
     "refused_logins": "Logins that this node has refused since it started",
     "repaired_chunks": "Chunks that this node has fetched for repair since it started",
+    "raft_log_damaged_files": "Damaged files of the Raft log that this node has found since it started",
+    "raft_log_repaired_files": "Damaged files of the Raft log that this node has replaced since it started",
     "scrubbed_bytes": "Bytes of chunks that this node's scrub has read and verified since the node started",
     "damaged_chunks": "Damaged copies of chunks that this node has found on its disk since it started",
 }

@@ -14,9 +14,10 @@ from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.runtime.errors import Rejected
 
 ROUND = {"began": str, "ended": (str, None), "copies": int, "bytes": int, "bad": int, "repaired": int}
+LOG = {"bytes": int, "bad": int, "repaired": int}
 SCRUBS = {"days": int, "members": [{
     "name": str, "state": str, "done_bytes": int, "all_bytes": int, "missing": int, "now": (ROUND, None),
-    "last": (ROUND, None)}]}
+    "last": (ROUND, None), "log": (LOG, None)}]}
 SILENT = "silent"
 _COUNTS = ("copies", "bytes", "bad", "repaired")
 
@@ -59,9 +60,10 @@ def _progress(answer: Any) -> dict[str, Any]:
     try:
         return {"state": str(answer["state"]), "done_bytes": int(answer["done_bytes"]),
                 "all_bytes": int(answer["all_bytes"]), "missing": int(answer["missing"]),
-                "now": _round(answer["now"]), "last": _round(answer["last"])}
+                "now": _round(answer["now"]), "last": _round(answer["last"]),
+                "log": {name: int(answer["log"][name]) for name in LOG} if answer.get("log") else None}
     except (KeyError, TypeError, ValueError, OverflowError):
-        return {"state": SILENT, "done_bytes": 0, "all_bytes": 0, "missing": 0, "now": None, "last": None}
+        return {"state": SILENT, "done_bytes": 0, "all_bytes": 0, "missing": 0, "now": None, "last": None, "log": None}
 
 
 def _round(reply: Any) -> dict[str, Any] | None:

@@ -31,10 +31,10 @@ from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.runtime.state import prepare_state
 from raftmft.raft import offline
 from raftmft.raft.checkpoint import Checkpoint
-from raftmft.raft.journal import Journal
 from raftmft.raft.offline import Standing
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.stamped import command_of
+from raftmft.server.offline.surviving_log import SurvivingLog
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
@@ -68,8 +68,9 @@ class Survivor:
 class Stopped:
     """A member whose node is not running. Use `stopped` to create one."""
 
-    def __init__(self, data_dir: DataDir, seed: Seed, journal: Journal) -> None:
-        self.data_dir, self.seed, self._journal = data_dir, seed, journal
+    def __init__(self, data_dir: DataDir, seed: Seed, raft_log: SurvivingLog) -> None:
+        self.data_dir, self.seed, self._journal = data_dir, seed, raft_log.journal
+        self.raft_log = raft_log
         self.is_state_unverified = False
         """Whether the checkpoint is lost, so that the node starts only after `recover` has accepted its state file."""
         self.survivor = self._look()
@@ -166,6 +167,7 @@ class Stopped:
         self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,),
                                          founder=False))
         offline.make_sole_voter(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
+        self.raft_log.accept()
         self.data_dir.rejoin_record.unlink(missing_ok=True)  # No member is left that could readmit it.
         if self.is_state_unverified:
             Checkpoint(self.data_dir.checkpoint).delete()
@@ -189,14 +191,8 @@ def _stopped(data_dir: DataDir) -> Iterator[Stopped]:
     data_dir.check_owner()
     seed = data_dir.read_seed()
     data_dir.lock()
-    if not Journal.exists(str(data_dir.journal)):
-        raise ConfigError(f"{data_dir.journal} is lost, so this member cannot be recovered; recover another survivor, "
-                          "or restore a backup (raftmft restore)")
-    journal = Journal(str(data_dir.journal))
-    try:
-        yield Stopped(data_dir, seed, journal)
-    finally:
-        journal.close()
+    with closing(SurvivingLog(data_dir)) as raft_log:
+        yield Stopped(data_dir, seed, raft_log)
 
 
 def _copy_if_consistent(state: Path, target: str) -> bool:

@@ -1,0 +1,168 @@
+"""Reads the Raft log back from the disk, repairs it while the node runs, and keeps its anchor up to date.
+
+A running member has its term, its vote and its recent entries in memory, and all earlier entries in its state. It can
+therefore replace the whole journal, wherever the damage is, without a quorum. See raft/DESIGN.md.
+"""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import logging
+import os
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import trio
+
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.host.damaged_files import set_aside
+from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.raft.checkpoint import StateFailed
+from raftmft.raft.disk import UNREADABLE, OsDisk, read_uncached
+from raftmft.raft.driver import RaftDriver
+from raftmft.raft.journal import Journal
+from raftmft.raft.salvage import damage_in
+from raftmft.raft.stretches import Segment
+from raftmft.wakeups import beat
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S = 1.0
+FIRST_SCRUB_S, SCRUB_EVERY_S = 60.0, 3600.0
+"""The first scrub is early, because the start may have read the log from the page cache."""
+RETRY_S = 30.0
+MAX_ANCHOR_BYTES = 4 << 20
+"""No anchor is written if more log than this follows the checkpoint. The base of a segment is near it then."""
+REST_S, BATCHES_PER_REST = 0.001, 256
+"""The reading thread pauses, because it competes with the event loop for the interpreter."""
+_POLL_S, _MAX_POLLS = 0.05, 200
+
+
+class LogScrubber:
+    """Looks after the journal while `run` is running.
+
+    `save` saves a snapshot of everything that is applied, and `saved_index()` returns the index of the checkpoint.
+    `is_on()` returns whether to scrub regularly. Damaged files are kept in `aside`. `repairs` were made at the start.
+    """
+
+    def __init__(self, journal: Journal, driver: RaftDriver, logged: LoggedChunks,
+                 save: Callable[[], Awaitable[object]], saved_index: Callable[[], int], is_on: Callable[[], bool],
+                 aside: Path, repairs: int = 0) -> None:
+        self._journal, self._driver, self._logged, self._aside = journal, driver, logged, aside
+        self._save, self._saved_index, self._is_on = save, saved_index, is_on
+        self._lock = trio.Lock()
+        self._reported: set[Segment] = set()
+        self._anchored: int | None = None
+        self.read_bytes, self.bad, self.repaired = 0, repairs, repairs
+        """The bytes read, and the damaged and the repaired segments, since the node started."""
+
+    def standing(self) -> dict[str, int]:
+        """Returns the counters."""
+        return {"bytes": self.read_bytes, "bad": self.bad, "repaired": self.repaired}
+
+    async def run(self) -> None:
+        """Runs until it is cancelled. Raises StateFailed."""
+        due_at = trio.current_time() + FIRST_SCRUB_S
+        while True:
+            await beat(LOOK_EVERY_S)
+            reads = trio.current_time() >= due_at and self._is_on()
+            if reads or self._reported or self._anchored != self._saved_index() or self._journal.damaged_segments():
+                if not await self.scrub(reads=reads):
+                    await beat(RETRY_S)
+                if reads:
+                    due_at = trio.current_time() + SCRUB_EVERY_S
+
+    async def scrub(self, *, reads: bool = True) -> bool:
+        """Reads the log if `reads`, and repairs known damage. Returns False after an error, which it logs."""
+        async with self._lock:
+            try:
+                if reads:
+                    await self._read()
+                await self._repair()
+            except StateFailed:
+                raise
+            except (RaftmftError, OSError) as error:
+                note_error(error)
+                log.warning("the scrub of the Raft log failed and will be repeated: %s", error)
+                return False
+            index = self._saved_index()
+            self._anchored = index if await self.write_anchor(index) else None
+        note_run()
+        return True
+
+    async def write_anchor(self, index: int) -> bool:
+        """Writes the anchor for a state that is saved at `index`. Returns False if the call should be repeated soon."""
+        if not index or index < self._journal.recent_base(MAX_ANCHOR_BYTES):
+            return True
+        if (anchor := self._journal.anchor(index)) is None:
+            return False
+        try:
+            await trio.to_thread.run_sync(anchor.write, OsDisk(), self._journal.path)
+        except OSError as error:  # the previous anchor remains valid
+            log.warning("cannot write the anchor of the Raft log: %s", error)
+        return True
+
+    async def _read(self) -> None:
+        """A segment that is compacted meanwhile appears to be missing, but the journal no longer lists it."""
+        for part, size in self._journal.durable_segments():
+            if damage := await trio.to_thread.run_sync(_verify, part, size):
+                part.damage = damage
+            self.read_bytes += size
+
+    async def _repair(self) -> None:
+        journal, compaction = self._journal, self._driver.compaction
+        for part in journal.damaged_segments():
+            if part not in self._reported:
+                self._reported.add(part)
+                self.bad += 1
+                log.error("%s; repairing the Raft log. Check this disk", part.damage, extra=fields(file=part.path))
+                await trio.to_thread.run_sync(self._keep, part.path)
+        if journal.damaged_segments():
+            if (index := compaction.repair_base()) is None:
+                raise RaftmftError("this member has to apply more of its log first")
+            if index > compaction.latest_index:
+                await self._save()
+            await self._logged.rescue(index)
+            self._driver.alter(lambda replica: replica.compaction.repair(index))
+            for _ in range(_MAX_POLLS):
+                await trio.sleep(_POLL_S)
+                if not journal.damaged_segments():
+                    break
+            else:
+                raise RaftmftError("the new segment has not been written yet")
+        if self._reported:
+            self.repaired += len(self._reported)
+            self._reported.clear()
+            log.info("the Raft log was repaired and now begins after entry %d", journal.base_index,
+                     extra=fields(index=journal.base_index))
+
+    def _keep(self, path: str) -> None:
+        """Sets a hard link aside, because the segment has to stay in place until it is replaced."""
+        link = Path(path).with_name(f"damaged-{Path(path).name}")
+        try:
+            link.unlink(missing_ok=True)
+            os.link(path, link)
+            set_aside(self._aside, link)
+            link.unlink(missing_ok=True)
+        except OSError as error:
+            log.warning("%s cannot be kept for diagnosis: %s", path, error.strerror, extra=fields(file=path))
+
+
+def _verify(part: Segment, size: int) -> str:
+    """Describes the damage in the first `size` bytes of a segment, or returns "". Call it in a thread."""
+    counter = itertools.count(1)
+
+    def rest() -> None:
+        if next(counter) % BATCHES_PER_REST == 0:
+            time.sleep(REST_S)
+
+    try:
+        return damage_in(part.path, read_uncached(part.path, size), part.salt, size, rest)
+    except OSError as error:
+        if error.errno not in (*UNREADABLE, errno.ENOENT):
+            raise
+        return f"{part.path} cannot be read ({error.strerror})"
