@@ -71,6 +71,7 @@ nav:
       - recovery/recover-cluster.md
       - recovery/containers.md
       - recovery/second-site.md
+      - recovery/virtual-machines.md
   - Operate:
       - operations/panel.md
       - operations/cli.md

@@ -49,6 +49,15 @@ class MemberRemoved(RaftmftError):
     """This host's member was permanently removed from its cluster, so restarting it does not help."""
 
 
+class MemberCloned(MemberRemoved):
+    """Another host has continued as this host's member, so restarting this copy does not help."""
+
+    def __init__(self) -> None:
+        super().__init__("this data directory is a clone of a member that another host runs; to add this host, empty "
+                         "the directory and run raftmft join; to replace the other host, stop it and run raftmft join "
+                         "--replace here")
+
+
 class NodeUnreachable(RaftmftError):
     """The node's admin socket or URL did not answer. A retry is safe."""
 

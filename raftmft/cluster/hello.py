@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
@@ -35,6 +36,14 @@ Directory = Callable[[], Mapping[str, str]]
 Judge = Callable[[str, bytes, Chain], str]
 """Called with a member, a certificate that is not in the directory, and its chain of endorsements. Returns "" if the
 certificate is accepted and added to the directory for that member, and otherwise the reason for refusing it.
+"""
+
+Exchange = Callable[[object], Awaitable[object]]
+"""Sends a value to the peer, and returns the one that the peer has sent."""
+
+HistoryCheck = Callable[[str], Callable[[Exchange | None], Awaitable[None]]]
+"""Called with a member before it is sent the greeting of a control link. The result is called after both greetings,
+with None if the member's release has no such check. It raises PeerRefused unless the link may be used.
 """
 
 
@@ -72,6 +81,7 @@ class LocalIdentity:
     chain: Callable[[], Chain] = field(default=tuple)
     judge: Judge = nobody_else
     full_chain: Callable[[], Chain] = field(default=tuple)
+    check_history: HistoryCheck | None = None
 
     @classmethod
     def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> LocalIdentity:
@@ -104,7 +114,10 @@ async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel
                     raise PeerRefused(f"{who} not listed: {objection}")
             elif known != member:
                 raise PeerRefused(f"{who} {f'that of {known}' if known else 'not listed'}; check the member's address")
-            await _say_hello(me, stream, channel, member)
+            check = me.check_history(member) if me.check_history and channel == peer.CONTROL else None
+            welcome = await _say_hello(me, stream, channel, member)
+            if check is not None:
+                await check(partial(_exchange, stream) if welcome.checks_history else None)
             _suit(stream, channel)
         opened, stream = stream, None
         return opened
@@ -134,14 +147,25 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
         member, hello = await _identify(me, stream, directory)
         if hello.channel == peer.LINEAGE:
             raise FrameError("the peer asked for this member's certificate chain twice")
-    await stream.send_all(peer.encode_welcome(peer.Welcome(min(peer.VERSION, hello.version), me.member)))
+    check = me.check_history(member) if me.check_history and hello.channel == peer.CONTROL else None
+    if check is not None and not hello.checks_history:
+        try:
+            await check(None)
+        except PeerRefused as refusal:
+            await _refuse(me, stream, str(refusal))
+            raise
+    await stream.send_all(peer.encode_welcome(
+        peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None)))
+    if check is not None and hello.checks_history:
+        await check(partial(_exchange, stream))
     _suit(stream, hello.channel)
     return member, hello.channel
 
 
 async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member: str) -> peer.Welcome:
     chain = () if channel == peer.BULK else me.chain()
-    hello = peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain, wants_full_chain=channel == peer.LINEAGE)
+    hello = peer.Hello(peer.VERSION, me.cluster_id, channel, me.member, chain, wants_full_chain=channel == peer.LINEAGE,
+                       checks_history=me.check_history is not None)
     await stream.send_all(peer.encode_hello(hello))
     limit = peer.MAX_LINEAGE if hello.wants_full_chain else peer.MAX_HELLO
     welcome = peer.decode_welcome(await _read_greeting(stream, limit))
@@ -186,6 +210,11 @@ async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) 
 
 async def _refuse(me: LocalIdentity, stream: TlsStream, text: str, *, is_removed: bool = False) -> None:
     await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, text, is_removed=is_removed)))
+
+
+async def _exchange(stream: TlsStream, value: object) -> object:
+    await stream.send_all(frames.encode(value))
+    return await _read_greeting(stream)
 
 
 async def _read_greeting(stream: TlsStream, limit: int = peer.MAX_HELLO) -> object:

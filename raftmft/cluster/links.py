@@ -1,6 +1,6 @@
 """Control links: one TLS connection per pair of members, for small, latency-sensitive messages.
 
-The member with the greater id dials. A newer connection replaces an older one, which must then be dead or dying. An
+The member with the greater id dials. A newer connection replaces an older one, unless its greeting reveals a clone. An
 isolated member also dials out of turn (dialling.py). If two members dial each other at the same time, both keep the
 link that was dialed in turn.
 

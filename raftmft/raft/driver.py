@@ -32,7 +32,7 @@ from raftmft.raft import patches
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, Waiter
 from raftmft.raft.callbacks import Callbacks, Reply
 from raftmft.raft.compaction import Compaction
-from raftmft.raft.engine import LEADER
+from raftmft.raft.engine import LEADER, Contradicted
 from raftmft.raft.messages import MAX_PAYLOAD_BYTES
 from raftmft.raft.pacing import Governor
 from raftmft.raft.proposals import Proposal
@@ -82,6 +82,8 @@ class RaftDriver:
         self._asked_for: list[Waiter] = []
         self._ask_again_at = 0.0
         self._last_leader: str | None = None
+        self.on_contradicted: Callable[[str], None] | None = None
+        """Disconnects a leader that contradicts a committed entry. Without it, the driver stops."""
         self.leader_changes = 0
         """How many times `status` has seen the leader change."""
 
@@ -130,7 +132,10 @@ class RaftDriver:
         try:
             self._is_round_due |= self._replica.receive(member_id, body)
         except Exception as error:
-            self._stop(error)
+            if isinstance(error, Contradicted) and self.on_contradicted is not None:
+                self.on_contradicted(member_id)
+            else:
+                self._stop(error)
         self._is_flush_due = True
         if not self._poller.in_batch and not self._wake.is_set():
             self.flush()

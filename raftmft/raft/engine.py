@@ -34,6 +34,13 @@ from raftmft.raft.replication import Replication
 from raftmft.raft.transport import Peer
 
 
+class Contradicted(AssertionError):
+    """A leader's log differs from an entry that is committed here, so their histories have forked. The log is kept."""
+
+    def __init__(self, index: int) -> None:
+        super().__init__(f"the leader contradicts the committed entry {index}")
+
+
 class Engine(Replication):
     """One member's consensus logic. It synchronously turns messages and ticks into journal records and messages."""
 
@@ -162,7 +169,8 @@ class Engine(Replication):
                 if known == term:
                     continue
                 if known is not None:
-                    assert index > self.commit_index(), f"the leader contradicts the committed entry {index}"
+                    if index <= self.commit_index():
+                        raise Contradicted(index)
                     self._cut_off(index)
                     self._on_uncertain(index)
                 fresh = at
@@ -176,7 +184,8 @@ class Engine(Replication):
         journal, commit = self.journal, self.commit_index()
         if known is None:
             return journal.last_index + 1
-        assert prev > commit, f"the leader contradicts the committed entry {prev}"
+        if prev <= commit:
+            raise Contradicted(prev)
         while prev - 1 > commit and journal.term_at(prev - 1) == known:
             prev -= 1
         return prev
@@ -225,4 +234,4 @@ class Engine(Replication):
         super()._link_changed(node)
 
 
-__all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "Engine"]
+__all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "Contradicted", "Engine"]

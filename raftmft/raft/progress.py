@@ -25,7 +25,7 @@ class Progress:
 
     __slots__ = ("match", "next", "probing", "paused", "commit_told", "due", "awaits_from", "active_until",
                  "latency_s", "best_latency_s", "late_at", "is_held", "updated_at", "_awaits_to", "_flight",
-                 "_flight_bytes")
+                 "_flight_bytes", "regressions")
 
     def __init__(self, next_index: int) -> None:
         self.match = 0
@@ -50,6 +50,8 @@ class Progress:
         """Whether the entries that are due wait for the end of a paced round."""
         self.updated_at = -math.inf
         """When the follower was last sent a heartbeat, or a message that reached the end of the log."""
+        self.regressions = 0
+        """How many replies in a row have refused an acknowledged entry. A few can be late replies."""
         self._awaits_to = 0
         self._flight: deque[tuple[int, int, float]] = deque()
         self._flight_bytes = 0
@@ -90,6 +92,7 @@ class Progress:
 
     def acknowledged(self, index: int, now_s: float = 0.0) -> None:
         """Records that the follower has the entries up to `index` on disk. Late and repeated replies are harmless."""
+        self.regressions = 0
         if index > self.match:
             self.match = index
         elif self.probing and index < self.next - 1:
@@ -108,6 +111,7 @@ class Progress:
 
     def refused(self, prev_index: int, hint: int) -> bool:
         """Records that the follower lacks `prev_index`, and probes from `hint`. Returns False for a stale reply."""
+        self.regressions += prev_index <= self.match
         if prev_index <= self.match or (self.probing and prev_index != self.next - 1):
             return False
         self._probe_from(min(hint, prev_index))

@@ -277,7 +277,7 @@ class Replica:
         Returns whether a round is needed now. If not, `hurry` and `apply` do all the urgent work. That is the case for
         reads, for commit announcements, and for acknowledgments unless commands are waiting for a commit.
 
-        Raises AssertionError if a member contradicts a committed entry. The node must then stop.
+        Raises Contradicted if a member contradicts a committed entry. Its link must then be closed.
         """
         try:
             message = decode(body)

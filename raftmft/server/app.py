@@ -50,6 +50,7 @@ class Node(Components):
             with HEARTBEAT.from_event_loop(True):
                 await self._run_components()
             self.board.close()
+            await self.history.save()
             await trio.to_thread.run_sync(self.storage.close)
             is_whole = self.replica.journal.closed_whole
             saved = await self.checkpointer.finish() if is_whole else None
@@ -93,6 +94,7 @@ class Node(Components):
             essential("chunk-store", self.local_chunks.run),
             essential("chunk-index", partial(keep_index, self.storage.index)),
             essential("peer-links", self.links.run),
+            essential("member-history", self.history.run),
             essential("peer-listener", partial(self.listener.serve, self.listeners.peer)),
             essential("bulk-connections", self.pool.run),
             essential("replication", self.replicator.run),

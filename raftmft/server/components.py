@@ -96,6 +96,7 @@ from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.divergence import Divergence
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.health_monitor import HealthMonitor
+from raftmft.node.members.history_guard import HistoryGuard
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
@@ -204,6 +205,10 @@ class Components:
                                on_up=self._link_up, on_down=self._link_down,
                                dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
                                voters=self.view.voters, poller=self.poller)
+        self.history = HistoryGuard(opened.history_file, opened.history, self.replica, self.state, self.links,
+                                    self.roster, self._restart_to_rejoin, lambda: self.address.is_other_host())
+        me.check_history, self.driver.on_contradicted = self.history.begin_check, self.history.contradicted
+        self.view.history_problems = self.history.problems
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
@@ -274,7 +279,7 @@ class Components:
         join_server = JoinServer(self.seed.cluster_id, files, {
             JOIN: lambda table: self.admitting.join(table),
             RENEW: lambda table: self.admitting.renew(table),
-            RETURN: lambda table: self.admitting.take_back(table)}, self.keys.present)
+            RETURN: lambda table: self.admitting.take_back(table, self.history.ensure_stopped)}, self.keys.present)
         self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
                                         lambda: self.workers)
         self.gossip.subscribe(self.worker_peers.gossiped)
@@ -315,6 +320,7 @@ class Components:
                           lambda: not self._is_joined(), self.data_dir.surplus_mark)
         self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
                                surplus, self.fetcher.read, self.reference_counts)
+        self.sweeper.has_fork = self.history.has_fork
         self.count_audit = CountAudit(self.reference_counts, self.data_dir.gc_report, self.data_dir.recount,
                                       lambda: self.state.machine.options.get(GC_AUDIT_KEY), self.outages.audited)
         self.gc = GcControl(self.me, self.links, self.reference_counts, self.count_audit, self.sweeper)
@@ -452,6 +458,12 @@ class Components:
         self.divergence.link_up(member)
         self.outages.link_up(member)
         self.worker_peers.refresh()
+        self.history.link_up(member)
+
+    def _restart_to_rejoin(self) -> None:
+        if not self.stop.is_set():
+            self.starts_again, self.drain_s = True, 0.0
+            self.stop.set()
 
     def _members_changed(self, gone: set[str]) -> None:
         """Reacts to a change of the members or their addresses, and disconnects those that have lost access."""
@@ -467,6 +479,7 @@ class Components:
             self.removed.set()
 
     def _link_down(self, member: str) -> None:
+        self.history.link_down(member)
         self.driver.peer_disconnected(member)
         self.outages.link_down(member)
         self.worker_peers.refresh()

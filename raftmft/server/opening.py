@@ -18,6 +18,7 @@ from raftmft.cluster.renewing import settle
 from raftmft.cluster.repair_marker import Marker
 from raftmft.errors import PromisesLost
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.volumes import check_disks, label_disks
 from raftmft.node.runtime.log_opening import LogOpener
@@ -39,6 +40,8 @@ class NodeFiles:
         settle(data_dir.certificates)
         load_member(data_dir.certificates)
         self.ring = KeyRing.load(data_dir.cluster_key)
+        self.history_file = HistoryFile(data_dir, self.seed)
+        self.history = self.history_file.open()
         self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
         self.run_name = f"{time.time_ns():x}"
         """Makes this process's segment names differ from those of earlier processes."""
@@ -55,6 +58,7 @@ class NodeFiles:
                 self.snapshots.drop_beyond(self.journal.last_index)
             with _reported("verifying the state and its checkpoint"):
                 self.checkpoint = prepare_state(data_dir, self.journal, self.snapshots)
+            self.history_file.begin_run(self.history, self.journal)
         except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
             self.storage.close()
             raise

@@ -6,7 +6,8 @@ of at most MAX_HELLO bytes. If the dialing side does not list the other's certif
 exactly one more Hello follows, for the intended channel:
 
 - *control*: frames of the form `[kind, body]`, where kind is a short string and body is bytes that the kind's handler
-  decodes. The link itself handles PING (heartbeats), ASK (requests) and ANSWER (responses).
+  decodes. The link itself handles PING (heartbeats), ASK (requests) and ANSWER (responses). If both greetings set
+  `checks_history`, the messages of wire/history.py come first.
 - *bulk*: `u32 header length, u32 body length, header, body`. The header is msgpack. The body is the raw chunk, which
   stays outside msgpack so that it is neither copied nor parsed. The dialing side sends requests (Put, Get), and the
   other side responds (Ack, Found) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and, in
@@ -80,6 +81,7 @@ class Hello:
     member: str
     chain: Chain = ()
     wants_full_chain: bool = False
+    checks_history: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +97,7 @@ class Welcome:
     refusal: str = ""
     chain: Chain = ()
     is_removed: bool = False
+    checks_history: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +166,8 @@ _BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, Get
 def encode_hello(hello: Hello) -> bytes:
     """Returns the frame of a Hello."""
     return frames.encode({"raftmft": hello.version, "cluster": hello.cluster_id, "channel": hello.channel,
-                          "member": hello.member, "chain": hello.chain, "full_chain": hello.wants_full_chain})
+                          "member": hello.member, "chain": hello.chain, "full_chain": hello.wants_full_chain,
+                          "history": hello.checks_history})
 
 
 def decode_hello(value: Any) -> Hello:
@@ -171,7 +175,7 @@ def decode_hello(value: Any) -> Hello:
     fields = _fields(value, "raftmft", "cluster", "channel", "member", "chain")
     hello = Hello(_number(fields["raftmft"]), _text(fields["cluster"], MAX_NAME),
                   _text(fields["channel"], MAX_NAME), _text(fields["member"], MAX_NAME), _chain(fields["chain"]),
-                  fields.get("full_chain") is True)
+                  fields.get("full_chain") is True, fields.get("history") is True)
     if hello.channel not in (CONTROL, BULK, LINEAGE):
         raise FrameError("a hello for an unknown channel")
     return hello
@@ -180,7 +184,7 @@ def decode_hello(value: Any) -> Hello:
 def encode_welcome(welcome: Welcome) -> bytes:
     """Returns the frame of a Welcome. The refusal is truncated to MAX_TEXT."""
     return frames.encode({"raftmft": welcome.version, "member": welcome.member, "refusal": _cut(welcome.refusal),
-                          "chain": welcome.chain, "removed": welcome.is_removed})
+                          "chain": welcome.chain, "removed": welcome.is_removed, "history": welcome.checks_history})
 
 
 def decode_welcome(value: Any) -> Welcome:
@@ -190,7 +194,7 @@ def decode_welcome(value: Any) -> Welcome:
         raise FrameError("a welcome that does not say whether the dialing member was removed")
     return Welcome(_number(fields["raftmft"]), _text(fields["member"], MAX_NAME),
                    _text(fields["refusal"], MAX_TEXT * 4, empty=True), _chain(fields["chain"], MAX_FULL_CHAIN),
-                   fields["removed"])
+                   fields["removed"], fields.get("history") is True)
 
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:

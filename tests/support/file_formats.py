@@ -6,7 +6,7 @@ import fnmatch
 from pathlib import Path
 
 from raftmft.cluster import keyring, repair_queue
-from raftmft.node.host import datadir, volumes
+from raftmft.node.host import datadir, history_file, volumes
 from raftmft.node.members import spare
 from raftmft.node.runtime import clean_stop
 from raftmft.raft import checkpoint, segment, snapshots
@@ -40,6 +40,7 @@ ON_DEMAND = {
     "keys/retired.key": keyring.MAGIC,
     "disks": volumes.MAGIC,
     "chunks/label": volumes.MAGIC,
+    "raft/history": history_file.MAGIC,
     "opens/*": open_journal.MAGIC,
     "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",

@@ -18,7 +18,7 @@ MEANINGS = {
     DEGRADED: "`raftmft status`: the cluster is degraded. `raftmft doctor`: there are warnings, but no problems.",
     NO_QUORUM: "The cluster has no quorum.",
     UNREACHABLE: "The node cannot be reached.",
-    REMOVED: "`raftmft node`: this member was removed from its cluster. Restarting the node does not help, unless it "
+    REMOVED: "`raftmft node`: this member was removed, or this host is a clone. Restarting does not help, unless it "
              "runs with `--auto`.",
     INTERRUPTED: "The command was interrupted by Ctrl-C, or a confirmation was declined.",
 }

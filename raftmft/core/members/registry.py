@@ -13,7 +13,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, MemberSpec
 from raftmft.core.identity.sessions import Sessions
-from raftmft.core.levels import ENCRYPTION, too_old
+from raftmft.core.levels import ENCRYPTION, RELEASE_0_5, too_old
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import (
     Bootstrap,
@@ -24,6 +24,7 @@ from raftmft.core.members.commands import (
     MemberSet,
     MemberZone,
 )
+from raftmft.core.members.timeline import TIMELINE, extended
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -132,6 +133,8 @@ class Members:
         self._state.db.execute("UPDATE members SET epoch=?, nonce=?, nonce_epoch=?, version=?, supports=? WHERE id=?",
                                (epoch, command.nonce, epoch, clipped(command.version, 64), command.supports,
                                 command.member))
+        if self._settings.level >= RELEASE_0_5:
+            self._settings.put(TIMELINE, extended(self._settings.get(TIMELINE, b""), self._state.index, command.nonce))
         value = self._continue_boot(command.member, epoch)
         self._audit.admin(f"member boot epoch {epoch}", member=command.member)
         return value

@@ -30,7 +30,8 @@ as having sessions, and reports what it still has to send.
 Only members that implement this protocol answer, and no pass runs below feature level 2.
 
 No pass runs while a restored cluster is paused (core/pause.py). The argument above assumes that the state knows every
-file, and a restored state does not know those that are newer than its backup.
+file, and a restored state does not know those that are newer than its backup. Nor does one side of a fork
+know the files of the other.
 """
 
 from __future__ import annotations
@@ -148,6 +149,7 @@ class Sweeper:
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, local_chunks: LocalChunks,
                  storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex,
                  counts: ReferenceCounts, *, settle_s: float = SETTLE_S, pause_s: float = PAUSE_S) -> None:
+        self.has_fork: Callable[[], bool] = lambda: False
         self._me, self._state, self._epoch, self._links = me, state, epoch, links
         self.settle_s, self.pause_s = settle_s, pause_s
         self._local_chunks, self._storage, self._in_use, self._read_index = local_chunks, storage, in_use, read_index
@@ -218,7 +220,7 @@ class Sweeper:
         """Returns whether this node stores or has queued any chunks, and the cluster allows deletions."""
         settings = self._state.machine.settings
         return (bool(len(self._storage) or self._counts.queue.length) and settings.is_bootstrapped
-                and settings.level >= ENCRYPTION and not self.is_paused)
+                and settings.level >= ENCRYPTION and not self.is_paused and not self.has_fork())
 
     async def _until_due(self, held: int, pause_s: float) -> None:
         """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""

@@ -3,7 +3,7 @@
     raftmft.toml   the settings of this host
     seed.json      the cluster id and the initial members; secrets in it are sealed
     keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
-    raft/          journal.* (the Raft log, term and vote), checkpoint/, snapshot.*
+    raft/          journal.* (the Raft log, term and vote), checkpoint/, snapshot.*, history
     state/         the state machine's SQLite file, and the transfer index
     chunks/        segments, and a label that `disks` repeats (host/volumes.py)
     damaged/       damaged files that were replaced (host/damaged_files.py)
@@ -130,6 +130,11 @@ class DataDir:
     def journal(self) -> Path:
         """The path prefix of the Raft journal's segments."""
         return self.path / "raft" / "journal"
+
+    @property
+    def history(self) -> Path:
+        """This member's runs, and what it has seen of the other members (host/history_file.py)."""
+        return self.path / "raft" / "history"
 
     @property
     def snapshots(self) -> Path:

@@ -40,6 +40,11 @@ class Address:
         return row is not None and (row.host, row.peer_port, row.gossip_port, row.sftp_port) != (
             here.advertise, here.peer_port, here.gossip_port, here.sftp_port)
 
+    def is_other_host(self) -> bool:
+        """Returns whether the member list has both another name and another address for this member."""
+        row = self._roster.mine()
+        return row is not None and row.name != self._settings.name and self.is_stale()
+
     async def run(self) -> None:
         """Updates the member list whenever it is stale, until cancelled. Start it once the boot epoch has begun."""
         here, has_zone_to_tell = self._settings, bool(self._settings.zone)

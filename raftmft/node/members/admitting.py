@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import asdict, replace
 from typing import Any
 
@@ -105,11 +105,11 @@ class Admitting:
         return replace(self._all(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"",
                        sealed_ca_key=b"")
 
-    async def take_back(self, table: dict[str, Any]) -> Admitted:
+    async def take_back(self, table: dict[str, Any], ensure_stopped: Callable[[str], Awaitable[None]]) -> Admitted:
         """Like `join`, but for a damaged member that rejoins with a new identity.
 
-        The member authenticates with its listed certificate and that certificate's key instead of a token. Raises
-        RaftmftError or FrameError.
+        The member authenticates with its listed certificate and that certificate's key instead of a token. A clone has
+        these too, so `ensure_stopped` raises if the member is running. Raises RaftmftError or FrameError.
         """
         request = decode_return(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
@@ -127,6 +127,7 @@ class Admitting:
         certificate = sign_member(self._authority.for_members(), member, request.public_key)
         if not is_signed_by(certificate, authority, said, request.proof):
             raise RaftmftError("the rejoin request is not signed by the new key")
+        await ensure_stopped(request.member)
         spec = MemberSpec(member, "", request.host, request.peer_port, request.gossip_port, request.sftp_port,
                           fingerprint_of_pem(certificate))
         admitted = await self._epoch.value(MemberReturn(

@@ -75,6 +75,8 @@ class Facts:
     """The option `repair.rate`."""
     voter_limit: int = 0
     """The number of members that should vote, or 0 for all."""
+    history_problems: Sequence[str] = ()
+    """A line about each reverted or forked member (history_guard.py)."""
 
     def load_of(self, member: MemberRow) -> Load:
         """Returns the member's last reported load."""
@@ -99,6 +101,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     under_replicated = max(missing, facts.chunk_count if dead_storing else 0)
     reasons = [f"member {m.name} is dead" for m in dead]
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
+    reasons += facts.history_problems
     if missing:
         reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
                        "file list --damaged lists the files)")

@@ -35,6 +35,7 @@ class ClusterView:
     def __init__(self, seed: Seed, state: ReplicatedState, driver: RaftDriver, roster: Roster) -> None:
         self._seed, self._state, self._driver, self._roster = seed, state, driver, roster
         self._gossip: Gossip | None = None
+        self.history_problems: Callable[[], list[str]] = list
         self._router = routing.Router(seed.me, self._announce)
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
@@ -290,6 +291,7 @@ class ClusterView:
             term=status.term, commit_index=status.commit_index, has_quorum=status.has_quorum,
             replicas=self._wanted_replicas(), voters=status.configuration.voters,
             voter_limit=machine.options.voter_limit,
+            history_problems=self.history_problems(),
             level=machine.settings.level, chunk_count=chunks, content_bytes=size,
             without_udp=self._gossip.without_udp() if self._gossip else (),
             repair_bytes_per_s=machine.options.get(REPAIR_RATE_KEY),

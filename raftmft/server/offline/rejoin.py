@@ -1,4 +1,4 @@
-"""Rejoins the cluster automatically, as a new member with the same name, after the Raft log was lost or damaged.
+"""Rejoins the cluster automatically, as a new member with the same name, after its log was lost, damaged or reverted.
 
 The log contained the member's term, vote and acknowledged entries, so the node must never vote under its old identity
 again, even if all other files are intact. Its private key still proves which host it is, so it can ask the other
@@ -47,13 +47,16 @@ from raftmft.cluster.joining import Lost, ask
 from raftmft.cluster.keyring import KeyRing
 from raftmft.core import levels
 from raftmft.core.members.rejoin import NOT_LISTED
-from raftmft.errors import MemberRemoved, PromisesLost, RaftmftError
+from raftmft.errors import MemberCloned, MemberRemoved, PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.host.settings import Settings
+from raftmft.node.members.history_guard import STILL_RUNNING
 from raftmft.node.members.spare import Other, read_spare
+from raftmft.raft.history import Record, Standing
 from raftmft.server.offline.joining import seed_of
 from raftmft.store.files import fsync_directory
 from raftmft.text.addresses import address_text
@@ -160,6 +163,9 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
             else:
                 if isinstance(value, Admitted):
                     return value, authority
+                if value == STILL_RUNNING:
+                    await trio.to_thread.run_sync(_mark_as_clone, data_dir)
+                    raise MemberCloned
                 (refusals if status == joining.REFUSED else errors).append(value)
         for refusal in refusals:
             if NOT_LISTED in refusal:
@@ -173,6 +179,13 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
             log.warning("the other members cannot readmit this node yet (%s); retrying. If this persists, stop this "
                         "node and run raftmft join --replace", (errors + refusals)[0])
         await trio.sleep(PAUSE_S)
+
+
+def _mark_as_clone(data_dir: DataDir) -> None:
+    """Abandons the rejoin for good. Otherwise, this host would replace the original as soon as that restarts."""
+    data_dir.history.parent.mkdir(mode=0o700, exist_ok=True)
+    HistoryFile(data_dir, data_dir.read_seed()).write(Record(standing=Standing.CLONE))
+    _remove_record(data_dir)
 
 
 def _proof_keys(data_dir: DataDir, token: JoinToken) -> list[bytes]:

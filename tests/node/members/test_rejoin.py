@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -151,8 +152,8 @@ async def test_what_a_request_must_prove(tmp_path: Path, change: Change, why: st
                                     "127.0.0.1", 1, 2, 3, now_ms(), "1", 2)
     asked = change(world, request, old.key, new)
     with pytest.raises((RaftmftError, ConfigError), match=why):
-        await admitting.take_back({name: getattr(asked, name) for name in asked.__dataclass_fields__})
+        await admitting.take_back({name: getattr(asked, name) for name in asked.__dataclass_fields__}, AsyncMock())
     assert world.ids() == {"a", "b"}
     good = signed(request, old.key, new)
-    await admitting.take_back({name: getattr(good, name) for name in good.__dataclass_fields__})
+    await admitting.take_back({name: getattr(good, name) for name in good.__dataclass_fields__}, AsyncMock())
     assert "b" not in world.ids()

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import trio
 
@@ -97,7 +98,9 @@ class World:
 
         listener = PeerListener(me, lambda: {}, on_control=nobody, on_bulk=nobody, on_relay=nobody,
                                 join_server=JoinServer(CLUSTER, files, {
-                                    joining.RENEW: admitting.renew, joining.RETURN: admitting.take_back}, lambda: KEY))
+                                    joining.RENEW: admitting.renew,
+                                    joining.RETURN: lambda table: admitting.take_back(table, AsyncMock()),
+                                }, lambda: KEY))
         listening = open_port("127.0.0.1", 0)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(listener.serve, listening)
