@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -43,6 +45,14 @@ def test_payloads_of_any_size_arrive_intact_when_the_sockets_are_full(tmp_path: 
             assert (value, bytes(payload)) == (number, CHUNK[: sizes[number]])
 
     run(tmp_path, "ab", scenario)
+
+
+@pytest.mark.parametrize("year", [1970, 2200])
+def test_the_dates_of_listed_certificates_are_ignored(tmp_path: Path, monkeypatch, year: int) -> None:
+    issue = partial(certificates.issue_member, now=datetime(year, 1, 1, tzinfo=UTC))
+    monkeypatch.setattr(certificates, "issue_member", issue)
+    monkeypatch.setattr(certificates, "_MEMBERS_BEGIN", issue.keywords["now"])  # as in version 0.4.0
+    run(tmp_path, "ab", partial(connect, is_direct=False))
 
 
 def test_only_encrypted_payloads_bypass_tls_and_only_while_the_option_is_set(tmp_path: Path) -> None:

@@ -40,10 +40,18 @@ def test_the_longest_greetings_fit_in_their_limit():
     assert len(peer.encode_hello(peer.Hello(1, longest, peer.CONTROL, longest, chain))) <= peer.MAX_HELLO
     refused = peer.Welcome(1, longest, "\U0001f512" * 2 * peer.MAX_TEXT, chain)
     assert len(peer.encode_welcome(refused)) <= peer.MAX_HELLO
+    assert len(peer.encode_welcome(peer.Welcome(1, longest, chain=chain[:1] * peer.MAX_FULL_CHAIN))) <= peer.MAX_LINEAGE
+
+
+def test_a_hello_cannot_carry_a_full_chain():
+    with pytest.raises(FrameError):
+        peer.decode_hello({"raftmft": 1, "cluster": "c", "channel": "control", "member": "m",
+                           "chain": [[b"c", b"s"]] * (peer.MAX_ENDORSEMENTS + 1)})
 
 
 @pytest.mark.parametrize("chain", [
-    None, b"", [None], [[]], [[b"c"]], [[b"c", b"s", b"x"]], [[b"c", "s"]], ["cs"], {b"c": b"s"}, [[b"c", b"s"]] * 9,
+    None, b"", [None], [[]], [[b"c"]], [[b"c", b"s", b"x"]], [[b"c", "s"]], ["cs"], {b"c": b"s"},
+    [[b"c", b"s"]] * (peer.MAX_FULL_CHAIN + 1),
     [[b"c" * (peer.MAX_CERTIFICATE + 1), b"s"]], [[b"c", b"s" * (peer.MAX_SIGNATURE + 1)]]])
 def test_wrong_chains(chain):
     with pytest.raises(FrameError):

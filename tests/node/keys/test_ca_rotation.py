@@ -136,6 +136,16 @@ async def test_clients_see_the_old_ca_until_a_day_before_it_expires_whatever_a_c
     assert connects(a, Member(world, "b"))
 
 
+async def test_a_ca_that_is_not_valid_yet_is_reported_and_can_be_replaced(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(certs, "EARLIEST_MS", now_ms() + 9000 * DAY_MS)  # version 0.4.0 backdates a CA by only a day
+        _, a, b = await cluster(tmp_path, days_left=5000)
+    assert connects(a, b) and "--overlap 0s" in a.warning()
+    await a.rotate(0, "")
+    assert certs.begins_at(a.authority.for_ports().certificate) < NOW and "not valid" not in a.warning()
+
+
 async def test_a_second_rotation_can_shorten_an_overlap_but_not_extend_it(tmp_path: Path) -> None:
     world, a, _ = await cluster(tmp_path)
     for days, left, cas in ((10, 10, 2), (5, 5, 2), (20, 5, 3)):
