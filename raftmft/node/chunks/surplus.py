@@ -63,12 +63,15 @@ class Surplus:
     - `is_coming()` returns whether this member is about to become an owner, because it has rejoined with its chunks.
       Until then, none of them is a stray.
     - Without `mark_path`, the progress is not saved.
+    - An owner for which `is_working` returns false is not asked, because each request would wait for its timeout.
     """
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, storage: SegmentStore, state_path: str,
                  placed: Callable[[], tuple[int, placement.Members, int]], shares: Callable[[], bool],
                  read_index: Callable[[bytes], Awaitable[bytes | bytearray]], counts: ReferenceCounts,
-                 is_coming: Callable[[], bool] = lambda: False, mark_path: Path | None = None) -> None:
+                 is_coming: Callable[[], bool] = lambda: False, mark_path: Path | None = None,
+                 is_working: Callable[[str], bool] = lambda _: True) -> None:
+        self._is_working = is_working
         self._counts, self._mark_path = counts, mark_path
         self._mark = self._saved = SurplusMark() if mark_path is None else read_mark(mark_path)
         self._me, self._links, self._local_chunks = me, links, local_chunks
@@ -271,7 +274,10 @@ class Surplus:
 
         async with trio.open_nursery() as nursery:
             for member, wanted in asked.items():
-                nursery.start_soon(ask, member, wanted)
+                if self._is_working(member):
+                    nursery.start_soon(ask, member, wanted)
+                else:
+                    lacking.update(wanted)
         return [chunk_id for chunk_id in ids if chunk_id not in lacking]
 
     async def _confirm(self, _: str, args: dict[str, Any]) -> list[bool]:

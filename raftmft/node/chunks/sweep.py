@@ -11,7 +11,7 @@ A *pass* has five steps, none of which depends on elapsed time:
    (cluster/local_chunks.py).
 4. After a read barrier, ask every member with live sessions which of these chunks its clients are using (inuse.py), and
    spare those. They belong to open versions that were replaced, or to uploads in progress. If a member does not answer,
-   the pass is aborted.
+   the pass is aborted, unless its sessions have ended in the meantime. The leader ends those of a member that hangs.
 5. After another barrier, drop the chunks that are still condemned and have not been referenced since step 1.
 
 **Why nothing is lost.** Suppose that something relies on a dropped copy. Then a file references the chunk, or a client
@@ -95,7 +95,7 @@ WALK_STEPS = 2
 """The steps of the walk over all copies in one pass. Deletions wait for them, and for the pause that follows."""
 STRIDE = 37
 """The first id byte at which a pass starts advances by this much with each pass."""
-ASK_LIMIT_S = 10.0
+ASK_LIMIT_S, POLL_S = 10.0, 0.25
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
@@ -157,6 +157,8 @@ class Sweeper:
         self._has_more = False
         """Whether the last pass left work in the queue, or copies to examine."""
         self._obstacle = ""
+        self._waited_s = 0.0
+        """How long the current pass has waited for other members, which does not count as its work."""
         self._names: Names | None = None
         self._marking = trio.CancelScope()
         self._changed = trio.Event()
@@ -190,7 +192,7 @@ class Sweeper:
             self._changed = trio.Event()
             quiet, has_surplus = 0, True
             while self._may_delete() and quiet < QUIET_PASSES:
-                began = trio.current_time()
+                began, self._waited_s = trio.current_time(), 0.0
                 try:
                     with suppress(CountsUnavailable):
                         await self._counts.catch_up()
@@ -206,8 +208,9 @@ class Sweeper:
                     if str(error) != self.last_error:
                         log.info("garbage collection is postponed: %s", error)
                     self.last_error = str(error)
+                    self._waited_s += AGAIN_S
                     await trio.sleep(AGAIN_S)
-                took = trio.current_time() - began
+                took = trio.current_time() - began - self._waited_s
                 await trio.sleep(max(0.0 if self._has_more else self.pause_s, took / WORK_SHARE - took))
             note_run()
 
@@ -418,9 +421,8 @@ class Sweeper:
 
     async def _spare_what_is_used(self, condemned: dict[bytes, list[Location]]) -> None:
         """Spares the condemned chunks that the clients of any member are using."""
-        machine = self._state.machine
-        members = [(row.id, row.name) for row in machine.members.list()
-                   if machine.sessions.count(row.id) or machine.writers.has(row.id)]
+        members = [(row.id, row.name) for row in self._state.machine.members.list() if self._has_clients(row.id)]
+        began = trio.current_time()
         by_key = {key_of(chunk_id): chunk_id for chunk_id in condemned}
         keys = list(by_key)
         used: set[int] = set()
@@ -433,18 +435,30 @@ class Sweeper:
                               await self._links.request(member, OPERATION, question, timeout_s=ASK_LIMIT_S))
                     used.update(unpack_keys(answer))
                 except (RaftmftError, ValueError) as error:
-                    silent[name] = str(error)
-                    return
+                    silent[member] = f"{name} did not report which chunks its clients are using ({error})"
+                    break
+            awaited.discard(member)
+            if not awaited:
+                nursery.cancel_scope.cancel()
 
         silent: dict[str, str] = {}
+        awaited = {member for member, _ in members}
         async with trio.open_nursery() as nursery:
             for member, name in members:
                 nursery.start_soon(ask, member, name)
-        if silent:
-            name, why = next(iter(silent.items()))
-            raise RaftmftError(f"{name} did not report which chunks its clients are using ({why})")
+            # A member whose sessions have ended would not be asked if this step began now.
+            while any(map(self._has_clients, awaited)):
+                await trio.sleep(POLL_S)
+            nursery.cancel_scope.cancel()
+        self._waited_s += trio.current_time() - began
+        for member in filter(self._has_clients, silent):
+            raise RaftmftError(silent[member])
         for key in used.intersection(by_key):
             self._local_chunks.condemned.discard(by_key[key])
+
+    def _has_clients(self, member: str) -> bool:
+        machine = self._state.machine
+        return bool(machine.sessions.count(member) or machine.writers.has(member))
 
     async def _drop(self, condemned: dict[bytes, list[Location]], names: Names) -> int:
         """Drops the copies that are still condemned and unreferenced from the index, and returns their number."""

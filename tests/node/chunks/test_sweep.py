@@ -17,7 +17,7 @@ import trio
 import trio.testing
 
 from raftmft.cluster.local_chunks import LocalChunks
-from raftmft.core.commands import ConfigSet, MemberSet, Publish
+from raftmft.core.commands import ConfigSet, ExpireMember, MemberSet, Publish
 from raftmft.core.fs import content_registry
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.manifest import Manifest
@@ -357,3 +357,24 @@ def is_wrong(folder: Path, seed: int) -> bool:
     except* Lost:
         lost = True
     return lost
+
+
+def test_a_pass_waits_for_a_hung_member_exactly_until_its_sessions_have_ended(tmp_path):
+    cluster = Cluster(tmp_path, 1, 1)
+    cluster.random.random = lambda: 0.5  # nothing fails
+
+    async def main() -> None:
+        async with trio.open_nursery() as background:
+            await cluster.start(background)
+            owner, hung, *_ = sorted(cluster.members, key=lambda one: one.name not in one.owners(IDS[0]))
+            await Client(hung, "ann").log_in()
+            hung.handlers[sweep.OPERATION] = lambda *_: trio.sleep_forever()
+            await owner.local_chunks.put(IDS[0], CONTENTS[0])
+            await trio.sleep(120)
+            assert not owner.sweeper.dropped_chunks
+            owner.apply(cluster.append(ExpireMember(hung.name, hung.machine.members.epoch(hung.name))))
+            await trio.sleep(5)
+            assert owner.sweeper.dropped_chunks == 1
+            background.cancel_scope.cancel()
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
