@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "A member is not responding to the other members"
           runbook: docs/operations/runbook.md#raftmftmembermissing
+      - alert: RaftmftMemberUnhealthy
+        expr: avg by (job) (avg_over_time((raftmft_members_alive > bool raftmft_members_healthy)[10m:1m])) > 0.3
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member responds, but is slow, stalled or behind"
+          runbook: docs/operations/runbook.md#raftmftmemberunhealthy
       - alert: RaftmftNodeNotServing
         expr: raftmft_has_quorum == 0 or raftmft_workers == 0
         for: 5m

@@ -39,6 +39,17 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftMemberMissing",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftMemberUnhealthy
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_members_alive{job="raftmft-ill"}', values: 3x200}
+      - {series: 'raftmft_members_healthy{job="raftmft-ill"}', values: 3x20 2 3 2 3 2 3 2 3 2 3 2 3x200}
+      - {series: 'raftmft_members_alive{job="raftmft-well"}', values: 3x200}
+      - {series: 'raftmft_members_healthy{job="raftmft-well"}', values: 3x20 2 2 3x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftMemberUnhealthy",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftNodeNotServing
     interval: 1m
     input_series:

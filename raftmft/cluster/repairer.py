@@ -35,6 +35,7 @@ missing chunk are remembered and skipped, until the placement changes or a copy 
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -132,7 +133,7 @@ class Repairer:
         self._owed: dict[int, int] = {}
         self._damaged: dict[bytes, None] = {}
         self._nowhere: dict[bytes, None] = {}
-        self._is_from_start = self._is_looking = self._has_resumed = False
+        self._is_from_start = self._has_resumed = False
         self._must_reach_end = True
         """Whether content that is missing on this node may have moved beyond the horizon."""
         self._logged, self._walked_gap = logged, -1
@@ -143,6 +144,10 @@ class Repairer:
         self._wake = trio.Event()
         self._stayed = 0
         self._walk = Walk()
+        self._checked: tuple[int, int] | None = None
+        self._found_losses = 0
+        self.looking_since = math.inf
+        """The trio time at which the current pass began, or infinity between passes."""
         self.caught_up = False
         """Whether any pass since startup has reached the index that was applied when that pass began."""
 
@@ -200,12 +205,23 @@ class Repairer:
         """The number of `missing` chunks that no member could supply in two or more passes."""
         return min(self._stayed, self.missing)
 
+    @property
+    def is_checked(self) -> bool:
+        """Whether a pass has checked all content since startup, the last change of placement and the last loss."""
+        return self._checked == (self._placement(), self.losses)
+
+    @property
+    def losses(self) -> int:
+        """A number that grows whenever a copy that this member had turns out to be damaged or gone."""
+        return self._marker.losses + self._found_losses
+
     def kick(self) -> None:
         """Schedules a pass, for example because content was published or a member came back."""
         self._wake.set()
 
     def damaged(self, chunk_id: bytes) -> None:
         """Schedules the repair of a local copy that was found to be damaged and was dropped from the index."""
+        self._found_losses += 1
         if len(self._damaged) < MAX_DAMAGED:
             self._damaged[chunk_id] = None
         else:
@@ -224,7 +240,7 @@ class Repairer:
         """The positions of content that lacks chunks here which no member could provide. Waits for the end of a pass
         under the current placement, and until damaged copies have been traced to their references.
         """
-        while self._damaged or self._is_looking or not self.caught_up or self._walked != self._placement():
+        while self._damaged or self.looking_since < math.inf or not self.caught_up or self._walked != self._placement():
             await trio.sleep(POLL_S)
         return sorted(self._owed)
 
@@ -257,13 +273,12 @@ class Repairer:
         placement = self._placement()
         self._walk = Walk(is_obsolete or (lambda: self._placement() != placement), self._pipeline.rest)
         self._pipeline.begin()
-        self._saved_at = trio.current_time()
-        self._is_looking = True
+        self._saved_at = self.looking_since = trio.current_time()
         try:
             async with self._intake.running():
                 await self._try_to_look(horizon)
         finally:
-            self._is_looking = False
+            self.looking_since = math.inf
 
     async def _try_to_look(self, horizon: int) -> None:
         try:
@@ -335,6 +350,8 @@ class Repairer:
             await self._queue.delete()
         self._stayed = min(before, self.missing)
         self.caught_up = self.caught_up or is_complete
+        if is_complete and is_valid and not self._is_from_start:
+            self._checked = placement, losses + self._found_losses
         for over in asked:
             self._asked.remove(over)
             over.set()
@@ -488,6 +505,8 @@ class Repairer:
 
     # --- the queue -------------------------------------------------------------------------------------------------
     async def _enqueue(self, wanted: list[Wanted]) -> None:
+        if wanted and wanted[0][0] <= self._marker.index and self._walked == self._marker.placement:
+            self._found_losses += 1
         await self._intake.add(wanted)
         if self._queue.is_full:
             await self._save()

@@ -81,6 +81,22 @@ class Disk(IntEnum):
         return self not in (Disk.FULL, Disk.STUCK)
 
 
+class Share(IntEnum):
+    """What a member knows about the chunks that it should store (node/chunks/share.py)."""
+
+    UNREPORTED = 0
+    """It runs a version before 0.5.0."""
+    COMPLETE = 1
+    SHORT = 2
+    """It is complete, but has recently served an upload with too few copies (node/chunks/extra_copies.py)."""
+    TRAILING = 3
+    """It has every copy that it has acknowledged, but may lack others."""
+    LOST = 4
+    """It lacks only chunks that no member can supply."""
+    UNCHECKED = 5
+    """It may lack any copy."""
+
+
 class Activity(NamedTuple):
     """The part of a load report that shows how busy a member is (scores.py)."""
 
@@ -167,6 +183,7 @@ class Load:
     """None before version 0.4.0."""
     work: Work | None = None
     """None before version 0.5.0."""
+    share: Share = Share.UNREPORTED
 
 
 @dataclass(frozen=True, slots=True)

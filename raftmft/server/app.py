@@ -219,6 +219,7 @@ class Node(Components):
                 missing_bytes=self.repairer.lacking_bytes if self.repairer.has_queue else 0,
                 copied_bytes_per_s=round(repaired_bytes.per_s(at, self.repairer.repaired_bytes)),
                 copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)), **self.space.report())
+            self.assurance.sample()
             self.gossip.set_load(self._load())
 
     async def _watch_removal(self) -> None:

@@ -91,6 +91,7 @@ from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.listener.relays import Relays
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.assurance import Assurance
 from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.divergence import Divergence
@@ -255,8 +256,10 @@ class Components:
             source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
             Marker(self.data_dir.stand_in_mark), self.copies_on_any, is_busy, self.placement,
             lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)
+        self.assurance = Assurance(self.me, self.view, self.driver, self.gossip, self.repairer, self.space)
         self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
-                                 self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
+                                 self.view.storing, self.view.replicas, self.placement, self.view.write_quorum,
+                                 self.assurance.extra_copies)
         self.presence = Presence(self.logged.is_here,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
                                  self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
@@ -314,10 +317,10 @@ class Components:
                              self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
                              self.outgoing,
                              lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
-                             self.presence)
+                             self.presence, self.assurance.extra_copies)
         surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
                           self.view.placed, self.deduplicator.shares, self.fetcher.read, self.reference_counts,
-                          lambda: not self._is_joined(), self.data_dir.surplus_mark)
+                          lambda: not self._is_joined(), self.data_dir.surplus_mark, self.assurance.is_working)
         self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
                                surplus, self.fetcher.read, self.reference_counts)
         self.sweeper.has_fork = self.history.has_fork
@@ -397,7 +400,7 @@ class Components:
         """Returns this node's load, combining the periodic measurements with current values."""
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
-            missing_chunks=self.repairer.lacking + self.replicator.owed,
+            missing_chunks=self.repairer.lacking + self.replicator.owed, share=self.assurance.share,
             activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,
@@ -520,7 +523,7 @@ class Components:
             return "this node is starting"
         if not self.epoch.is_valid:
             return "this node was declared dead and is rejoining its cluster"
-        return "no quorum" if self.watch.has_given_up else None
+        return "no quorum" if self.watch.has_given_up else self.assurance.why_unfit()
 
     def not_ready(self) -> str | None:
         """Returns why this node is not ready, or None if it serves clients and stores all chunks that it should."""
@@ -542,4 +545,4 @@ class Components:
         if not self._was_ready and (self.duties.level_due() or self.keys.needs_vault()):
             return "the cluster is still setting up its feature level and keys"
         self._was_ready = True
-        return None
+        return self.assurance.why_unfit()

@@ -108,11 +108,11 @@ const COMMON = {
     "no-quorum": "No quorum: this node cannot serve clients",
     blind: "The cluster status is unknown",
   },
-  canLose: ({ members, disks }, hasNonVoters) => {
-    const next = hasNonVoters ? "voter" : "node";
+  canLose: ({ members, disks }, hasNonVoters, isReduced) => {
+    const next = isReduced ? "node failure may interrupt" : `${hasNonVoters ? "voter" : "node"} failure will stop`;
     const [failures, losses] = [counted(members, "node failure"), `the loss of ${counted(disks, "disk")}`];
     if (members && disks) return `Tolerates ${failures} and ${losses}.`;
-    return (members ? `Tolerates ${failures}. ` : `The next ${next} failure will stop the service. `)
+    return (members ? `Tolerates ${failures}. ` : `The next ${next} the service. `)
       + (disks ? `Files survive ${losses}.` : "The next disk failure may cause data loss.");
   },
   voting: ({ voters, non_voters, quorum }) =>
@@ -131,6 +131,8 @@ const COMMON = {
     ],
     dead: (name) => `${name} is not responding. Start its node, or remove the member if the host is permanently lost.`,
     suspect: (name) => `${name} is responding slowly. If this continues, check its load and its network.`,
+    impaired: ({ name, health, health_reason }) => `${name} is ${health}: ${health_reason}. `
+      + "Check its disks, its network and its log.",
     filling: (name) => `The disk of ${name} is nearly full. Free up space, add a member, or lower its weight.`,
     full: (name) => `The disk of ${name} is too full to accept new content. Free up space, or add a member.`,
     stalled: (name) => `The disk of ${name} is not responding. Check the disk and the kernel log.`,

@@ -41,6 +41,7 @@ from raftmft.coordination.swim import (
     Load,
     Message,
     Rumour,
+    Share,
     State,
     SyncTimes,
     Work,
@@ -269,7 +270,8 @@ def _load_out(load: Load) -> tuple[Any, ...]:
                  load.https_port, load.https_audience)),
         _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
         None if load.activity is None else _small(load.activity),
-        None if (work := load.work) is None else _small((*work.log, *work.content, work.has_leader, work.pause_ms)))
+        None if (work := load.work) is None else _small((*work.log, *work.content, work.has_leader, work.pause_ms)),
+        int(load.share))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -294,7 +296,8 @@ def _load_in(value: Any) -> Load:
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
                 more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]),
                 _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]),
-                _work_in(more[_SPACE_FIELDS + 6 :]))
+                _work_in(more[_SPACE_FIELDS + 6 :]),
+                Share(min(_number_in(more[_SPACE_FIELDS + 7 :]), Share.UNCHECKED)))
     raise FrameError("a malformed load report")
 
 

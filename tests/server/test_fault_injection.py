@@ -1,14 +1,15 @@
 """A member fails in a drill only if the cluster can spare it, and never two at once."""
 
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
 from raftmft.coordination.swim import Disk
 from raftmft.core.members.registry import MemberRow
+from raftmft.node.members.facts import Facts
 from raftmft.node.members.faults import Faults, why_not
-from raftmft.node.members.status import Facts
 
 
 def facts(modes=("active",) * 3, dead="", full="", **more):
@@ -55,3 +56,9 @@ async def test_of_two_that_are_asked_at_once_one_gives_way_and_a_fault_ends_by_i
     await trio.sleep(10)
     await ask("b")
     assert refusals[2:] == ["", "it is already in a drill", "a is in a drill", ""]
+
+
+async def test_a_member_of_an_earlier_version_is_not_asked_to_slow_its_disk():
+    links = Mock(request=AsyncMock(return_value={"fault": "", "not_ready": "", "kinds": ["kill", "pause"]}))
+    assert "upgrade it" in await Faults("a", links, facts, {}, lambda: None).begin("b", "slow-disk", 5)
+    links.request.assert_awaited_once()

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.cluster.member_waits import wait_until_copied, wait_until_spared
+from raftmft.cli.cluster.member_waits import wait_until_copied, wait_until_spared, why_still_needed
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.key_rotation import may_have_export, warn_of_rotation
@@ -63,7 +63,7 @@ def drain(client: Client, output: str, name: str, wait: bool, timeout: float) ->
     if not wait:
         say(output, _set(client, name, mode="draining"), f"new sessions go to members other than {name}")
         return
-    if needed := client.get(f"{_path(name)}/stopping")["needed"]:
+    if needed := why_still_needed(client, _path(name), timeout):
         raise RaftmftError(f"it is not safe to stop {name}: {needed}. Nothing was changed; see raftmft status")
     answer = _set(client, name, mode="draining")
     if left := wait_until_spared(client, name, _path(name), timeout):

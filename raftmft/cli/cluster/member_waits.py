@@ -61,6 +61,17 @@ def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, dr
         raise click.Abort from None
 
 
+def why_still_needed(client: Client, path: str, timeout_s: float) -> str:
+    """Returns why the cluster needs a member, or "". Members that have just started get a moment to report."""
+    deadline = time.monotonic() + min(timeout_s, PATIENCE_S)
+    is_settling = True
+    while (needed := client.get(f"{path}/stopping")["needed"]) and is_settling and time.monotonic() < deadline:
+        is_settling = any(one["state"] == "alive" and (one.get("has_share") is False or one.get("health") == "behind")
+                          for one in client.get("/api/v1/status")["members"])
+        time.sleep(POLL_S)
+    return str(needed)
+
+
 def wait_until_spared(client: Client, name: str, path: str, timeout_s: float) -> str:
     """Returns "" once the drained member can be stopped safely, or the remaining obstacle after `timeout_s`."""
     deadline = time.monotonic() + timeout_s

@@ -12,6 +12,7 @@ from raftmft.cli.backup.restore_copy import restore_lines, wait_until_restored
 from raftmft.cli.cluster.status_backups import backup_lines, backup_warnings
 from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.exit_codes import DEGRADED, NO_QUORUM, SUCCESS
+from raftmft.cli.common.member_health import condition
 from raftmft.cli.common.output import print_json, size_text, terminal_width
 from raftmft.cli.common.tables import table_lines, wrapped
 from raftmft.errors import NodeUnreachable, RaftmftError
@@ -150,12 +151,13 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
+        *([f"failure tolerance is reduced: {note}"] if (note := document.get("can_lose_note")) else []),
         *_voting(document), *_serving(members), *_scores(members),
         *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
         *map(_gateway, document.get("gateways", [])), *restore_lines(document), *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
-        (m["name"], m["mode"], *_if_current(m, m["role"]), m["state"],
+        (m["name"], m["mode"], *_if_current(m, m["role"]), condition(m),
          *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
          m["version"]) for m in members], width)
     disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [

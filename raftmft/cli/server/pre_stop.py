@@ -16,6 +16,7 @@ import click
 
 from raftmft.cli.cluster.member_waits import POLL_S, wait_until_copied
 from raftmft.cli.common.client import Client, NotFound
+from raftmft.cli.common.member_health import is_working
 from raftmft.cli.common.output import output_option, say
 from raftmft.cli.server.stateful_set import StatefulSet
 from raftmft.errors import NodeUnreachable, RaftmftError
@@ -109,7 +110,8 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
         return "the cluster has no quorum at the moment"
     others = [member for member in joined if member["name"] != name]
     storing = [member for member in others if member["mode"] != "witness"]
-    fetching = [member["name"] for member in storing if member["state"] == "alive" and member["missing_chunks"]]
+    fetching = [member["name"] for member in storing if member["state"] == "alive" and (
+        member["missing_chunks"] or not member.get("has_share", True))]
     if fetching and (len(storing) == 1 or not status["can_lose"]["disks"]):
         return f"content is still being copied on {', '.join(fetching)}"
     unavailable = [member["name"] for member in others if not _is_available(client, member)]
@@ -126,7 +128,7 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
 
 
 def _is_available(client: Client, member: Document) -> bool:
-    if member["state"] != "alive" or member["why"].startswith(("stopping", "starting")):
+    if not is_working(member) or member["why"].startswith(("stopping", "starting")):
         return False
     # Gossip takes seconds to notice a failure. This route makes the node ask the member directly.
     return "its answer" not in client.get(f"{_path(member['name'])}/stopping")["waiting_for"]

@@ -12,7 +12,7 @@ from raftmft.node.api.attention import CLIENTS_FAIL, Entry, clipped_error, comma
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.outages import INSPECTOR, Outages
 from raftmft.node.host.settings import Settings
-from raftmft.node.members.status import BrokenRule
+from raftmft.node.members.facts import BrokenRule
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted

@@ -27,7 +27,7 @@ from raftmft.node.api.attention import Entry, count_of
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.operations import Operation
 from raftmft.node.config.sections import Section
-from raftmft.node.members.status import BrokenRule
+from raftmft.node.members.facts import BrokenRule
 from raftmft.node.runtime.tasks import Task
 
 GAUGES = {

@@ -24,7 +24,7 @@ from raftmft.features.rules.actions import command
 from raftmft.features.rules.references import Spec
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.host.settings import FILE_NAME, Settings
-from raftmft.node.members.status import BrokenRule
+from raftmft.node.members.facts import BrokenRule
 from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 

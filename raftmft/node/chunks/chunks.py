@@ -30,6 +30,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
+from raftmft.node.chunks.extra_copies import ExtraCopies
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.outgoing import OutgoingCopies, WorkerChunk
 from raftmft.node.chunks.presence import Presence
@@ -49,7 +50,7 @@ MAX_IDS_A_REQUEST = 4096
 FETCH_LIMIT_S = 30.0
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Upload:
     """A running upload: the worker that writes it, and its pending and failed puts."""
 
@@ -80,7 +81,8 @@ class Chunks:
                  members: Callable[[], placement.Members], replicas: Callable[[], int],
                  coverage: Coverage, write_quorum: Callable[[], int], deduplicator: Deduplicator, in_use: InUse,
                  outgoing: OutgoingCopies, disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0),
-                 presence: Presence | None = None) -> None:
+                 presence: Presence | None = None, extra: ExtraCopies | None = None) -> None:
+        self._extra = extra or ExtraCopies()
         self._presence, self._outgoing = presence, outgoing
         self._write_quorum, self._deduplicator, self.in_use = write_quorum, deduplicator, in_use
         self._me, self._storage, self._coverage, self.disk_bytes = me, storage, coverage, disk_bytes
@@ -98,6 +100,7 @@ class Chunks:
         """Registers an upload of this worker. `content` is the version that it continues, and `placement` is the epoch
         under which that was acknowledged, or 0 if unknown. With `has_old_rest`, it is confirmed again at the publish.
         """
+        self._extra.ended(self._uploads.get(upload))
         self._uploads[upload] = Upload(worker, oldest=placement, has_old_rest=has_old_rest)
         self.in_use.begun(upload, content)
 
@@ -147,6 +150,7 @@ class Chunks:
         known = self._uploads.pop(upload, None)
         if known is not None:
             known.ended = True
+            self._extra.ended(known)
             self.in_use.ended(upload)
 
     def forget(self, worker: Worker) -> None:
@@ -246,8 +250,9 @@ class Chunks:
     def _copying(self, upload: Upload, *, own: int) -> Iterator[Callable[[], int]]:
         """Yields a function that returns how many copies are needed besides `own`. An error fails the upload."""
         def need() -> int:
-            return self._quorum(upload) - own
+            return self._extra.needed(self._quorum(upload), own, began, None if upload.ended else upload) - own
 
+        began = trio.current_time()
         with self._under_way(upload):
             try:
                 yield need
@@ -270,7 +275,8 @@ class Chunks:
             upload.uid = await self._deduplicator.begin(request.upload)
         owners = placement.owners(chunk_id, members, min(self._replicas(), len(members)))
         with self._under_way(upload):
-            return await self._deduplicator.hit(upload.uid, chunk_id, owners, self._quorum(upload))
+            needed = self._extra.needed_of(owners, self._quorum(upload))
+            return await self._deduplicator.hit(upload.uid, chunk_id, owners, needed)
 
     def _live(self, worker: Worker, number: int) -> Upload:
         upload = self._uploads.get(number)

@@ -22,6 +22,7 @@ from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.extra_copies import ExtraCopies
 from raftmft.node.chunks.locator import ids_in
 from raftmft.store.errors import StoreFull
 
@@ -42,7 +43,8 @@ class Coverage:
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, fetcher: Fetcher, replicator: Replicator,
                  storing: Callable[[], placement.Members], replicas: Callable[[], int],
-                 epoch: Callable[[], int], write_quorum: Callable[[], int]) -> None:
+                 epoch: Callable[[], int], write_quorum: Callable[[], int], extra: ExtraCopies | None = None) -> None:
+        self._extra = extra or ExtraCopies()
         self._write_quorum = write_quorum
         self._me, self._links, self._local_chunks = me, links, local_chunks
         self._fetcher, self._replicator = fetcher, replicator
@@ -83,8 +85,9 @@ class Coverage:
             with suppress(StoreFull):
                 await self._local_chunks.put(chunk_id, data)
                 own = 1
-        await self._replicator.put(chunk_id, lambda: data, owners,
-                                   lambda: min(self._write_quorum(), placement.write_quorum(replicas)) - own)
+        began = trio.current_time()
+        await self._replicator.put(chunk_id, lambda: data, owners, lambda: self._extra.needed(
+            min(self._write_quorum(), placement.write_quorum(replicas)), own, began) - own)
 
     async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int,
                           replicas: int) -> None:

@@ -16,12 +16,14 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.errors import RaftmftError
+from raftmft.node.members.facts import Facts
 from raftmft.node.members.redundancy import why_needed
-from raftmft.node.members.status import Facts, describe
+from raftmft.node.members.status import describe
 
 log = logging.getLogger(__name__)
 
-KILL, RESTART, PAUSE, DISK_FULL, PARTITION = KINDS = "kill", "restart", "pause", "disk-full", "partition"
+KILL, RESTART, PAUSE, DISK_FULL, PARTITION, SLOW_DISK = KINDS = (
+    "kill", "restart", "pause", "disk-full", "partition", "slow-disk")
 MAX_SECONDS = 60
 BEGIN, STANDING = "drill.begin", "drill.standing"
 ANSWER_LIMIT_S = 2.0
@@ -32,8 +34,8 @@ Harm = Callable[[float], Awaitable[None]]
 def why_not(facts: Facts, member: str) -> str:
     """Returns why the cluster cannot currently tolerate the loss of this member, or "" if it can."""
     for one in facts.members:
-        if (state := facts.states.get(one.id, "dead")) != "alive" or not one.joined:
-            return f"{one.name} is {state if one.joined else 'joining'}"
+        if not facts.is_working(one) or not one.joined:
+            return f"{one.name} is {facts.condition_of(one) if one.joined else 'joining'}"
     return why_needed(facts, member) or ("" if describe(facts)["can_lose"]["disks"] else "it cannot tolerate the loss "
                                                                                          "of a disk")
 
@@ -64,6 +66,8 @@ class Faults:
 
     async def begin(self, member: str, kind: str, seconds: int) -> str:
         """Asks a member to inject a fault. Returns its reason for refusing, or "" if the fault is about to begin."""
+        if kind == SLOW_DISK and kind not in (await self.standing(member))["kinds"]:
+            return "its version does not have this fault, so upgrade it to 0.5.0 or later"
         order = {"kind": kind, "seconds": seconds}
         return str(await (self._begin(member, order) if member == self._me else
                           self._links.request(member, BEGIN, order, timeout_s=3 * ANSWER_LIMIT_S)))

@@ -6,10 +6,12 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
-from raftmft.core.members.placement import least_holders, write_quorum
+from raftmft.coordination.health import Condition
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
-from raftmft.node.members.status import Facts, hindrance
+from raftmft.node.members.facts import Facts
+from raftmft.node.members.status import hindrance
+from raftmft.node.members.tolerance import acknowledged_copies, proven_copies
 from raftmft.text.display import counted
 
 RELAYS = "door.relays"
@@ -18,17 +20,14 @@ ANSWER_LIMIT_S = 2.0
 
 def why_needed(facts: Facts, member: str) -> str:
     """Returns why the cluster needs this member, or "" if it would keep serving without it."""
-    others = [m for m in facts.members if m.id != member and facts.states.get(m.id) == "alive"]
-    if not facts.has_quorum or 2 * sum(m.id in facts.voters for m in others) <= len(facts.voters):
+    others = [m for m in facts.members if m.id != member and facts.is_working(m)]
+    if not facts.has_quorum or facts.is_blocked or 2 * sum(m.id in facts.voters for m in others) <= len(facts.voters):
         return "the others would have no quorum"
     if all(hindrance(facts, m) for m in others):
         return "no other member accepts sessions"
-    storing = sum(m.stores for m in facts.members)
-    wanted = min(write_quorum(min(facts.replicas, storing)), least_holders(storing, len(facts.voters)))
-    if sum(m.stores and facts.load_of(m).disk.has_space for m in others) < wanted:
+    if sum(m.stores and facts.load_of(m).disk.has_space for m in others) < acknowledged_copies(facts):
         return "too few other members could store uploads"
-    away = storing - sum(m.stores for m in others)
-    return "some files may have no copy on the other members" if away >= facts.replicas else ""
+    return "" if proven_copies(facts, without=member) else "some files may have no copy on the other members"
 
 
 class RedundancyCheck:
@@ -56,6 +55,13 @@ class RedundancyCheck:
         except RaftmftError:
             waiting += [] if facts.states.get(member.id) == "dead" else ["its answer"]
         return {"needed": why_needed(facts, member.id), "waiting_for": waiting}
+
+    def why_not_leader(self, member: MemberRow) -> str:
+        """Returns why a member that answers is unfit to take the leadership, or ""."""
+        facts = self._facts()
+        if member.id == facts.leader or facts.condition_of(member) not in (Condition.SLOW, Condition.STALLED):
+            return ""
+        return f"{member.name} is {facts.condition_of(member)}: {facts.health_of(member).reason}"
 
     async def _answer(self, _: str, __: dict[str, Any]) -> int:
         return self._relays()

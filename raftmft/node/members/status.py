@@ -13,17 +13,18 @@ A member's last report is shown only while the member is alive. Otherwise, its d
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from raftmft.coordination import routing, scores
 from raftmft.coordination.swim import Disk, Load
-from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
 from raftmft.node.members import zone_tolerance
 from raftmft.node.members.copies import count_copies
+from raftmft.node.members.facts import BrokenRule, Facts
+from raftmft.node.members.tolerance import proven_copies, tolerance
 from raftmft.text.display import counted
 
 MAX_RULES_NAMED = 5
@@ -32,67 +33,12 @@ CHUNK_OVERHEAD_BYTES = 16 << 10
 """Copying a chunk takes about as long as copying this many bytes in addition to its content."""
 
 
-@dataclass(frozen=True, slots=True)
-class BrokenRule:
-    """An enabled rule that cannot run as configured (features/rules/problems.py)."""
-
-    name: str
-    problems: list[str]
-    affects_inspection: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Facts:
-    """The input of the status document.
-
-    - `loads` has each member's gossiped load as a dict, which is empty until its first report.
-    - `states` has each member's liveness: alive, suspect or dead.
-    - `recorded_sessions` counts each member's sessions in the replicated state.
-    - `level` is the current feature level.
-    - `content_bytes` is the total size of all files, which consist of `chunk_count` chunks.
-    - `without_udp` lists the members with which this one can gossip only over TCP.
-    - `is_replicas_set` is false while `replicas` has its default.
-    """
-
-    cluster: str
-    members: Sequence[MemberRow]
-    states: Mapping[str, str]
-    loads: Mapping[str, Mapping[str, Any]]
-    recorded_sessions: Mapping[str, int]
-    leader: str | None
-    term: int
-    commit_index: int
-    has_quorum: bool
-    replicas: int
-    chunk_count: int
-    voters: Sequence[str] = ()
-    level: int = BASELINE
-    content_bytes: int = 0
-    without_udp: Sequence[str] = ()
-    is_replicas_set: bool = False
-    broken_rules: Sequence[BrokenRule] = ()
-    repair_bytes_per_s: int = 0
-    """The option `repair.rate`."""
-    voter_limit: int = 0
-    """The number of members that should vote, or 0 for all."""
-    history_problems: Sequence[str] = ()
-    """A line about each reverted or forked member (history_guard.py)."""
-
-    def load_of(self, member: MemberRow) -> Load:
-        """Returns the member's last reported load."""
-        return Load(**self.loads.get(member.id, {}))
-
-    def is_reporting(self, member: MemberRow) -> bool:
-        """Returns whether the member's load is known and current."""
-        return self.states.get(member.id) == "alive" and member.id in self.loads
-
-
 def describe(facts: Facts) -> dict[str, Any]:
     """Returns the status document."""
     storing = [m for m in facts.members if m.stores]
     dead = [m for m in facts.members if facts.states.get(m.id) == "dead"]
     dead_storing = [m for m in dead if m.stores]
-    replicas = max(1, min(facts.replicas, len(storing)))
+    replicas = facts.effective_replicas
     quorum = replicas // 2 + 1
     here = [m for m in storing if m not in dead]
     roomy = [m for m in here if _disk(facts, m).has_space]
@@ -102,10 +48,14 @@ def describe(facts: Facts) -> dict[str, Any]:
     reasons = [f"member {m.name} is dead" for m in dead]
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
     reasons += facts.history_problems
+    failed = [m for m in facts.members if not facts.is_working(m)]
+    reasons += [f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
+                for m in failed if facts.states.get(m.id) == "alive"]
     if missing:
         reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
                        "file list --damaged lists the files)")
-    disk_reasons = {m: _disk_reason(facts, m) for m in facts.members if m not in dead}
+    disk_reasons = {m: _disk_reason(facts, m) for m in facts.members
+                    if m not in dead and not (m in failed and _disk(facts, m) is Disk.STALLED)}
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
     reasons += filter(None, disk_reasons.values())
     # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
@@ -122,11 +72,16 @@ def describe(facts: Facts) -> dict[str, Any]:
     if not facts.has_quorum or facts.leader is None:
         availability = "no-quorum"
         reasons.insert(0, f"a majority of the {'voters' if non_voters else 'members'} is unreachable")
+    elif facts.is_blocked:
+        availability = "no-quorum"
+        reasons.insert(0, "nothing can be committed, although a majority of the voters answers")
     lacks_protection = copies.are_too_few or any(rule.affects_inspection for rule in facts.broken_rules)
     verdict = "degraded" if availability == "ok" and lacks_protection else availability
     voting = [m for m in facts.members if m.id in facts.voters]
     majority = len(voting) // 2 + 1
     disks = replicas - 1 if not under_replicated else max(0, quorum - 1 - len(dead_storing))
+    disks = max(0, min(disks, proven_copies(facts) - 1))
+    tolerated = tolerance(facts)
     names = {m.id: m.name for m in facts.members}
     to_copy = _to_copy(facts, here)
     return {
@@ -135,19 +90,19 @@ def describe(facts: Facts) -> dict[str, Any]:
         "broken_rules": [{"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
                          for rule in facts.broken_rules],
         "leader": names.get(facts.leader or "", None), "term": facts.term, "commit_index": facts.commit_index,
-        "can_lose": {"members": max(0, len([m for m in voting if m not in dead]) - majority) if facts.has_quorum else 0,
-                     "disks": disks},
+        "can_lose": {"members": tolerated.members, "disks": disks}, "can_lose_note": tolerated.note,
         "voting": {"voters": sorted(m.name for m in voting), "non_voters": non_voters, "quorum": majority,
                    "limit": facts.voter_limit},
         "under_replicated": under_replicated, "feature_level": facts.level,
         "under_replicated_note": (_dead_copies_note(facts, dead_storing, len(here), replicas)
                                   or _full_disks_note(to_copy["chunks"] - missing)),
-        "zones": zone_tolerance.zones(facts.members, facts.voters, facts.states, replicas, missing),
+        "zones": zone_tolerance.zones(facts.members, facts.voters, {m.id for m in failed}, replicas, missing,
+                                      {m.id for m in storing if not facts.has_share(m)}),
         "live_bytes": sum(_load(facts, m, "live_mib") for m in here) << 20,
         "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
         "to_copy": to_copy,
-        "members": [_member(facts, m) | serving[m.id] | scored[m.id]
+        "members": [_member(facts, m) | _health(facts, m) | serving[m.id] | scored[m.id]
                     for m in sorted(facts.members, key=lambda m: m.name)],
     }
 
@@ -191,12 +146,15 @@ def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
 
 def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
     """Returns, by member id, whether the member receives new sessions and why."""
-    ranks = {m.id: routing.rank(m, facts.load_of(m)) for m in facts.members if not hindrance(facts, m)}
+    ranks = {m.id: (not facts.is_working(m), routing.rank(m, facts.load_of(m)))
+             for m in facts.members if not hindrance(facts, m)}
     best = min(ranks.values(), default=None)
 
     def why(member: MemberRow) -> str:
         if member.id not in ranks:
             return hindrance(facts, member)
+        if not facts.is_working(member):
+            return facts.condition_of(member) + ", but no healthy member can serve" * (ranks[member.id] == best)
         if ranks[member.id] != best:
             return "standby" if member.mode == "standby" else "its disk is full or does not respond"
         if member.mode == "standby":
@@ -212,6 +170,14 @@ def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, A
                           facts.leader)
     return {m.id: {"score": round(found[m.id].value, 1), "score_cause": found[m.id].cause} if m.id in found else
             {"score": None, "score_cause": ""} for m in facts.members}
+
+
+def _health(facts: Facts, member: MemberRow) -> dict[str, Any]:
+    health = facts.health_of(member)
+    times = {"log_sync_s": health.log_sync_s, "content_sync_s": health.content_sync_s, "lag_s": health.lag_s}
+    return {"health": health.condition.value, "health_reason": health.reason,
+            "has_share": facts.is_reporting(member) and (not member.stores or facts.has_share(member)),
+            **{key: None if seconds is None else round(float(seconds), 3) for key, seconds in times.items()}}
 
 
 def _load(facts: Facts, member: MemberRow, what: str) -> int:

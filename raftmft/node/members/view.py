@@ -18,8 +18,8 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import REPAIR_RATE_KEY
 from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
+from raftmft.node.members.facts import Facts
 from raftmft.node.members.roster import Roster
-from raftmft.node.members.status import Facts
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 
@@ -41,6 +41,8 @@ class ClusterView:
         self._storing: list[placement.StorageMember] = []
         self._alive_since: dict[str, float] = {}
         self._ownership: dict[int, Callable[[bytes], bool]] = {}
+        self.is_blocked: Callable[[], bool] = lambda: False
+        """Returns whether the cluster has been unable to commit for some seconds. assurance.py sets it."""
         self.assessment = Assessment()
         """The members' health, which health_monitor.py keeps current."""
 
@@ -290,6 +292,7 @@ class ClusterView:
             recorded_sessions={m.id: machine.sessions.count(m.id) for m in self.members()}, leader=status.leader,
             term=status.term, commit_index=status.commit_index, has_quorum=status.has_quorum,
             replicas=self._wanted_replicas(), voters=status.configuration.voters,
+            health={m.id: self.health(m.id) for m in self.members()}, is_blocked=self.is_blocked(),
             voter_limit=machine.options.voter_limit,
             history_problems=self.history_problems(),
             level=machine.settings.level, chunk_count=chunks, content_bytes=size,

@@ -2,13 +2,13 @@
 
 Content survives the loss of a zone if every chunk has a copy in another zone. The placement (core/members/placement.py)
 limits how many copies of a chunk are in one zone. The remaining copies are in other zones, unless they have not been
-created yet or are on a dead member.
+created yet or are on a member that does not work.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from raftmft.text.display import counted
@@ -17,29 +17,31 @@ if TYPE_CHECKING:  # `raftmft status` imports this module, and the state machine
     from raftmft.core.members.registry import MemberRow
 
 
-def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[str, str], replicas: int,
-          to_copy: int) -> list[dict[str, Any]]:
+def zones(members: Sequence[MemberRow], voters: Sequence[str], failed: Collection[str], replicas: int,
+          to_copy: int, incomplete: Collection[str] = ()) -> list[dict[str, Any]]:
     """Returns each zone, sorted by name, with "members", "can_lose" and "reason" ("" if the zone can be lost).
 
     The list is empty if no member has a zone. `replicas` is the effective number of copies, and `to_copy` is the number
-    of chunks that the live members still lack.
+    of chunks that the live members still lack. The `failed` members do not work, and the `incomplete` ones are not
+    known to store their share.
     """
-    alive = {member.id for member in members if states.get(member.id) != "dead"}
+    working = {member.id for member in members}.difference(failed)
     storing = [member for member in members if member.stores]
 
     def reason(zone: str) -> str:
-        left = [voter for voter in voters if voter in alive and _zone(members, voter) != zone]
+        left = [voter for voter in voters if voter in working and _zone(members, voter) != zone]
         if len(left) <= len(voters) // 2:
             return "the remaining voters would have no quorum"
         if not any(member.zone == zone for member in storing):
             return ""
         elsewhere = replicas - _most_copies(zone, storing, replicas)
-        dead = [member.name for member in storing if member.id not in alive and member.zone != zone]
+        doubtful = [member.name for member in storing
+                    if member.zone != zone and (member.id in failed or member.id in incomplete)]
         if elsewhere <= 0:
             return "it may contain all copies of a chunk"
         if to_copy:
             return f"{counted(to_copy, 'chunk')} still {'needs' if to_copy == 1 else 'need'} to be copied"
-        return f"the only other copies may be on {' and '.join(dead)}" if len(dead) >= elsewhere else ""
+        return f"the only other copies may be on {' and '.join(doubtful)}" if len(doubtful) >= elsewhere else ""
 
     found = []
     for zone in sorted({member.zone for member in members} - {""}):

@@ -34,7 +34,7 @@ STATUS = {
     "broken_rules": [{"name": str, "problems": [str], "affects_inspection": bool}],
     "can_lose": {"members": int, "disks": int}, "under_replicated": int, "feature_level": int,
     "voting": {"voters": [str], "non_voters": [str], "quorum": int, "limit": int},
-    "under_replicated_note": str, "attention": [ENTRY],
+    "under_replicated_note": str, "can_lose_note": str, "attention": [ENTRY],
     "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
     "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),
@@ -45,6 +45,8 @@ STATUS = {
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,
                  "disk": str, "disk_size_bytes": int, "room_bytes": int, "live_bytes": int, "reclaimable_bytes": int,
                  "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool,
+                 "health": str, "health_reason": str, "has_share": bool, "log_sync_s": (float, None),
+                 "content_sync_s": (float, None), "lag_s": (float, None),
                  "score": (float, None), "score_cause": str}]}
 
 

@@ -29,6 +29,7 @@ def _of_cluster(node: Components) -> dict[str, float]:
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
     load = Load(**facts.loads[node.seed.me])
     activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.seed.me), "")
+    health = node.view.health(node.me)
     return {
         "routing_score": sum(member["score"] or 0 for member in status["members"] if member["name"] == name),
         "routing_active_sessions": load.sessions - activity.idle_sessions,
@@ -39,6 +40,9 @@ def _of_cluster(node: Components) -> dict[str, float]:
         "tasks_failing": sum(record.state == FAILING for record in node.tasks.records.values()),
         "task_failures": sum(record.failures for record in node.tasks.records.values()),
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
+        "members_healthy": sum(map(facts.is_working, facts.members)), "healthy": health.is_working,
+        "health_log_sync_seconds": health.log_sync_s or 0, "health_content_sync_seconds": health.content_sync_s or 0,
+        "health_lag_seconds": health.lag_s or 0, "has_quorum": facts.can_commit,
         "voters": len(facts.voters), "voters_alive": sum(facts.states.get(one) == "alive" for one in facts.voters),
         "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
         "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,
@@ -53,7 +57,7 @@ def _of_raft(node: Components) -> dict[str, float]:
         "raft_term": raft.term, "raft_commit_index": raft.commit_index, "raft_applied_index": node.state.applied,
         "raft_log_bytes": node.replica.journal.size_bytes, "raft_snapshot_index": node.driver.compaction.latest_index,
         "raft_is_voter": raft.member in raft.configuration.voters,
-        "raft_is_leader": raft.role == "leader", "has_quorum": node.view.has_quorum(),
+        "raft_is_leader": raft.role == "leader",
         "raft_leader_changes": node.driver.leader_changes, "dropped_raft_messages": raft.dropped_messages,
         "reads_leased": node.state.machine.options.reads_are_leased, "has_read_lease": raft.has_lease,
         "waiting_commits": len(node.replica.table), "waiting_reads": node.driver.waiting_reads}

@@ -15,7 +15,7 @@ from raftmft.node.api.previews import FINGERPRINT, FORCE, Previews, name_field
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.config.options import respelt
 from raftmft.node.host.clock import now_ms
-from raftmft.node.members.status import Facts
+from raftmft.node.members.facts import Facts
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.admin.members import select_members

@@ -132,6 +132,8 @@ class MembersApi:
 
     async def _lead(self, call: Call) -> Any:
         member = await self.named(call)
+        if why := self._redundancy.why_not_leader(member):
+            raise Rejected(Code.CONFLICT, f"{why}; choose another leader, or wait until it has recovered")
         await self._handover.lead(member.id)
         return {}
 

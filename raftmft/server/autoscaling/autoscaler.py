@@ -13,7 +13,7 @@ from collections.abc import Callable
 import trio
 
 from raftmft.errors import RaftmftError
-from raftmft.node.members.status import Facts
+from raftmft.node.members.facts import Facts
 from raftmft.node.runtime.tasks import Task, every
 from raftmft.server.autoscaling.policy import Trend, decide
 from raftmft.server.autoscaling.stateful_set import ScaledSet

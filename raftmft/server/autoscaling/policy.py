@@ -14,7 +14,8 @@ from typing import NamedTuple
 
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import FILLING_SHARE
-from raftmft.node.members.status import Facts, describe, hindrance
+from raftmft.node.members.facts import Facts
+from raftmft.node.members.status import describe, hindrance
 from raftmft.server.auto.environment import LEAST_REPLICAS, numbered
 from raftmft.text.display import counted
 
@@ -99,6 +100,8 @@ def why_not_fewer(pods: Pods, facts: Facts) -> str:
     for member in facts.members:
         if (why := hindrance(facts, member)) and why != "witness":
             return f"{member.name} is {why}"
+        if member.stores and not facts.has_share(member):
+            return f"{member.name} is still checking its content"
     names = {member.name for member in facts.members}
     if absent := [name for number in range(pods.replicas) if (name := f"{pods.name}-{number}") not in names]:
         return f"{absent[0]} is not a member"

@@ -78,7 +78,7 @@ class Doctor:
         runs: dict[str, list[str]] = {}
         for member in self._view.members():
             runs.setdefault(f"{member.version or 'unknown'} (feature level {member.supports})", []).append(member.name)
-        has_quorum, end_s = self._view.has_quorum(), self._admin_end_s()
+        has_quorum, end_s = self._view.facts().can_commit, self._admin_end_s()
         return [
             judged("node", f"{self._settings.name} is running {'with' if has_quorum else 'without'} a quorum",
                    "start the other members, or repair the connections to them", problem=not has_quorum),
@@ -86,7 +86,7 @@ class Doctor:
                    "look for the cause in the log from before this start", warning=self._had_crashed),
             judged("versions", "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
                    "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
-            self._copies(),
+            self._copies(), self._health(),
             *([host.expiry("admin port", datetime.fromtimestamp(end_s, UTC),
                            "renew the certificate that admin_certificate names")] if end_s else []),
             *self._https()]
@@ -95,6 +95,14 @@ class Doctor:
         facts = self._view.facts()
         copies = count_copies(facts.members, facts.replicas, facts.is_replicas_set)
         return judged("copies", copies.text, copies.advice, warning=copies.are_too_few)
+
+    def _health(self) -> Finding:
+        """Reports the members that answer but do not work. The network checks cover the others."""
+        facts = self._view.facts()
+        problems = [f"{member.name} is {facts.condition_of(member)}: {facts.health_of(member).reason}"
+                    for member in facts.members if facts.is_reporting(member) and not facts.is_working(member)]
+        return judged("health", "; ".join(problems) or "no member is slow, stalled or behind",
+                      "check that host's disks and log (docs/operations/runbook.md)", problem=bool(problems))
 
     async def _host(self) -> list[Finding]:
         with trio.move_on_after(self.host_limit_s):

@@ -13,7 +13,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import StateView
-from raftmft.node.members.status import Facts
+from raftmft.node.members.facts import Facts
+from raftmft.node.members.tolerance import proven_copies
 from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
@@ -35,6 +36,10 @@ def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool)
     if len(facts.members) == 1:
         impact.refusal = f"{member.name} is the only member"
     _add_fewer_copies(impact, stored, _copies(facts), _copies(facts, without=member))
+    impact.warnings += [f"{one.name} is {facts.condition_of(one)}, which can delay the removal or leave the cluster "
+                        f"without a working majority: {facts.health_of(one).reason}."
+                        for one in facts.members
+                        if one.id != member.id and facts.is_reporting(one) and not facts.is_working(one)]
     if force and stored.number and (reason := _why_at_risk(facts, member)):
         impact.count("files_at_risk", stored)
         impact.warnings.append(f"Up to {stored.text('files')} may be lost, because {reason}.")
@@ -97,6 +102,8 @@ def _why_at_risk(facts: Facts, member: MemberRow) -> str:
         return f"their other copies are on dead members ({some_of(dead)})" if dead else "each has only one copy"
     if missing := sum(facts.load_of(one).missing_chunks for one in others):
         return f"the other members still have to copy {counted(missing, 'chunk')}"
+    if member.stores and not proven_copies(facts, without=member.id):
+        return "their other copies are on members that are not healthy, or have not checked their content yet"
     return ""
 
 

@@ -16,7 +16,10 @@ const LATE_MS = 21 * 86_400_000;
 const isOut = (member) => ["draining", "leaving"].includes(member.mode);
 /** Returns whether a member's figures are current. None are while this node does not answer. */
 const isKnown = (live, member) => !live.blindSince && (member.is_reporting ?? member.state === "alive");
-const stateOf = (live, member) => badge(live.blindSince ? "unknown" : member.state);
+/** Returns whether a member answers but does not do its work. */
+const isImpaired = ({ state, health = "healthy" }) => state === "alive" && health !== "healthy";
+const conditionOf = (member) => (isImpaired(member) ? member.health : member.state);
+const stateOf = (live, member) => badge(live.blindSince ? "unknown" : conditionOf(member));
 const membersOf = (live) => live.status.members.map((member) => ({ ...member, ...live.members[member.name] }));
 
 export function Cluster() {
@@ -33,7 +36,8 @@ export function Cluster() {
       <h2>${title}</h2>
       ${lines.length > 0 && html`<ul>${lines.map((line) => html`<li>${text(line)}</li>`)}</ul>`}
       ${(verdict === "ok" || verdict === "degraded") && html`
-        <p>${T.canLose(status.can_lose, hasNonVoters)}</p>
+        <p>${T.canLose(status.can_lose, hasNonVoters, status.can_lose_note)}</p>
+        ${status.can_lose_note && html`<p>${text(sentence(status.can_lose_note))}</p>`}
         <p>${text(T.serving(status.members))}</p>
         ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
       ${!live.blindSince && hasNonVoters && html`<p>${text(T.voting(status.voting))}</p>`}
@@ -73,12 +77,18 @@ function scoreOf({ score, score_cause }) {
 function advice(live) {
   const { status } = live;
   const members = membersOf(live);
+  const impaired = members.filter(isImpaired).map(T.advice.impaired);
   if (status.verdict === "no-quorum") {
-    return T.advice.noQuorum(live.here, members.filter(({ state }) => state !== "alive").map(({ name }) => name));
+    const silent = members.filter(({ state }) => state !== "alive").map(({ name }) => name);
+    return impaired.length && !silent.length ? impaired : [...impaired, ...T.advice.noQuorum(live.here, silent)];
   }
-  const lines = members.flatMap(({ name, state, disk, mode, certificate_end: end }) =>
-    (state === "alive" ? [disk, mode, end && Date.parse(end) < live.now_ms + LATE_MS && "certificate"] : [state])
-      .map((what) => T.advice[what]?.(name)));
+  const lines = impaired.concat(members.flatMap((member) => {
+    const { name, state, disk, mode, certificate_end: end } = member;
+    const isExplained = disk === "stalled" && isImpaired(member);
+    const isExpiring = end && Date.parse(end) < live.now_ms + LATE_MS;
+    return (state === "alive" ? [!isExplained && disk, mode, isExpiring && "certificate"] : [state])
+      .map((what) => T.advice[what]?.(name));
+  }));
   const shownApart = backupWarnings(status);
   lines.push(...status.configuration_warnings.filter((line) => !shownApart.includes(line)).map(sentence));
   // Blocked gossip has no field of its own.
@@ -101,6 +111,7 @@ export function Member({ query: { name = "" } }) {
       score: scoreOf(now), disk: html`${badge(now.disk)} ${T.room(size(now.room_bytes))}` };
     return html`
       ${live.status && !figures && html`<p class="notice warn">${T.notReporting}</p>`}
+      ${figures && isImpaired(now) && html`<p class="notice warn">${text(T.advice.impaired(now))}</p>`}
       ${facts({ state: stateOf(live, now), ...figures, mode: word(mode), weight, zone: zone || T.none, host,
         sftp_port: String(member.sftp_port), version, feature_level, id,
         certificate_end: when(live.members?.[name]?.certificate_end, T.unknown) })}

@@ -18,8 +18,9 @@ from raftmft.coordination.swim import Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.node.host.settings import FILE_NAME, Settings, render
+from raftmft.node.members.facts import Facts
 from raftmft.node.members.redundancy import why_needed
-from raftmft.node.members.status import Facts, describe
+from raftmft.node.members.status import describe
 from raftmft.server.auto.leaving import is_hook_running
 from tests.support.core.machine_world import World
 from tests.support.kubernetes_api import Wanted, stateful_set_api

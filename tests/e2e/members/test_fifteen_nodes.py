@@ -72,7 +72,8 @@ def test_acknowledged_files_survive_the_failure_of_seven_nodes(fifteen: Cluster,
     download(fifteen, survivors[0], readable, tmp_path)
     new = upload(fifteen, survivors, tmp_path, "new")
     download(fifteen, survivors[-1], new, tmp_path)
-    wait_for("new voters", lambda: fifteen.status(survivors[0])["can_lose"]["members"] == 2)
+    wait_for("new voters", lambda: len(set(fifteen.status(survivors[0])["voting"]["voters"]) - set(killed)) == 5)
+    assert fifteen.status(survivors[0])["can_lose"]["members"] == 0, "some files have no copy left"
 
     fifteen.restart(*killed)
     fifteen.settle()

@@ -36,13 +36,14 @@ def test_non_voters_serve_clients_can_lead_and_replace_dead_voters(five: Cluster
 
     five.run("member", "transfer-leader", leader)
     first, second = sorted(set(five.names) - {leader, *two_non_voters(leader)})
-    assert five.status(leader)["can_lose"]["members"] == 1
+    wait_for("the tolerance of three voters", lambda: five.status(leader)["can_lose"]["members"] == 1)
     assert "a quorum needs 2 of the voters" in five.run("status", check=False, node=leader).stdout.decode()
     five.kill(first)
     wait_for("the dead voter to be replaced", lambda: first in two_non_voters(leader))
     five.kill(second)
     wait_for("both dead voters to be replaced", lambda: two_non_voters(leader) == [first, second])
-    assert five.status(leader)["can_lose"]["members"] == 1
+    wait_for("the copies to limit the tolerance, and not the voters",
+             lambda: "only 1 copy" in five.status(leader)["can_lose_note"])
 
     # Two members are now a quorum, which is also enough to rotate the cluster key after a removal.
     five.kill(min(set(five.names) - {leader, first, second}))

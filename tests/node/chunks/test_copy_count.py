@@ -6,7 +6,8 @@ from raftmft.core import commands as c
 from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.api.operations import ADMIN, OPERATOR
-from raftmft.node.members.status import Facts, describe
+from raftmft.node.members.facts import Facts
+from raftmft.node.members.status import describe
 from raftmft.server.admin.members import MembersApi
 from tests.support.node.api_world import MEMBERS, Client, World, bearer
 

@@ -21,9 +21,8 @@ def members(places: str) -> list[MemberRow]:
 def lost(places: str, replicas: int = 3, dead: Sequence[str] = (), to_copy: int = 0) -> dict[str, str]:
     """Zone -> why it cannot be lost; "" if it can."""
     rows = members(places)
-    states = {row.id: "dead" if row.name in dead else "alive" for row in rows}
     storing = sum(row.stores for row in rows)
-    found = zones(rows, [row.id for row in rows], states, min(replicas, storing), to_copy)
+    found = zones(rows, [row.id for row in rows], [f"id-{name}" for name in dead], min(replicas, storing), to_copy)
     assert all(zone["can_lose"] == (not zone["reason"]) for zone in found)
     return {zone["name"]: zone["reason"] for zone in found}
 
@@ -72,7 +71,7 @@ def test_what_is_said_of_content_is_what_the_placement_does(replicas: int) -> No
 def test_the_lines_for_people() -> None:
     def lines(places: str, replicas: int = 3) -> list[str]:
         rows = members(places)
-        return describe_zones(zones(rows, [row.id for row in rows], {}, replicas, 0))
+        return describe_zones(zones(rows, [row.id for row in rows], (), replicas, 0))
 
     assert lines("a1 b1 c1") == ["tolerates the loss of any one zone: a (a1), b (b1), c (c1)"]
     assert lines("a1 a2 b1") == ["tolerates the loss of zone b (b1)",

@@ -12,7 +12,8 @@ from raftmft.cli.cluster.status import status as status_command
 from raftmft.cli.common.client import Client
 from raftmft.coordination.swim import Activity
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.status import Facts, describe
+from raftmft.node.members.facts import Facts
+from raftmft.node.members.status import describe
 
 THREE = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f") for n in (1, 2, 3)]
 ALIVE = {m.id: "alive" for m in THREE}
@@ -33,11 +34,11 @@ def test_all_well() -> None:
     assert [m["role"] for m in document["members"]] == ["follower", "leader", "follower"]
 
 
-@pytest.mark.parametrize(("dead", "tolerated"), [("", 1), ("45", 1), ("1", 0)])
-def test_only_voters_count_toward_the_tolerated_failures(dead: str, tolerated: int) -> None:
+@pytest.mark.parametrize(("dead", "tolerated"), [("", 1), ("4", 1), ("45", 0), ("1", 0)])
+def test_non_voters_affect_the_tolerated_failures_only_as_copies(dead: str, tolerated: int) -> None:
     members = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f", joined=int(n < 6)) for n in range(1, 7)]
     states = {m.id: "dead" if m.id[-1] in dead else "alive" for m in members}
-    document = status(members=members, states=states, voter_limit=3)
+    document = status(members=members, states=states, voter_limit=3, chunk_count=0)
     assert document["can_lose"]["members"] == tolerated
     assert document["voting"] == {"voters": ["n1", "n2", "n3"], "non_voters": ["n4", "n5"], "quorum": 2, "limit": 3}
     assert [m["role"] for m in document["members"][3:]] == ["non-voter", "non-voter", "learner"]
@@ -95,7 +96,7 @@ def test_the_command_prints_no_figures_of_a_dead_member_and_attention_last(monke
 
 
 def test_chunks_still_to_be_copied() -> None:
-    document = status(loads={"id1": {"missing_chunks": 7}})
+    document = status(loads={**FACTS.loads, "id1": {"missing_chunks": 7}})
     assert document["verdict"] == "degraded" and document["under_replicated"] == 7
     assert document["can_lose"] == {"members": 1, "disks": 1}
 

@@ -13,7 +13,7 @@ from raftmft.core.rules.commands import EventRetry, EventStep
 from raftmft.features.rules.attention import LOST_SHOWN_MS, OVERDUE_MS
 from raftmft.features.rules.feature import RulesFeature
 from raftmft.node.api.outages import Outages
-from raftmft.node.members.status import BrokenRule
+from raftmft.node.members.facts import BrokenRule
 from tests.support.core.machine_world import content
 from tests.support.node.features import attention_of, features_of
 

@@ -16,7 +16,7 @@ import trio.testing
 from raftmft.coordination.swim import Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.node.members.status import Facts
+from raftmft.node.members.facts import Facts
 from raftmft.outbound.kubernetes import AccessDenied, Conflict
 from raftmft.server.autoscaling import stateful_set
 from raftmft.server.autoscaling.autoscaler import FAILURES_TO_REPORT, Autoscaler, raise_default_size

@@ -14,7 +14,7 @@ from raftmft.core.rules.registry import READ_HERE
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.node.api.operations import V1, Caller
-from raftmft.node.members.status import Facts
+from raftmft.node.members.facts import Facts
 from raftmft.node.runtime.errors import value_of
 from raftmft.server.features import FEATURES
 from tests.support.core.machine_world import content, key_line

@@ -91,6 +91,8 @@ def _pending(name: str, statuses: Mapping[str, Any], committed: int, copies: boo
             return f"{name} sees {other} at index {member['applied_index']} of {committed}"
         if member["role"] == "learner" or member.get("why", "").startswith(("starting", "joining", "stopping")):
             return f"{name} sees {other} as {member['role']}, {member.get('why')}"
+        if copies and member.get("health", "healthy") != "healthy":
+            return f"{name} sees {other} as {member['health']}: {member['health_reason']}"
         if copies and all_run and member.get("missing_chunks"):
             return f"{name} sees {member['missing_chunks']} copies owed by or to {other}"
     return ""

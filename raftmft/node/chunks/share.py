@@ -1,0 +1,74 @@
+"""What this member reports about its share of the content, from which `status` counts copies (members/tolerance.py).
+
+An empty repair queue proves nothing until the repairer has looked. A member therefore starts as UNCHECKED, and returns
+to that whenever it loses a copy. A pass that leaves nothing to fetch gives it a *baseline*: the placement under which
+it had everything. Chunks that it lacks later are ones that it never acknowledged, so it is then only TRAILING.
+
+After a change of the placement, a member whose share has not grown is still COMPLETE. Any other is TRAILING if the
+previous owners still have a write quorum of each chunk, since they delete a copy only after all new owners have theirs.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftmft.cluster.repairer import Repairer
+from raftmft.coordination.swim import Share
+from raftmft.core.members.placement import Members, StorageMember, write_quorum
+
+MAX_PASS_S = 8.0
+"""A longer pass, such as that of a scrub, delays the discovery of newly missing copies too much."""
+
+
+class _Baseline(NamedTuple):
+    storing: frozenset[StorageMember]
+    replicas: int
+    losses: int
+    were_all_checked: bool
+
+
+class ShareTracker:
+    """`update` must be called at least once a second. `reported(member)` returns a member's last report."""
+
+    def __init__(self, me: str, repairer: Repairer, is_working: Callable[[str], bool],
+                 reported: Callable[[str], Share]) -> None:
+        self._me, self._repairer, self._is_working, self._reported = me, repairer, is_working, reported
+        self._baseline: _Baseline | None = None
+        self._skipped_at = -math.inf
+        """When an upload may last have been acknowledged without this member's copy, or one in its place."""
+
+    def update(self, now: float, storing: Members, replicas: int, *, has_space: bool, is_short: bool) -> Share:
+        """Returns the share to report. `is_short` is ExtraCopies.is_short."""
+        repairer, ids = self._repairer, [member.id for member in storing]
+        if self._me not in ids:
+            self._baseline = None
+            return Share.UNCHECKED
+        others = {self._reported(member) for member in ids if member != self._me}
+        all_work = all(map(self._is_working, ids))
+        if Share.SHORT in others or not self._is_working(self._me):
+            self._skipped_at = now
+        if repairer.is_checked and not repairer.lacking:
+            self._baseline = _Baseline(frozenset(storing), replicas, repairer.losses,
+                                       all_work and Share.UNCHECKED not in others)
+        elif all_work and has_space and 0 < repairer.lacking <= repairer.given_up:
+            return Share.LOST
+        share = self._since_baseline(frozenset(storing), replicas)
+        if share is not Share.COMPLETE:
+            return share
+        if repairer.looking_since <= min(self._skipped_at, now - MAX_PASS_S):
+            return Share.TRAILING
+        return Share.SHORT if is_short else Share.COMPLETE
+
+    def _since_baseline(self, storing: frozenset[StorageMember], replicas: int) -> Share:
+        baseline = self._baseline
+        if baseline is None or baseline.losses != self._repairer.losses:
+            return Share.UNCHECKED
+        owned_everything = baseline.replicas == len(baseline.storing)
+        only_added = storing >= baseline.storing and replicas <= baseline.replicas
+        if (owned_everything or only_added) and not self._repairer.lacking:
+            return Share.COMPLETE
+        keeps_quorum = (baseline.were_all_checked and write_quorum(replicas) <= baseline.replicas
+                        and all(self._is_working(member.id) for member in baseline.storing - storing))
+        return Share.TRAILING if only_added or keeps_quorum else Share.UNCHECKED

@@ -1,0 +1,71 @@
+"""Connects the parts that keep the reported failure tolerance and the health checks true to this node's components."""
+
+from __future__ import annotations
+
+import trio
+
+from raftmft.cluster.gossip import Gossip
+from raftmft.cluster.repairer import Repairer
+from raftmft.coordination.health import Condition
+from raftmft.coordination.routing import SERVING
+from raftmft.coordination.swim import Share
+from raftmft.node.chunks.extra_copies import ExtraCopies
+from raftmft.node.chunks.share import ShareTracker
+from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.members.commit_watch import CommitWatch
+from raftmft.node.members.view import ClusterView
+from raftmft.raft.driver import RaftDriver
+
+
+class Assurance:
+    """Has no task of its own: `sample` must be called before each load report."""
+
+    def __init__(self, me: str, view: ClusterView, driver: RaftDriver, gossip: Gossip, repairer: Repairer,
+                 space: DiskSpace) -> None:
+        self._me, self._view, self._driver, self._gossip, self._space = me, view, driver, gossip, space
+        self._commits = CommitWatch(self._can_acknowledge)
+        self._tracker = ShareTracker(me, repairer, self.is_working, self._reported_share)
+        self._goal = 0
+        self.extra_copies = ExtraCopies(me, lambda: self._goal, view.storing, self._can_take)
+        self.share = Share.UNCHECKED
+        view.is_blocked = lambda: self._commits.is_blocked(driver.status().commit_index)
+
+    def sample(self) -> None:
+        """Updates `share`, the number of copies that uploads await, and whether the cluster can commit."""
+        now, status, replicas = trio.current_time(), self._driver.status(), self._view.replicas()
+        self._commits.observe(status, now)
+        tolerated_voters = (len(status.configuration.voters) - 1) // 2
+        self._goal = min(replicas, tolerated_voters + 1)
+        self.share = self._tracker.update(now, self._view.storing(), replicas, has_space=self._space.takes(self._me),
+                                          is_short=self.extra_copies.is_short)
+
+    def is_working(self, member: str) -> bool:
+        """Returns whether the cluster can rely on the member."""
+        return self._view.health(member).is_working
+
+    def why_unfit(self) -> str | None:
+        """Returns why health checks should fail although this node runs and reaches a majority, or None.
+
+        An unhealthy member passes while no healthy one can serve, because slow service is better than none.
+        """
+        view = self._view
+        if view.is_blocked():
+            return "no quorum: the cluster cannot commit"
+        if view.is_avoided(self._me) and any(
+                member.joined and member.mode in SERVING and self.is_working(member.id) for member in view.members()):
+            health = view.health(self._me)
+            return f"this member is {health.condition}: {health.reason}"
+        return None
+
+    def _can_acknowledge(self, voter: str) -> bool:
+        health = self._view.health(voter)
+        if health.condition is Condition.STALLED:  # a stalled content disk does not stop the log
+            return (health.log_sync_s or 0.0) < (health.content_sync_s or 0.0) / 2
+        return health.condition is not Condition.BEHIND and self._view.is_here(voter)
+
+    def _can_take(self, member: str) -> bool:
+        return self.is_working(member) and self._view.reaches(member) and self._space.takes(member)
+
+    def _reported_share(self, member: str) -> Share:
+        load = self._gossip.load_of(member)
+        return Share.UNCHECKED if load is None else load.share

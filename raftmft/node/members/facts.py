@@ -1,0 +1,108 @@
+"""What one member knows about its cluster at one moment: the input of the status and of all guards."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from raftmft.coordination.health import Condition, Health
+from raftmft.coordination.swim import Load, Share
+from raftmft.core.levels import BASELINE
+from raftmft.core.members.registry import MemberRow
+
+
+@dataclass(frozen=True, slots=True)
+class BrokenRule:
+    """An enabled rule that cannot run as configured (features/rules/problems.py)."""
+
+    name: str
+    problems: list[str]
+    affects_inspection: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """The input of the status document.
+
+    - `loads` has each member's gossiped load as a dict, which is empty until its first report.
+    - `states` has each member's liveness: alive, suspect or dead.
+    - `recorded_sessions` counts each member's sessions in the replicated state.
+    - `level` is the current feature level.
+    - `content_bytes` is the total size of all files, which consist of `chunk_count` chunks.
+    - `without_udp` lists the members with which this one can gossip only over TCP.
+    - `is_replicas_set` is false while `replicas` has its default.
+    """
+
+    cluster: str
+    members: Sequence[MemberRow]
+    states: Mapping[str, str]
+    loads: Mapping[str, Mapping[str, Any]]
+    recorded_sessions: Mapping[str, int]
+    leader: str | None
+    term: int
+    commit_index: int
+    has_quorum: bool
+    replicas: int
+    chunk_count: int
+    voters: Sequence[str] = ()
+    level: int = BASELINE
+    content_bytes: int = 0
+    without_udp: Sequence[str] = ()
+    is_replicas_set: bool = False
+    broken_rules: Sequence[BrokenRule] = ()
+    repair_bytes_per_s: int = 0
+    """The option `repair.rate`."""
+    voter_limit: int = 0
+    """The number of members that should vote, or 0 for all."""
+    history_problems: Sequence[str] = ()
+    """A line about each reverted or forked member (history_guard.py)."""
+    health: Mapping[str, Health] = field(default_factory=dict)
+    is_blocked: bool = False
+    """Whether nothing could be committed for some seconds (commit_watch.py)."""
+
+    @property
+    def can_commit(self) -> bool:
+        """Whether the cluster has a leader and a quorum that does its work."""
+        return self.has_quorum and self.leader is not None and not self.is_blocked
+
+    @property
+    def effective_replicas(self) -> int:
+        """The number of owners of each chunk."""
+        return max(1, min(self.replicas, sum(member.stores for member in self.members)))
+
+    def health_of(self, member: MemberRow) -> Health:
+        """Returns the member's health."""
+        if self.states.get(member.id) != "alive":
+            return Health(Condition.UNREACHABLE, "it does not answer")
+        return self.health.get(member.id, Health())
+
+    def is_working(self, member: MemberRow) -> bool:
+        """Returns whether the cluster can rely on the member."""
+        return self.health_of(member).is_working
+
+    def condition_of(self, member: MemberRow) -> str:
+        """Returns one word for the member: "suspect" or "dead", and otherwise its condition."""
+        state = self.states.get(member.id, "dead")
+        return self.health_of(member).condition.value if state == "alive" else state
+
+    def share_of(self, member: MemberRow) -> Share:
+        """Returns what is known of a storing member's content. For earlier versions, that is inferred."""
+        load = self.load_of(member)
+        if not self.chunk_count:
+            return Share.COMPLETE
+        if load.share is Share.UNREPORTED:
+            return Share.UNCHECKED if load.missing_chunks or member.id not in self.loads else Share.COMPLETE
+        return load.share
+
+    def has_share(self, member: MemberRow) -> bool:
+        """Returns whether the member is known to store every chunk that it owns, apart from copies in transit."""
+        return self.share_of(member) in (Share.COMPLETE, Share.SHORT)
+
+    def load_of(self, member: MemberRow) -> Load:
+        """Returns the member's last reported load."""
+        return Load(**self.loads.get(member.id, {}))
+
+    def is_reporting(self, member: MemberRow) -> bool:
+        """Returns whether the member's load is known and current."""
+        return self.states.get(member.id) == "alive" and member.id in self.loads
