@@ -19,6 +19,10 @@ class Kind:
 
     what: str
     may_cut: bool
+    detection_s: int = 0
+    """The time that the cluster may take to notice the fault. It is added to the longest gap that passes."""
+    min_fault_s: int = 0
+    """The shortest fault in which a cluster that did not react would fail the drill."""
 
 
 KINDS = {
@@ -26,6 +30,8 @@ KINDS = {
     "kill-node": Kind("A follower's processes are killed without warning, and restarted later.", True),
     "pause": Kind("A member is frozen with its connections open, and resumed later.", True),
     "disk-full": Kind("A member behaves as if its disk were full. The disk is not actually filled.", False),
+    "slow-disk": Kind("Each sync of a member's log and content takes 3 s. The status must report the member, and "
+                      "another one must lead.", True, detection_s=5, min_fault_s=20),
     "rolling-restart": Kind("Each member in turn is stopped gracefully, as by SIGTERM, and restarted.", False),
     "restore-backup": Kind("A backup of the state, without file content, is restored into a paused scratch cluster, "
                            "where the drill's user checks the name and size of each earlier upload.", False),
@@ -48,7 +54,8 @@ def judge(kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], e
         (torn, f"{counted(len(torn), 'file')} partially visible"),
         (disorder, str(disorder)),
         (failed and not KINDS[kind].may_cut, f"{counted(failed, 'transfer')} failed"),
-        (gap_s > max_gap_s or not times, f"no upload was acknowledged for {gap_s:.1f} s")) if holds)]
+        (gap_s > max_gap_s + KINDS[kind].detection_s or not times,
+         f"no upload was acknowledged for {gap_s:.1f} s")) if holds)]
     return {"passed": not reasons, "reasons": reasons, "uploads": len(record.acknowledged), "failed": failed,
             "failures": dict(record.failures), "lost": list(lost), "torn": list(torn), "linearizable": not disorder,
             "checked_operations": len(record.history), "longest_gap_s": round(gap_s, 2),

@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import signal
 import time
+from contextlib import suppress
 from functools import partial
 
 import trio
 
+from raftmft.errors import RaftmftError
 from raftmft.node.host import filters
 from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.restart import start_again
 from raftmft.node.members import faults
 from raftmft.server.components import Components
+from raftmft.store.slow_syncs import delay_syncs
+from raftmft.wire.worker.control import DelaySyncs
 
 
 def fault_injectors(node: Components) -> dict[str, faults.Harm]:
     """Returns a function for each kind of fault that this node supports. Only a dev cluster supports partitions."""
-    found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill}
+    found = {faults.KILL: _kill, faults.RESTART: _restart, faults.PAUSE: _pause, faults.DISK_FULL: _fill,
+             faults.SLOW_DISK: _slow_down}
     if node.seed.cluster == "dev" and (node.data_dir.path.parent / "dev.json").exists():
         found[faults.PARTITION] = _cut_off
     return {kind: partial(inject, node) for kind, inject in found.items()}
@@ -47,6 +52,16 @@ async def _fill(node: Components, seconds: float) -> None:
     node.space.counts_as_full = True
     await trio.sleep(seconds)
     node.space.counts_as_full = False
+
+
+async def _slow_down(node: Components, seconds: float) -> None:
+    """Delays the syncs of the node and its workers. Other programs that use the disk are not affected."""
+    delay_syncs(seconds)
+    with trio.move_on_after(seconds):
+        for worker in list(node.workers.live.values()):
+            with suppress(RaftmftError):  # the worker has exited
+                await worker.link.request(DelaySyncs(float(seconds)))
+        await trio.sleep_forever()
 
 
 async def _cut_off(node: Components, seconds: float) -> None:

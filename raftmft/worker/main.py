@@ -48,13 +48,14 @@ from raftmft.protocols.tls_contexts import Offers
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.shared_places import SharedPlaces
+from raftmft.store.slow_syncs import delay_syncs
 from raftmft.store.writer import SegmentWriter
 from raftmft.transport.peers import Peers
 from raftmft.wire.frames import FrameError
 from raftmft.wire.refusal import refusal
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.chunks import TidySegment
-from raftmft.wire.worker.control import EXIT_DISK_FAILED, Drain, EndIdle, GetRsaCertificate, Hello, Settings
+from raftmft.wire.worker.control import EXIT_DISK_FAILED, DelaySyncs, Drain, EndIdle, GetRsaCertificate, Hello, Settings
 from raftmft.wire.worker.copies import COPIES, ReadHeldChunk, ReleaseChunk, SendChunk
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import ConnectionEnded, KillConnections, KillSession
@@ -392,6 +393,10 @@ class Worker:
     @handles
     async def _apply_settings(self, _: Connections, settings: Settings) -> None:
         self._use_settings(settings)
+
+    @handles
+    async def _delay_syncs(self, _: Connections, request: DelaySyncs) -> None:
+        delay_syncs(request.seconds)
 
     @handles
     async def _tidy_segment(self, _: Connections, request: TidySegment) -> None:

@@ -25,6 +25,7 @@ from raftmft.cli.load.drill_run import Drill, DrillSettings, utc_now
 from raftmft.cli.load.drill_target import TargetDrill, summary
 from raftmft.cli.load.target import Target, found_or_started
 from raftmft.cli.server.systemd import schedule_drill
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.drill import report as reports
 from raftmft.drill.restored_files import SAMPLE_BYTES, SAMPLE_FILES
@@ -32,7 +33,7 @@ from raftmft.drill.traffic import USUAL_RATE
 from raftmft.drill.verdict import KINDS
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.owner import user_text
-from raftmft.node.members.faults import MAX_SECONDS, PARTITION
+from raftmft.node.members.faults import MAX_SECONDS, PARTITION, SLOW_DISK
 from raftmft.repository.storage.locations import Location
 
 RESTORE = "restore-backup"
@@ -49,11 +50,12 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 @click.option("--member", metavar="NAME",
               help="The member to fail, for kinds that allow a choice.  [default: each member in turn]")
 @click.option("--seconds", type=click.IntRange(1, MAX_SECONDS), default=8, show_default=True,
-              help="How long each fault lasts, in seconds.")
+              help="How long each fault lasts, in seconds. A slow disk lasts at least 20.")
 @click.option("--rate", type=click.IntRange(1, 25), default=USUAL_RATE, show_default=True,
               help="New sessions per second. Each session uploads five files.")
 @click.option("--max-gap", type=click.FloatRange(min=0), default=5.0, show_default=True,
-              help="The longest time without an acknowledged upload that still passes, in seconds.")
+              help="The longest time without an acknowledged upload that still passes, in seconds. A slow disk is "
+                   "allowed 5 more, because it has to be measured first.")
 @click.option("--report-dir", type=click.Path(file_okay=False, resolve_path=True, path_type=Path),
               help="The directory for the report.  [default: the current directory, or /var/log/raftmft with "
                    "--schedule]")
@@ -77,9 +79,9 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
           locate: Callable[[str], Location]) -> int:
     """Test failover under SFTP load and write a report.
 
-    KIND is kill-leader, kill-node, pause, disk-full, rolling-restart, restore-backup, partition (only on a 'raftmft
-    dev' cluster), or all. One member fails at a time, and only while the cluster can tolerate it. Client sessions on
-    that member end as they would in a real failure.
+    KIND is kill-leader, kill-node, pause, disk-full, slow-disk, rolling-restart, restore-backup, partition (only on a
+    'raftmft dev' cluster), or all. One member fails at a time, and only while the cluster can tolerate it. Client
+    sessions on that member end as they would in a real failure.
 
     With --from, restore-backup restores a backup target into a paused scratch node under TMPDIR, downloads files from
     it, and compares them with their recorded digests. It reports the recovery point and the time until serving. It only
@@ -161,7 +163,11 @@ def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool
     if not is_dev and not yes:
         raise ConfigError(f"a drill puts load on the cluster {status['cluster']} and may end client sessions; add "
                           "--yes to run it, or use a temporary cluster with --dev 3")
-    return [kind for kind in KINDS if is_dev or kind != PARTITION] if "all" in kinds else list(dict.fromkeys(kinds))
+    older = [one["name"] for one in status["members"] if one["feature_level"] < RELEASE_0_5]
+    if SLOW_DISK in kinds and older:
+        raise ConfigError(f"a slow-disk drill needs version 0.5.0 or later on every member; upgrade {', '.join(older)}")
+    is_possible = {PARTITION: is_dev, SLOW_DISK: not older}
+    return [kind for kind in KINDS if is_possible.get(kind, True)] if "all" in kinds else list(dict.fromkeys(kinds))
 
 
 def _head() -> dict[str, Any]:

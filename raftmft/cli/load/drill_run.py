@@ -7,15 +7,18 @@ import secrets
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from raftmft.cli.common.client import Conflict
+from raftmft.cli.common.member_health import condition, is_working
 from raftmft.cli.load.drill_restore import try_restore
 from raftmft.cli.load.target import Target
 from raftmft.drill.traffic import Traffic
-from raftmft.drill.verdict import judge
+from raftmft.drill.verdict import KINDS, judge
 from raftmft.errors import RaftmftError
+from raftmft.node.members.faults import SLOW_DISK
 
 CALM_S, POLL_S = 1.5, 0.2
 WELL_LIMIT_S, REFUSED_LIMIT_S = 600.0, 10.0
@@ -97,22 +100,42 @@ class Drill:
     def _fail(self, name: str, fault: str) -> None:
         """Injects a fault, and returns when the member has recovered."""
         client, path = self._target.client, f"/api/v1/members/{name}/fault"
+        fault_s = max(self._settings.fault_s, KINDS[self._kind].min_fault_s)
         deadline = time.monotonic() + REFUSED_LIMIT_S
         while not self._is_interrupted.is_set():
             try:
-                client.call("POST", path, {"kind": fault, "seconds": self._settings.fault_s})
+                client.call("POST", path, {"kind": fault, "seconds": fault_s})
                 break
             except Conflict as refusal:
                 if time.monotonic() > deadline:
                     raise NotBegun(str(refusal)) from None
                 time.sleep(5 * POLL_S)
         self._note(f"{fault} of {name} begins")
-        deadline = time.monotonic() + self._settings.fault_s + WELL_LIMIT_S
+        deadline = time.monotonic() + fault_s + WELL_LIMIT_S
+        failure = self._await_reaction(name, fault_s) if fault == SLOW_DISK else ""
         while why := self._why_unwell(path):  # even if interrupted: the node may be needed for cleanup
             if time.monotonic() > deadline:
                 raise RaftmftError(f"{name} has not recovered after {WELL_LIMIT_S:g} s: {why}")
             time.sleep(POLL_S)
         self._note(f"{name} has recovered")
+        if failure:
+            raise RaftmftError(failure)
+
+    def _await_reaction(self, name: str, fault_s: int) -> str:
+        """Waits until the status reports the slow member and another leader. Returns what did not happen, or ""."""
+        deadline, is_reported = time.monotonic() + fault_s, False
+        while time.monotonic() < deadline:
+            with suppress(RaftmftError):
+                status = self._target.client.get("/api/v1/status")
+                health = next((m.get("health") for m in status["members"] if m["name"] == name), None)
+                if not is_reported and health not in (None, "healthy"):
+                    is_reported = True
+                    self._note(f"{name} is reported as {health}")
+                if is_reported and status["leader"] not in (None, name):
+                    self._note(f"{status['leader']} is the leader")
+                    return ""
+            time.sleep(POLL_S)
+        return f"no other member took the lead from {name}" if is_reported else f"the status did not report {name}"
 
     def _why_unwell(self, path: str) -> str:
         try:
@@ -120,7 +143,7 @@ class Drill:
             status = self._target.client.get("/api/v1/status")
         except RaftmftError as error:
             return str(error)
-        away = [f"{m['name']} is {m['state']}" for m in status["members"] if m["state"] != "alive"]
+        away = [f"{m['name']} is {condition(m)}" for m in status["members"] if not is_working(m)]
         return str(told["fault"] or told["not_ready"] or ", ".join(away))
 
     def _note(self, what: str) -> None:

@@ -106,6 +106,13 @@ class Drain(Request[None]):
     timeout_s: float
 
 
+@message("drill.delay_syncs", CONTROL)
+class DelaySyncs(Request[None]):
+    """Makes a worker's syncs slow for this long, as part of a drill."""
+
+    seconds: float
+
+
 @message("end-idle", CONTROL)
 class EndIdle(Request[int]):
     """Asks a worker to end idle connections: all, or those from `addresses`. Returns how many of them it still has."""
