@@ -37,8 +37,9 @@ def test_a_promise_is_the_least_that_was_said_during_15_seconds(said, expected):
     assert promised([(5.0 * number, can_lose) for number, can_lose in enumerate(said)]) == expected
 
 
-def test_healthy_members_are_killed_first_beginning_with_the_leader():
+def test_healthy_members_are_killed_first():
     names = ["n1", "n2", "n3", "n4", "n5"]
     for rng in map(random.Random, range(10)):
         assert choose_victims(2, names, {"n1", "n2", "n3"}, "n5", rng) == ["n5", "n4"]
+        assert choose_victims(1, names, {"n1", "n2", "n3"}, "n5", rng, spares_leader=True) == ["n4"]
         assert sorted(choose_victims(2, names, {"n1", "n2", "n3"}, "n1", rng)) == ["n4", "n5"]

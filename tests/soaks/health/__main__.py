@@ -83,7 +83,9 @@ def run_round(site: Site) -> None:
         count = wait_for_promise(site)
     affected = {*site.plan.events.values(), *site.names[site.plan.members:]}
     status = site.status(min(site.working(), key=affected.__contains__))
-    victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng)
+    # An election can also hide a defect, because a new leader starts to replicate to each follower from scratch.
+    spares_leader = site.rng.random() < 0.3 or "reverted-member" in site.plan.events
+    victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng, spares_leader=spares_leader)
     site.switch_off(*victims)
     site.report(f"can lose {count} {status.get('reasons')}; killed {', '.join(victims) or 'nobody'}")
     site.start_clients()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import shutil
 import signal
 import time
@@ -197,10 +196,8 @@ def unmounted_disk(site: Site, name: str) -> Ending:
 
 
 def replaced_disk(site: Site, name: str) -> None:
-    """The administrator runs the command that the refusal names."""
-    command = re.search(r"raftmft ([a-z -]+) --data-dir", _boot_without_content(site, name))
-    assert command, "the refusal does not name the command for a replaced disk"
-    site.run_at(name, *shlex.split(command[1]))
+    assert "raftmft replace-disk" in _boot_without_content(site, name), "the refusal does not name the command"
+    site.run_at(name, "replace-disk")
     site.switch_on(name)
 
 

@@ -83,7 +83,7 @@ def promised(answers: Sequence[tuple[float, int | None]]) -> int | None:
 
 
 def choose_victims(count: int, running: Sequence[str], affected: Collection[str], leader: str | None,
-                   rng: random.Random) -> list[str]:
-    """The worst case: members that no event has affected, and the leader first among those."""
+                   rng: random.Random, *, spares_leader: bool = False) -> list[str]:
+    """The worst case: members that no event has affected, and the leader first or last among those."""
     shuffled = rng.sample(running, len(running))
-    return sorted(shuffled, key=lambda name: (name in affected, name != leader))[:count]
+    return sorted(shuffled, key=lambda name: (name in affected, (name == leader) == spares_leader))[:count]
