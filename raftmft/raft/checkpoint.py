@@ -148,8 +148,10 @@ class Checkpoint:
         self._remove("changes")
 
     # --- writing -----------------------------------------------------------------------------------------------------
-    def update(self, live: int, index: int, blocks: Iterable[int]) -> None:
+    def update(self, live: int, index: int, blocks: Iterable[int], verify: Callable[[], None]) -> None:
         """Advances to the content of the state file `live`, which has grown or changed only in `blocks`.
+
+        `verify` raises if the file is damaged. It runs after the hashing, so that no damage can get a valid sum.
 
         The file must not change meanwhile. If the disk is full, this raises OSError and the previous checkpoint remains
         valid. After any other error, the node must stop.
@@ -159,6 +161,7 @@ class Checkpoint:
         changed = [*sorted(block for block in blocks if block < kept), *blocks_in(size_bytes)[kept:]]
         sync(live, self.folder)
         new_sums = {block: _sum_of(live, block) for block in changed}
+        verify()
         after = Checkpoint(self.folder)
         after.index, after.sums = index, self.sums.copy()
         after._change(size_bytes, new_sums)

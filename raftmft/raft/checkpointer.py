@@ -12,6 +12,7 @@ import random
 import sqlite3
 import threading
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -37,9 +38,11 @@ PATIENCE_S, MAX_PATIENCE_S = 0.01, 0.5
 LAST_PATIENCE_S = 2.0
 WARN_EVERY_S = 60.0
 MAX_AGE_S = 3600.0
-"""Changed pages have no checksum, so they are saved after this time even if the log is short."""
+"""Changes are saved after this time even if the log is short, so that they do not depend on the log for long."""
 MAX_CHANGED_BLOCKS = 16_384
 """Limits the duration of a checkpoint, during which the WAL grows."""
+MAX_CHANGED_PAGES = 262_144
+"""Limits the memory for their sums. Unlike the blocks, they include what is appended to the file."""
 VERIFY_EVERY_S, VERIFY_ALL_S, MIN_VERIFIED_BLOCKS = 10.0, 86_400.0, 16
 _RESET_POLL_S = 0.01
 _TEMPORARY = (*NO_ROOM, errno.EMFILE, errno.ENFILE)
@@ -108,7 +111,8 @@ class Checkpointer:
     def is_due(self) -> bool:
         """Whether the file needs a checkpoint, regardless of the length of the log."""
         is_old = trio.current_time() - self._saved_at >= MAX_AGE_S and self.machine.applied > self.checkpoint.index
-        return is_old or self._file.is_copy_damaged or len(self._file.changed) >= MAX_CHANGED_BLOCKS
+        is_large = len(self._file.changed) >= MAX_CHANGED_BLOCKS or len(self._file.sums) >= MAX_CHANGED_PAGES
+        return is_old or is_large or self._file.is_copy_damaged
 
     def suspect(self, blocks: Iterable[int]) -> None:
         """Has these blocks verified and repaired soon."""
@@ -162,8 +166,15 @@ class Checkpointer:
         """Saves a last checkpoint, once nothing is applied anymore and all effects are synced. Raises StateFailed.
 
         Returns the checkpoint, which the closed file will equal. Returns None if it cannot be saved, or if an earlier
-        release may open the file next.
+        release may open the file next. The whole file is then verified, because the next start makes it the checkpoint.
         """
+        saved = await self._save_last()
+        if saved is None:
+            with suppress(Postponed):
+                await self._step(self._file.verify_all)
+        return saved
+
+    async def _save_last(self) -> Checkpoint | None:
         is_installing = self.checkpoint.folder != self._folder
         if self.machine.needs_snapshot_files or is_installing:
             return None

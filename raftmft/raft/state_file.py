@@ -5,7 +5,7 @@ that a checkpoint.) It never flushes beyond the oldest read transaction. This mo
 and moves it only after it has durably listed the blocks that the WAL's frames will overwrite. After a crash, those
 blocks are restored from the checkpoint and the WAL is deleted, so it does not matter what a power failure leaves of it.
 
-The format of the WAL: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
+The checkpoint's sums cover the unchanged pages, and page_sums.py covers the others.
 """
 
 from __future__ import annotations
@@ -13,15 +13,17 @@ from __future__ import annotations
 import logging
 import os
 import sqlite3
-import struct
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from raftmft.core.machine.database import FORMAT_VERSION, discard_side_files, open_reader
 from raftmft.logs.lines import fields
 from raftmft.raft.checkpoint import BLOCK_BYTES, Checkpoint, StateFailed, blocks_in, opened, sync, sync_folder
+from raftmft.raft.page_sums import PageSums
+from raftmft.raft.wal_frames import PageDamaged, WalFrames
 
 logger = logging.getLogger(__name__)
 
@@ -31,11 +33,8 @@ LARGE_WAL_BYTES = 64 << 20
 """A WAL file that has grown beyond this is truncated instead of reused."""
 CHECKED_BYTES = 16 << 20
 """This much of the file is verified after every crash, so a small state is verified completely."""
-_WAL_HEAD_BYTES, _WAL_SALT_OFFSET = 32, 16
-_FRAME_HEAD_BYTES, _FRAME_SALT_OFFSET = 24, 8
-_SALT_BYTES = 8
-_FRAMES_PER_READ = 256
 _READER_POLL_S = 0.002
+_MAX_LOCKED_POLLS = 250
 
 
 class StateFile:
@@ -55,14 +54,15 @@ class StateFile:
         """Whether the checkpoint has damage that only the next checkpoint can repair."""
         self.wal_bytes = 0
         """The used size of the WAL at the last flush."""
-        self._salt, self._scanned = b"", 0
+        self._unnoted: set[int] = set()
         self._fence, self._next_fence = open_reader(str(path)), open_reader(str(path))
         _begin(self._fence)
         self._page_bytes: int = self._fence.execute("PRAGMA page_size").fetchone()[0]
-        self._frame_bytes = _FRAME_HEAD_BYTES + self._page_bytes
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         self._wal = os.open(f"{path}-wal", os.O_RDONLY | os.O_CLOEXEC)
         assert not os.fstat(self._wal).st_size, "the state was written before its changes were tracked"
+        self._frames = WalFrames(self._wal, self._page_bytes)
+        self.sums = PageSums(self._fd, self._frames)
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         self._db.execute("PRAGMA synchronous=OFF")
         _touch(self._db)
@@ -92,16 +92,14 @@ class StateFile:
 
     # --- the WAL -----------------------------------------------------------------------------------------------------
     def is_flush_due(self) -> bool:
-        """Whether the WAL has more than FLUSH_FRAMES. Frames from before its last restart have another salt."""
-        offset = _WAL_HEAD_BYTES + FLUSH_FRAMES * self._frame_bytes + _FRAME_SALT_OFFSET
-        salt = os.pread(self._wal, _SALT_BYTES, offset)
-        return bool(salt) and salt == self._read_salt()
+        """Whether the WAL has more than FLUSH_FRAMES."""
+        return self._frames.has_frame(FLUSH_FRAMES)
 
     def flush(self, patience_s: float) -> bool:
         """Flushes what is committed now, while the writer continues. Returns False if a reader prevents that."""
-        salt, frames = self._measure()
+        salt, frames, _ = self._measure()
         deadline = time.monotonic() + patience_s
-        while self._advance() < frames and self._read_salt() == salt:
+        while self._advance() < frames and self._frames.salt() == salt:
             if time.monotonic() >= deadline:
                 return False
             time.sleep(_READER_POLL_S)
@@ -126,36 +124,24 @@ class StateFile:
         """Moves the fence to the last commit and flushes up to it. Returns how many frames are flushed."""
         try:
             _begin(self._next_fence)
-            salt, frames = self._measure()
-            first = self._scanned if salt == self._salt else 0
-            self._note(self._pages_in(first, frames))
-            self._salt, self._scanned = salt, max(first, frames)
-            self.wal_bytes = frames * self._frame_bytes
+            self.wal_bytes = self._measure()[1] * self._frames.frame_bytes
+            self._note(self._unnoted)
+            self._unnoted = set()
             self._fence, self._next_fence = self._next_fence, self._fence
         finally:
             self._next_fence.rollback()
-        return _flush(self._db)[1]
+        return self._measure()[2]
 
-    def _measure(self) -> tuple[bytes, int]:
-        """Returns the salt and the number of committed frames. The WAL restarts at most once behind the same fence."""
-        while True:
-            salt, frames = self._read_salt(), _flush(self._db)[0]
-            if salt == self._read_salt():
-                return salt, frames
-
-    def _read_salt(self) -> bytes:
-        return os.pread(self._wal, _SALT_BYTES, _WAL_SALT_OFFSET)
-
-    def _pages_in(self, first: int, end: int) -> set[int]:
-        """Returns the numbers of the pages in these frames. Frames count from 0, and pages from 1."""
-        pages: set[int] = set()
-        for start in range(first, end, _FRAMES_PER_READ):
-            count = min(_FRAMES_PER_READ, end - start)
-            data = os.pread(self._wal, count * self._frame_bytes, _WAL_HEAD_BYTES + start * self._frame_bytes)
-            if len(data) < count * self._frame_bytes:
-                raise self._damage("its WAL is truncated")
-            pages.update([page for (page,) in struct.iter_unpack(f">I{self._frame_bytes - 4}x", data)])
-        return pages
+    def _measure(self) -> tuple[bytes, int, int]:
+        """Flushes up to the fence and verifies new frames. Returns the salt, and the committed and flushed frames."""
+        while True:  # the WAL restarts at most once behind the same fence
+            salt = self._frames.salt()
+            frames, flushed = _flush(self._db)
+            if salt == self._frames.salt():
+                break
+        with self._reporting_damage():
+            self._unnoted.update(self.sums.follow(salt, frames, flushed))
+        return salt, frames, flushed
 
     def _note(self, pages: Iterable[int]) -> None:
         """Records that these pages are about to be overwritten. Those beyond the checkpoint's end need no record."""
@@ -177,9 +163,9 @@ class StateFile:
         """Makes the file's content the checkpoint. Call it after a successful `drain`, before any other flush."""
         checkpoint = self.checkpoint
         blocks = {*self.changed, checkpoint.blocks[-1]}
-        self.verify(blocks)
         ((index,),) = self._fence.execute("SELECT applied FROM clock").fetchall()
-        checkpoint.update(self._fd, index, blocks)
+        checkpoint.update(self._fd, index, blocks, partial(self._verify_with_changes, blocks))
+        self.sums.forget_saved()
         self.changed, self.is_copy_damaged = {}, False
 
     def save_last(self, patience_s: float) -> bool:
@@ -188,6 +174,18 @@ class StateFile:
             return False
         self.save()
         return True
+
+    def verify_all(self) -> None:
+        """Checks the whole state, including the WAL."""
+        try:
+            self._measure()
+        finally:  # a full disk can fail the flush
+            self._verify_with_changes(self.checkpoint.blocks)
+
+    def _verify_with_changes(self, blocks: Iterable[int]) -> None:
+        with self._reporting_damage():
+            self.sums.verify_all()
+        self.verify(blocks)
 
     def verify(self, blocks: Iterable[int]) -> None:
         """Checks blocks in both files, and repairs the checkpoint. Raises StateFailed if the state file is damaged."""
@@ -220,17 +218,30 @@ class StateFile:
         self.is_copy_damaged |= is_lost  # its other files may be lost too
 
     def scrub(self, blocks: Iterable[int]) -> None:
-        """Like `verify`, but reads the checkpoint from the disk instead of the page cache."""
+        """Like `verify`, but reads the checkpoint from the disk instead of the page cache.
+
+        It also checks the new frames of the WAL, and some of the changed pages.
+        """
         present = [block for block in blocks if block in self.checkpoint.blocks]
         with suppress(FileNotFoundError), opened(self.checkpoint.path) as copy:
             for block in present:
                 os.posix_fadvise(copy, block * BLOCK_BYTES, BLOCK_BYTES, os.POSIX_FADV_DONTNEED)
         self.verify(present)
+        self._measure()
+        with self._reporting_damage():
+            self.sums.scrub()
 
     def _reverted(self, live: bytes, saved: bytes, mask: int) -> bytes:
         size = self._page_bytes
         return b"".join([(saved if mask >> bit & 1 else live)[bit * size : (bit + 1) * size]
                          for bit in range(BLOCK_BYTES // size)])
+
+    @contextmanager
+    def _reporting_damage(self) -> Iterator[None]:
+        try:
+            yield
+        except PageDamaged as damage:
+            raise self._damage(str(damage)) from None
 
     def _damage(self, what: str) -> StateFailed:
         return StateFailed(f"{self.path} is damaged ({what}); check the disk and restart the node, which repairs the "
@@ -279,7 +290,9 @@ def _touch(db: sqlite3.Connection) -> None:
 
 def _flush(db: sqlite3.Connection) -> tuple[int, int]:
     """Flushes as far as the readers allow. Returns the numbers of committed and of flushed frames."""
-    ((_, frames, flushed),) = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-    if frames < 0:
-        raise BlockingIOError("another connection has locked the WAL")
-    return frames, flushed
+    for _ in range(_MAX_LOCKED_POLLS):  # a writer may be preempted while it updates the WAL's index
+        ((_, frames, flushed),) = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        if frames >= 0:
+            return frames, flushed
+        time.sleep(_READER_POLL_S)
+    raise BlockingIOError("another connection has locked the WAL")

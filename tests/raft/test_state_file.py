@@ -8,7 +8,7 @@ import shutil
 import sqlite3
 import threading
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -237,6 +237,85 @@ def test_damage_in_an_old_page_is_found_before_it_reaches_the_checkpoint(member,
         member.write(50)
     with pytest.raises(StateFailed, match="fails its checksum"):
         member.file.scrub(range(1000)) if when == "scrub" else member.save()
+    member.assert_recovers(member.killed())
+
+
+def put(member, row, version):
+    member.db.execute("INSERT INTO t VALUES (?1, ?2) ON CONFLICT (id) DO UPDATE SET value = ?2",
+                      (row, b"row %05d " % version * 300))
+
+
+@pytest.mark.parametrize("when", ["scrub", "rewrite", "save", "stop", "stop without a checkpoint"])
+@pytest.mark.parametrize("where", ["file", "appended page", "lost write", "new frame", "verified frame"])
+def test_damage_in_a_changed_page_is_found_before_it_reaches_the_checkpoint(member, where, when):
+    row = 500 if where == "appended page" else 50
+    put(member, row, 7000)
+    assert member.file.drain(0)
+    before = member.path.read_bytes()
+    put(member, row, 7001)
+    if where != "new frame":
+        member.file.scrub([]) if where == "verified frame" else member.file.flush(0)
+    if where == "lost write":
+        member.path.write_bytes(before)
+    else:
+        damage(Path(f"{member.path}-wal") if "frame" in where else member.path, 7001)
+    if when == "rewrite":
+        member.db.execute("PRAGMA shrink_memory")
+        member.db.execute("UPDATE t SET value = value || 'more' WHERE id = ?", (row,))
+    steps = {"scrub": lambda: member.file.scrub([]), "stop": lambda: member.file.save_last(0),
+             "stop without a checkpoint": member.file.verify_all}
+    with pytest.raises(StateFailed, match="fails its checksum"):
+        steps.get(when, member.save)()
+    del member.saved[1:]
+    member.assert_recovers(member.killed())
+
+
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(4, 200))])
+def test_random_work_causes_no_alarm_and_random_damage_is_never_saved(member, seed):
+    rng = Random(seed)
+    with closing(database.open_reader(str(member.path))) as reader:
+        def pin():
+            reader.rollback()
+            reader.execute("BEGIN")
+            reader.execute("SELECT * FROM clock").fetchall()
+
+        def overflow_the_cache():
+            def change():
+                first, count = rng.randrange(170), rng.randrange(40)
+                return (f"REPLACE INTO t SELECT id + {first}, zeroblob({rng.randrange(5000)}) FROM t "
+                        f"WHERE id < {count};")
+
+            member.db.executescript(f"PRAGMA cache_size=10; BEGIN; {change()} SAVEPOINT one; {change()} {change()} "
+                                    f"ROLLBACK TO one; {change()} COMMIT")
+
+        steps = [overflow_the_cache, pin, reader.rollback, member.file.verify_all, lambda: member.file.scrub([]),
+                 lambda: member.file.flush(0), lambda: member.file.drain(0),
+                 lambda: member.db.execute("PRAGMA wal_checkpoint").fetchall(),
+                 lambda: member.db.execute("DELETE FROM t WHERE id % 9 = ?", (rng.randrange(9),)),
+                 *[lambda: member.write(*rng.sample(range(130), 20))] * 3]
+        for step in rng.choices(steps, k=100):
+            step()
+    member.saved.append(rows_of(member.db))
+    path = rng.choice([member.path, Path(f"{member.path}-wal")])
+    with path.open("r+b") as file:
+        file.seek(rng.randrange(0, path.stat().st_size, 512))
+        file.write(rng.choice([bytes(512), rng.randbytes(1)]))
+    with suppress(StateFailed, sqlite3.DatabaseError):
+        member.file.save_last(0)
+    member.file.stop_listing()
+    member.assert_recovers(member.killed())
+
+
+def test_a_transaction_that_outgrows_the_cache_and_returns_to_a_savepoint_is_not_damage(member):
+    member.db.executescript("""PRAGMA cache_size=10; BEGIN; SAVEPOINT command;
+        UPDATE t SET value = randomblob(3000); UPDATE t SET value = randomblob(3000) WHERE id > 70 AND id < 80;
+        INSERT INTO t SELECT id + 100, value FROM t; UPDATE t SET value = randomblob(3000) WHERE id > 150;
+        ROLLBACK TO command; UPDATE clock SET applied = 2; COMMIT;
+        BEGIN; SAVEPOINT command; INSERT INTO t SELECT id + 100, value FROM t;
+        UPDATE t SET value = randomblob(3000) WHERE id > 150;
+        ROLLBACK TO command; UPDATE clock SET applied = 3; COMMIT""")
+    member.write(5)
+    member.save()
     member.assert_recovers(member.killed())
 
 
