@@ -60,6 +60,7 @@ class WalFrames:
         versions: Versions = {}
         heads, contents = _WordSums(_FRAME_SALT_OFFSET), _WordSums(self.page_bytes)
         seed, expected = [0, 0], [0, 0]
+        unsalted: list[int] = []
         for start in range(first, end, _FRAMES_PER_READ):
             count = min(_FRAMES_PER_READ, end - start)
             data = self._read(self._offset(start), count * self.frame_bytes)
@@ -71,8 +72,7 @@ class WalFrames:
                                 _SALT_BYTES + _CHECKSUM.size)
             # Some SQLite versions omit salt and checksum from the rest of a transaction that has outgrown its cache
             # and returned to a savepoint. Those frames and the next cannot be verified.
-            if any(self._is_erased(frame) for frame, own in enumerate(salts, start) if own == _NO_SALT):
-                raise PageDamaged("its WAL has lost a sector")
+            unsalted += [frame for frame, own in enumerate(salts, start) if own == _NO_SALT]
             usable = [_NO_SALT not in pair for pair in zip((before[:_SALT_BYTES], *salts), salts, strict=False)]
             for half, previous in enumerate(_CHECKSUM.unpack_from(before, _SALT_BYTES)):
                 seed[half] += sum(compress((previous, *checksums[half]), usable))
@@ -83,6 +83,8 @@ class WalFrames:
             frames = dict(zip(pages, range(start, start + count), strict=True))
             sums = map(zlib.crc32, [bodies[frame - start] for frame in frames.values()])
             versions.update(zip(frames, zip(frames.values(), sums, strict=True), strict=True))
+        if len(unsalted) == 1 and self._is_erased(unsalted[0]):
+            raise PageDamaged("its WAL has lost a sector")
         if _checksum(seed, [*heads.pairs(), *contents.pairs()]) != [half & _WORD for half in expected]:
             raise PageDamaged("a frame of its WAL fails its checksum")
         # After a return to a savepoint, frames may lie beyond the end of the database. They are never flushed.
