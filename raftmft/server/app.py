@@ -31,6 +31,7 @@ from raftmft.server.autoscaling.startup import autoscaler_tasks
 from raftmft.server.components import Components
 from raftmft.server.fault_injection import fault_injectors
 from raftmft.server.panel.port import AdminPort
+from raftmft.server.state_repair import report_repair
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -154,6 +155,7 @@ class Node(Components):
             Task("orphaned-sessions", self.logouts.run),
             Task("abandoned-changes", PlanFinisher(self.state, self.epoch, self.is_leader).run),
             Task("outage-reports", self.outages.run),
+            Task("replaced-state", partial(report_repair, self)),
             Task("symlink-checks", self.symlink_monitor.run),
         ]
 

@@ -37,6 +37,7 @@ from raftmft.server.auto.pod import adapt_settings, prepare_volume
 from raftmft.server.autoscaling.startup import start_other_pods
 from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.server.opening import NodeFiles
+from raftmft.server.state_repair import refuse_diverged_state, restarting_if_diverged
 
 log = logging.getLogger(__name__)
 
@@ -147,6 +148,7 @@ def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None
               secret: Discovery | None) -> None:
     """Runs the node until it is asked to stop. Raises PromisesLost, before anything starts, if its log is damaged."""
     restore_identity_files(data_dir)
+    refuse_diverged_state(data_dir)
     listeners = open_listeners(settings, data_dir)
     try:
         keep_capabilities()
@@ -202,7 +204,8 @@ async def _serve(opened: NodeFiles, settings: Settings, listeners: Listeners, dr
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_watch_signals, node, signals)
             nursery.start_soon(_watch_rotation, node, log_file)
-            await node.run()
+            with restarting_if_diverged(node):
+                await node.run()
             nursery.cancel_scope.cancel()
     if node.starts_again:
         start_again(0)

@@ -45,6 +45,7 @@ ON_DEMAND = {
     "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",
     "state/recount.db": b"SQLite format 3\0",
+    "diverged.json": b'{\n "raftmft": "divergence",\n "format": ',
     "state/gc.json": b'{\n "raftmft": "gc audit",\n "format": ',
 }
 """Further files, which a member creates when it first needs them."""

@@ -31,7 +31,7 @@ def sync(client: Client, output: str) -> int:
     versions, trash, the files of waiting and failed events, and the audit log. A member that lacks a chunk fetches it
     from another member. To verify the bytes themselves, run 'raftmft scrub'.
 
-    The exit code is 1 if any content is missing or has too few copies.
+    The exit code is 1 if any content is missing or has too few copies, or if the members' states are known to differ.
     """
     found = survey(client)
     if output == "json":
@@ -42,7 +42,10 @@ def sync(client: Client, output: str) -> int:
                    + (f"{damaged} of them " + ("lacks" if damaged == 1 else "lack")
                       + " copies" if found["lacking"] else "each chunk is on all members that should store it"))
         show(found)
-    return FAILED if found["lacking"] else 0
+        if found["differing"]:
+            click.echo(f"the state of {', '.join(found['differing'])} differs from this member's, so this result may "
+                       "be wrong; see raftmft status")
+    return FAILED if found["lacking"] or found["differing"] else 0
 
 
 def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
@@ -56,7 +59,8 @@ def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
             for row in page["lacking"]:
                 _add(lacking, row)
             if position is None:
-                return {"files": files, "chunks": chunks, "silent": sorted(silent), "lacking": list(lacking.values())}
+                return {"files": files, "chunks": chunks, "silent": sorted(silent), "lacking": list(lacking.values()),
+                        "differing": page.get("differing", [])}
             shown(f"{files} of {max(files, page['of'])} files, {counted(chunks, 'chunk')}")
 
 

@@ -1,4 +1,4 @@
-"""Detects members whose state has diverged. A member that differs from a majority of the voters must stop.
+"""Detects members whose state has diverged. A member that differs from a majority of the voters must replace it.
 
 States are compared at *points*, which are the multiples of POINT_EVERY log entries. A point is reached just before the
 first command at or beyond that index is applied. At each point, all members must have the same *chain*: a rolling
@@ -54,19 +54,24 @@ class Difference:
 class DigestComparison:
     """Stores and compares the latest claims of all members, including this one."""
 
-    def __init__(self, me: str) -> None:
-        self._me = me
+    def __init__(self, me: str, kept_points: int = KEPT_POINTS) -> None:
+        self._me, self._kept_points = me, kept_points
         self._claims: dict[str, dict[int, Claim]] = {me: {}}
         self._told: set[tuple[int, str, tuple[str, ...]]] = set()
 
-    def add(self, member: str, claim: Claim) -> None:
-        """Stores a claim, replacing any earlier one for its point. Keeps the newest KEPT_POINTS of each member."""
+    def add(self, member: str, claim: Claim) -> bool:
+        """Stores a claim, replacing any earlier one for its point. Keeps the newest `kept_points` of each member.
+
+        Returns whether anything has changed.
+        """
         if member not in self._claims and len(self._claims) >= MAX_MEMBERS:
-            return
+            return False
         claims = self._claims.setdefault(member, {})
+        is_new = claims.get(claim.point) != claim
         claims[claim.point] = claim
-        while len(claims) > KEPT_POINTS:
+        while len(claims) > self._kept_points:
             del claims[min(claims)]
+        return is_new and claim.point in claims
 
     def own(self) -> list[Claim]:
         """Returns this member's claims, oldest first."""
@@ -87,6 +92,15 @@ class DigestComparison:
         points = self._claims[self._me]
         self._told = {key for key in self._told if key[0] in points}
         return found
+
+    def differing(self) -> set[str]:
+        """Returns the members with a kept claim that contradicts one of this member's."""
+        return {member for claim in self.own() for what in ("outcomes", "rows")
+                if (difference := self._compare(claim, what, ())) is not None for member in difference.differing}
+
+    def is_awaited(self, point: int) -> bool:
+        """Returns whether another member has a claim at `point`, and this one has none."""
+        return point not in self._claims[self._me] and any(point in claims for claims in self._claims.values())
 
     def _compare(self, mine: Claim, what: str, voters: Collection[str]) -> Difference | None:
         groups: dict[bytes, list[str]] = {}

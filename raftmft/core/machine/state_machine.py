@@ -111,6 +111,11 @@ class Machine(Domains):
         return self._state.stamp_ms
 
     @property
+    def chain(self) -> bytes:
+        """The rolling digest of all outcomes (divergence.py)."""
+        return self._state.chain
+
+    @property
     def is_bootstrapped(self) -> bool:
         """True once the cluster has been created, and `settings` has its name, keys and number of copies."""
         return self.settings.is_bootstrapped

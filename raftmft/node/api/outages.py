@@ -28,6 +28,8 @@ from raftmft.wire.frames import NONSENSE, unpack
 MESSAGE = "outages"
 DIRECTORY, INSPECTOR, COUNTS = "directory", "inspector", "counts"
 PROXY, TASK = "proxy", "task"
+REPLACED_STATE = "replaced state"
+"""The member has recently replaced a differing state (server/state_repair.py). The name is empty."""
 MAX_OUTAGES = 100
 """The number of outages in one message. Further ones show only in the status of the member that has them."""
 PAUSE_S = 0.5

@@ -7,6 +7,7 @@
     state/         the state machine's SQLite file, and the transfer index
     chunks/        segments, and a label that `disks` repeats (host/volumes.py)
     damaged/       damaged files that were replaced (host/damaged_files.py)
+    diverged/      the last state that differed from the majority's (server/state_repair.py)
     former-TIME/   the member that was here before a restore (host/former_member.py)
     admin.sock, admin.token (0600), node.pid, lock
 """
@@ -235,6 +236,16 @@ class DataDir:
     def damaged(self) -> Path:
         """The directory of damaged files (host/damaged_files.py)."""
         return self.path / DAMAGED
+
+    @property
+    def diverged(self) -> Path:
+        """The directory of the last state that differed from the majority's (server/state_repair.py)."""
+        return self.path / "diverged"
+
+    @property
+    def divergence_record(self) -> Path:
+        """Lists the last times that the state differed. It is kept when the member is replaced."""
+        return self.path / "diverged.json"
 
     @property
     def admin_socket(self) -> Path:

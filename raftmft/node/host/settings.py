@@ -147,8 +147,8 @@ class Settings:
         "The rack or site that this host reports when it joins the cluster. To change the zone of an existing member, "
         "use `raftmft member set-zone`.", "", lambda text: not user_name_problem(text), NAME_RULE)
     heal: bool = _parsed(
-        "Whether the node automatically rejoins the cluster with a new identity if its Raft log is lost or damaged. "
-        "With `false`, it exits and reports the damage.", flag_of, True)
+        "Whether the node automatically rejoins the cluster with a new identity if its Raft log is lost or damaged, "
+        "or its state differs from the majority's. With `false`, it exits and reports the damage.", flag_of, True)
     enforce_zone: bool = _parsed(
         "Whether `zone`, unless it is empty, replaces the member's zone at each start.", flag_of, False)
     admin_url: str = _text(

@@ -2,7 +2,10 @@
 
 core/machine/divergence.py defines what is compared and how the result is decided. This module sends the digests over
 the control links whenever there is a new one, when a link comes up, and every REPEAT_S. It computes the digests of
-rows in a thread.
+rows in a thread. server/state_repair.py repairs a member that has stopped.
+
+A quiet cluster may take weeks to reach the next point. An idle member therefore also sends the digests of its current
+state, and the members at the same index reply with theirs. These claims are kept apart, so that they displace no other.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import logging
 import sqlite3
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 import trio
@@ -28,9 +32,10 @@ from raftmft.wire.digests import decode_claims, encode_claims
 
 log = logging.getLogger(__name__)
 
-DIGESTS = "digests"
-"""The kind of control message that carries digests."""
+DIGESTS, IDLE_DIGESTS = "digests", "idle-digests"
+"""The kinds of control message that carry digests. Releases up to 0.4.0 ignore the second."""
 REPEAT_S = 10.0
+IDLE_EVERY_S = 600.0
 
 
 class Raft(Protocol):
@@ -51,7 +56,12 @@ class Links(Protocol):
 
 
 class Diverged(RaftmftError):
-    """This member's state differs from that of a majority."""
+    """This member's state differs from that of a majority. `what` says how, without the next step."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(f"{what}: this member stops to avoid serving wrong data. Start it again to rebuild its state; "
+                         "if it stops again, join it again with raftmft join --replace")
+        self.what = what
 
 
 class Divergence:
@@ -60,23 +70,35 @@ class Divergence:
     def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: Links) -> None:
         self._me, self._state, self._raft, self._links = me, state, raft, links
         self._comparison, self._pace = DigestComparison(me), DigestSchedule()
-        self._pinned: tuple[Claim, sqlite3.Connection, Tables | None] | None = None
+        self._idle = DigestComparison(me, kept_points=1)
+        self._comparisons = {DIGESTS: self._comparison, IDLE_DIGESTS: self._idle}
+        self._seen_index, self._idle_digest_at = 0, trio.current_time()
+        self._pinned: tuple[DigestComparison, Claim, sqlite3.Connection, Tables | None] | None = None
         self._news, self._work = trio.Event(), trio.Event()
         self._limiter = trio.CapacityLimiter(1)
         state.machine.on_point = self._at_point
-        links.on_message(DIGESTS, self.heard)
+        for kind in self._comparisons:
+            links.on_message(kind, partial(self.heard, kind=kind))
+
+    def differing(self) -> set[str]:
+        """Returns the voters whose state differed from this member's in a recent comparison."""
+        differing = self._comparison.differing() | self._idle.differing()
+        return differing and differing.intersection(self._raft.status().configuration.voters)
 
     # --- inputs -------------------------------------------------------------------------------------------------------
-    def heard(self, member: str, body: bytes) -> None:
-        """Handles a DIGESTS message. Raises FrameError if it is malformed."""
+    def heard(self, member: str, body: bytes, kind: str = DIGESTS) -> None:
+        """Handles a message with digests. Raises FrameError if it is malformed."""
+        if member not in self._raft.status().configuration.voters:
+            return  # only the voters' claims count, and a new voter repeats its own
         for claim in decode_claims(body):
-            self._comparison.add(member, claim)
-        self._news.set()
+            if self._comparisons[kind].add(member, claim):  # replies to repeated claims would never end
+                self._news.set()
 
     def link_up(self, member: str) -> None:
         """Sends this member's digests to a member that may have missed some."""
-        if claims := self._comparison.own():
-            self._links.send(member, DIGESTS, encode_claims(claims))
+        for kind, comparison in self._comparisons.items():
+            if claims := comparison.own():
+                self._links.send(member, kind, encode_claims(claims))
 
     def _at_point(self, point: int, chain: bytes) -> None:
         """Records the digest at `point`. Called between transactions, so a reader sees the state at that point."""
@@ -87,16 +109,28 @@ class Divergence:
             return
         machine = self._state.machine
         sliced = machine.tables if machine.settings.level >= RELEASE_0_4 else None
-        if sliced is None and not self._pace.is_due(point, trio.current_time()):
-            return
+        if sliced is not None or self._pace.is_due(point, trio.current_time()):
+            self._pin(self._comparison, claim, sliced)
+
+    def _compare_if_idle(self) -> None:
+        machine, now = self._state.machine, trio.current_time()
+        is_due = machine.applied == self._seen_index and now - self._idle_digest_at >= IDLE_EVERY_S
+        self._seen_index = machine.applied
+        is_possible = self._pinned is None and machine.settings.level >= RELEASE_0_4
+        if is_possible and (is_due or self._idle.is_awaited(machine.applied)):
+            self._idle_digest_at = now
+            self._pin(self._idle, Claim(machine.applied, machine.chain), machine.tables)
+
+    def _pin(self, comparison: DigestComparison, claim: Claim, sliced: Tables | None) -> None:
+        """Has the digest of the current rows computed and added to the claim."""
         try:
-            reader = open_reader(machine.path)
+            reader = open_reader(self._state.machine.path)
             reader.execute("BEGIN")
             reader.execute("SELECT applied FROM clock").fetchone()
         except (sqlite3.Error, RaftmftError) as error:
-            self._no_digest(point, error)
+            self._no_digest(claim.point, error)
             return
-        self._pinned = (claim, reader, sliced)
+        self._pinned = (comparison, claim, reader, sliced)
         self._work.set()
 
     # --- background tasks ---------------------------------------------------------------------------------------------
@@ -115,25 +149,25 @@ class Divergence:
                     for member in voters + (configuration.learners if self._me in voters else ()):
                         if member != self._me:
                             self.link_up(member)
-                    for difference in self._comparison.judge(voters):
+                    for difference in (*self._comparison.judge(voters), *self._idle.judge(voters)):
                         self._tell(difference)
+                    if len(voters + configuration.learners) > 1:
+                        self._compare_if_idle()
                     note_run()
                     await trio.sleep(0.1)  # digests arrive in bursts
         finally:
             self._state.machine.on_point = None
             if self._pinned is not None:
-                self._pinned[1].close()
+                self._pinned[2].close()
 
     def _tell(self, difference: Difference) -> None:
         what = "the outcomes of commands" if difference.what == "outcomes" else "the rows of the state"
         where = f"at entry {difference.point} {what} here differ from those of {', '.join(difference.differing)}"
         if difference.is_odd:
-            raise Diverged(
-                f"{where}, which are a majority: this member stops to avoid serving wrong data. Start it again to "
-                "rebuild its state; if it stops again, remove it from the cluster and join it again")
-        log.critical("%s; %s agree with this member. A member that differs from a majority stops automatically; "
-                     "otherwise it is unknown which state is correct. Compare the members and take a backup before you "
-                     "do anything else",
+            raise Diverged(f"{where}, which are a majority")
+        log.critical("%s; %s agree with this member. A member that differs from a majority stops serving; otherwise "
+                     "it is unknown which state is correct, and all are kept. If raftmft status keeps reporting this, "
+                     "see docs/recovery/recover-cluster.md",
                      where, ", ".join(difference.agreeing),
                      extra=fields(index=difference.point))
 
@@ -146,7 +180,7 @@ class Divergence:
             await self._work.wait()
             self._work = trio.Event()
             assert self._pinned is not None
-            claim, reader, sliced = self._pinned
+            comparison, claim, reader, sliced = self._pinned
             began, took_s = trio.current_time(), 0.0
             try:
                 # Cancellation waits for the thread, because it is using the reader.
@@ -158,7 +192,7 @@ class Divergence:
                 self._pinned = None
                 reader.close()
                 self._pace.ended(began, took_s)
-            self._comparison.add(self._me, Claim(claim.point, claim.chain, rows))
+            comparison.add(self._me, Claim(claim.point, claim.chain, rows))
             self._news.set()
 
 

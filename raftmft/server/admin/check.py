@@ -17,15 +17,20 @@ from raftmft.node.runtime.errors import BadRequest
 
 LACKING = {"user": str, "path": str, "version": int, "partial": bool, "size": int, "health": str, "lacking": int,
            "missing_on": [str], "kind": str, "id": int, "what": str, "remedy": str}
-PAGE = {"files": int, "of": int, "chunks": int, "silent": [str], "lacking": [LACKING], "next": (str, None)}
+PAGE = {"files": int, "of": int, "chunks": int, "silent": [str], "lacking": [LACKING], "next": (str, None),
+        "differing": [str]}
 _POSITION = re.compile(r"([0-9]{1,18})\.([0-9]{1,18})\.([0-9]{1,18})")
 
 
 class CheckApi:
-    """`members()` returns all members, and `files()` returns the number of published files."""
+    """`members()` returns all members, and `files()` returns the number of published files.
+
+    `differing()` returns the members whose state is known to differ from this member's.
+    """
 
     def __init__(self, epoch: Epoch, survey: Survey, members: Callable[[], Sequence[MemberRow]],
-                 files: Callable[[], int]) -> None:
+                 files: Callable[[], int], differing: Callable[[], set[str]] = set) -> None:
+        self._differing = differing
         self._epoch, self._survey, self._members, self._files = epoch, survey, members, files
 
     def operations(self) -> list[Operation]:
@@ -60,5 +65,5 @@ class CheckApi:
 
         return {
             "files": page.files, "of": self._files(), "chunks": page.chunks, "silent": named(page.silent),
-            "lacking": [shown(found) for found in page.found],
+            "lacking": [shown(found) for found in page.found], "differing": named(self._differing()),
             "next": None if page.next is None else ".".join(map(str, page.next))}

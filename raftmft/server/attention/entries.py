@@ -9,7 +9,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.base import Feature
 from raftmft.node.api.attention import CLIENTS_FAIL, FILES_MISSING, Entry, clipped_error, named, only
-from raftmft.node.api.outages import COUNTS, PROXY, TASK, Outages
+from raftmft.node.api.outages import COUNTS, PROXY, REPLACED_STATE, TASK, Outages
 from raftmft.server.doctor.clock import clock_problem
 from raftmft.text.display import counted
 
@@ -20,7 +20,7 @@ def attention(machine: Machine, outages: Outages, features: Collection[Feature],
     entries = [*_banned_proxies(machine, outages, now_ms), *_failing_tasks(machine, outages),
                *(entry for feature in features for entry in feature.attention(now_ms)),
                *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages), *_clock(machine, now_ms),
-               *_unchecked(features)]
+               *_replaced_states(machine, outages), *_unchecked(features)]
     return sorted(entries, key=lambda entry: entry.rank)
 
 
@@ -63,6 +63,13 @@ def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[Entry]:
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
         yield Entry("gc-disagreements", len(names), f"Wrong reference counts were found on {named('member', names)}. "
                     "They are no longer used to delete content.", "raftmft gc status")
+
+
+def _replaced_states(machine: Machine, outages: Outages) -> Iterator[Entry]:
+    reported = outages.of(REPLACED_STATE).get("", {})
+    if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
+        yield Entry("replaced-states", len(names), f"The state of {named('member', names)} differed from the "
+                    "majority's and was replaced. Check the memory and the disk there.", "raftmft check sync")
 
 
 def _clock(machine: Machine, now_ms: int) -> Iterator[Entry]:

@@ -1,4 +1,4 @@
-"""A member whose state differs from the others' ends with one line; the others serve on; started again it agrees.
+"""A member whose state differs from the others' replaces it, while the others keep serving.
 
 In the processes themselves states are compared every 200 entries, and one member's apply gives new directories
 another mode while a file tells it to.
@@ -6,6 +6,9 @@ another mode while a file tells it to.
 
 from __future__ import annotations
 
+import json
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -15,6 +18,7 @@ from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 
 pytestmark = pytest.mark.timings({"core.machine.divergence.POINT_EVERY": 200})
+IDLE = {"node.members.divergence.IDLE_EVERY_S": 1, "node.members.divergence.REPEAT_S": 0.5}
 ODD = """
 import os
 from raftmft.core.machine.state_machine import Machine
@@ -34,7 +38,7 @@ Machine._run = odd
 def cluster(clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     cluster, prelude = clusters(start=False), injection.prelude
     monkeypatch.setattr(injection, "prelude", lambda *arguments: prelude(*arguments) + ODD)
-    return cluster.start()
+    return cluster
 
 
 def mkdirs(cluster: Cluster, name: str, first: int, count: int) -> None:
@@ -45,8 +49,57 @@ def log_of(cluster: Cluster, name: str) -> str:
     return (cluster.folder / f"{name}.log").read_text()
 
 
-def test_the_divergent_member_stops_and_the_others_keep_serving(cluster: Cluster) -> None:
+def change_a_row(cluster: Cluster, name: str) -> Path:
+    """Renames a file in one member's state, with valid checksums. Returns the data directory."""
+    folder = Path(cluster.node(name)["data_dir"])
+    with closing(sqlite3.connect(folder / "state/state.db", timeout=60)) as db, db:
+        assert db.execute("UPDATE inodes SET name = ? WHERE name = ?", (b"wrong", b"invoice")).rowcount
+    return folder
+
+
+@pytest.mark.timings(IDLE)
+def test_the_idle_leader_replaces_a_wrong_state_and_fetches_the_chunks_that_it_lacks(clusters: Clusters,
+                                                                                     tmp_path: Path) -> None:
+    cluster = clusters()
+    odd = cluster.leader()
+    (tmp_path / "data").write_bytes(bytes(range(256)) * 1000)
+    cluster.sftp(odd, f"put {tmp_path}/data invoice\n")
+    cluster.settle()
+    for segment in Path(cluster.node(odd)["data_dir"]).glob("chunks/*.seg"):
+        segment.unlink()
+    folder = change_a_row(cluster, odd)
+    wait_for("the rejoin", lambda: "has rejoined as member" in log_of(cluster, odd))
+    cluster.wait_ready()
+    assert "invoice" in cluster.sftp(odd, "ls -1\n").stdout.decode().split()
+    for name in cluster.names:
+        wait_for("the report", lambda name=name: (status := cluster.status(name))["verdict"] == "ok"
+                 and "replaced-states" in [entry["kind"] for entry in status["attention"]])
+        assert log_of(cluster, name).count("replaces its state") == (name == odd)
+    cluster.run("check", "sync")
+    with closing(sqlite3.connect(folder / "diverged/state.db")) as kept:
+        assert (b"wrong",) in kept.execute("SELECT name FROM inodes").fetchall()
+
+
+@pytest.mark.timings(IDLE)
+def test_two_members_that_differ_keep_their_states_and_report_it(clusters: Clusters) -> None:
+    cluster = clusters(2)
+    cluster.sftp("n1", "mkdir invoice\n")
+    cluster.settle()
+    folder = change_a_row(cluster, "n2")
+    for name in cluster.names:
+        wait_for("the report", lambda name=name: "differs from this member's" in str(cluster.status(name)["reasons"]))
+        assert cluster.status(name)["verdict"] == "degraded"
+    checked = cluster.run("check", "sync", "-o", "json", node="n1", check=False)
+    assert checked.returncode == 1 and json.loads(checked.stdout)["differing"] == ["n2"]
+    assert not (folder / "diverged.json").exists()
+
+
+def test_without_heal_the_divergent_member_stops_and_the_others_keep_serving(cluster: Cluster) -> None:
     first, other, odd = cluster.names
+    settings = Path(cluster.node(odd)["data_dir"]) / "raftmft.toml"
+    lines = [line for line in settings.read_text().splitlines() if not line.startswith("heal ")]
+    settings.write_text("\n".join(["heal = false", *lines, ""]))
+    cluster.start()
     mkdirs(cluster, first, 0, 250)
     mark = Path(cluster.node(odd)["data_dir"]) / "state" / "odd"
     mark.touch()

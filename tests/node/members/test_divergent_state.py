@@ -13,7 +13,7 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.machine import state_machine
 from raftmft.core.machine.state_machine import Entry, Machine
-from raftmft.node.members.divergence import DIGESTS, Diverged, Divergence
+from raftmft.node.members.divergence import Diverged, Divergence
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.replica import RaftStatus
@@ -43,7 +43,6 @@ class Host:
 
     def on_message(self, kind: str, callback: Callable[[str, bytes], None]) -> None:
         """As the control links'."""
-        assert kind == DIGESTS
 
     def send(self, member: str, kind: str, body: bytes) -> bool:
         """As the control links'."""
@@ -68,9 +67,8 @@ class Group:
         self.index, self.cut = 1, set[str]()
 
     def send(self, source: str, to: str, kind: str, body: bytes) -> bool:
-        assert kind == DIGESTS
         if not {source, to} & self.cut and not self.hosts[to].ended.is_set():
-            self.hosts[to].divergence.heard(source, body)
+            self.hosts[to].divergence.heard(source, body, kind)
         return True
 
     def apply(self, count: int) -> None:
@@ -190,6 +188,24 @@ async def test_of_two_against_two_all_go_on_and_all_say_so(group: Group, caplog:
     while told() != {"m1, m2", "m0, m3"}:
         await trio.sleep(0.01)
     assert not any(host.ended.is_set() for host in group.hosts.values())
+
+
+async def test_three_different_states_are_all_kept_and_reported(group: Group) -> None:
+    group.apply(EVERY - 10)
+    for name, host in group.hosts.items():
+        host.state.machine._db.execute("UPDATE bans SET reason = ?", (name,))
+    group.apply(10)
+    await until_all_know(group, EVERY, rows=True)
+    for name, host in group.hosts.items():
+        assert host.divergence.differing() == set(group.names) - {name} and not host.ended.is_set()
+
+
+async def test_repeated_digests_get_no_reply(group: Group) -> None:
+    group.apply(EVERY)
+    await until_all_know(group, EVERY, rows=True)
+    news = group.hosts["m1"].divergence._news = trio.Event()
+    group.hosts["m0"].divergence.link_up("m1")
+    assert not news.is_set()
 
 
 async def test_a_member_that_was_cut_off_is_notified_when_its_link_is_up(group: Group) -> None:
