@@ -29,4 +29,16 @@ def status_of(node: Components) -> dict[str, Any]:
         "partial_bytes": machine.catalog.total_partial_bytes()}
     for feature in features:
         feature.extend_status(status, now)
+    if differing := node.divergence.differing():
+        _add_differences(status, sorted(member.name for member in facts.members if member.id in differing))
     return status
+
+
+def _add_differences(status: dict[str, Any], names: list[str]) -> None:
+    """Reports members with another state. `availability` is unchanged, because waiting may not resolve this."""
+    for name in names:
+        status["reasons"].append(f"the state of member {name} differs from this member's (unless a majority repairs "
+                                 "this, see docs/recovery/recover-cluster.md)")
+        status["can_lose"]["members"] = 0
+        if status["verdict"] == "ok":
+            status["verdict"] = "degraded"

@@ -53,7 +53,7 @@ def change_a_row(cluster: Cluster, name: str) -> Path:
     """Renames a file in one member's state, with valid checksums. Returns the data directory."""
     folder = Path(cluster.node(name)["data_dir"])
     with closing(sqlite3.connect(folder / "state/state.db", timeout=60)) as db, db:
-        assert db.execute("UPDATE inodes SET name = ? WHERE name = ?", (b"wrong", b"invoice")).rowcount
+        assert db.execute("UPDATE dentries SET name = ? WHERE name = ?", (b"wrong", b"invoice")).rowcount
     return folder
 
 
@@ -77,7 +77,7 @@ def test_the_idle_leader_replaces_a_wrong_state_and_fetches_the_chunks_that_it_l
         assert log_of(cluster, name).count("replaces its state") == (name == odd)
     cluster.run("check", "sync")
     with closing(sqlite3.connect(folder / "diverged/state.db")) as kept:
-        assert (b"wrong",) in kept.execute("SELECT name FROM inodes").fetchall()
+        assert (b"wrong",) in kept.execute("SELECT name FROM dentries").fetchall()
 
 
 @pytest.mark.timings(IDLE)
@@ -95,8 +95,8 @@ def test_two_members_that_differ_keep_their_states_and_report_it(clusters: Clust
 
 
 def test_without_heal_the_divergent_member_stops_and_the_others_keep_serving(cluster: Cluster) -> None:
-    first, other, odd = cluster.names
-    settings = Path(cluster.node(odd)["data_dir"]) / "raftmft.toml"
+    first, other, odd = "n1", "n2", "n3"
+    settings = cluster.folder / odd / "raftmft.toml"
     lines = [line for line in settings.read_text().splitlines() if not line.startswith("heal ")]
     settings.write_text("\n".join(["heal = false", *lines, ""]))
     cluster.start()
