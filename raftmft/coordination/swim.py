@@ -184,6 +184,8 @@ class Load:
     work: Work | None = None
     """None before version 0.5.0."""
     share: Share = Share.UNREPORTED
+    shortage: int = 0
+    """A value of shortage.Shortage."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,6 +68,8 @@ def reason_of(error: Exception) -> str:
             return "name not allowed"
         if error.code == Code.LIMIT and text.startswith("File too large"):
             return "too large"
+        if text.startswith("No space left"):
+            return "no space"
         return _BY_CODE.get(error.code, "error")
     if isinstance(error, BadPath):
         return "name not allowed"

@@ -92,6 +92,8 @@ class Checkpointer:
         self._file = self._track(checkpoint)
         self._lock, self._threads = trio.Lock(), trio.CapacityLimiter(1)
         self._failure: StateFailed | None = None
+        self.truncates_wal = False
+        """Whether each flush also frees the space of the WAL."""
         self._folder = checkpoint.folder
         self._suspects: set[int] = set()
         self._cursor = random.choice(checkpoint.blocks)  # so that frequent restarts do not leave the end unverified
@@ -230,7 +232,7 @@ class Checkpointer:
         readers_awaited.clear()
         self._driver.alter(lambda replica: replica.pause_apply(True))
         try:
-            return await self._step(partial(self._file.drain, patience_s))
+            return await self._step(partial(self._file.drain, patience_s, self.truncates_wal))
         finally:
             self._driver.alter(lambda replica: replica.pause_apply(False))
 

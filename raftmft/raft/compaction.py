@@ -30,6 +30,8 @@ REWRITE_BYTES = 4 << 20
 """How much recent log a repair keeps, so that followers that lag slightly need no snapshot."""
 DISK_SHARE = 32
 """The log between two snapshots and KEEP_BYTES are each limited to the size of the disk divided by this number."""
+SHARE_SEGMENTS = 8
+"""That share has at least this many segments, because only whole segments are deleted."""
 
 
 class SnapshotPoint(Protocol):
@@ -84,6 +86,8 @@ class Compaction:
         self._indexes = [snapshot.index for snapshot in snapshots]
         self._log_bytes = journal.bytes_written
         self._share_bytes = 1 << 62
+        self.tight_bytes: int | None = None
+        """Replaces the share of the disk while that is almost full."""
         self._state_bytes = 0
         self.droppable: Callable[[], int] = lambda: machine.applied
         """Returns the index up to which the log may be dropped. Entries can have content that no snapshot contains."""
@@ -93,6 +97,7 @@ class Compaction:
     def fit(self, disk_bytes: int) -> None:
         """Limits the size of the log to a share of a disk of this size."""
         self._share_bytes = disk_bytes // DISK_SHARE
+        self._journal.max_segment_bytes = self._share_bytes // SHARE_SEGMENTS
 
     @property
     def latest_index(self) -> int:
@@ -123,7 +128,7 @@ class Compaction:
         if self.latest_index < self._journal.base_index:  # after a repair, there is nothing to offer to followers
             return True
         new = self._machine.applied - max(self.latest_index, self._journal.base_index)
-        due_bytes = min(SNAPSHOT_BYTES * max(1, self._state_bytes // STATE_STEP_BYTES), self._share_bytes)
+        due_bytes = min(SNAPSHOT_BYTES * max(1, self._state_bytes // STATE_STEP_BYTES), self._limit_bytes())
         return new >= SNAPSHOT_ENTRIES or (new > 0 and self._journal.bytes_written - self._log_bytes >= due_bytes)
 
     def point(self, index: int) -> tuple[int, bytes] | None:
@@ -145,7 +150,7 @@ class Compaction:
         self._log_bytes = self._journal.bytes_written
         self._offer(snapshot)
         if len(self._indexes) > 1:
-            self._journal.compact(min(self._indexes[0], self.droppable()), min(KEEP_BYTES, self._share_bytes))
+            self._journal.compact(min(self._indexes[0], self.droppable()), min(KEEP_BYTES, self._limit_bytes()))
 
     def repair_base(self) -> int | None:
         """Returns the index for `repair`, or None while entries that are not applied exist only on disk."""
@@ -173,6 +178,9 @@ class Compaction:
         self._log_bytes = self._journal.bytes_written
         self._offer(snapshot)
         return True
+
+    def _limit_bytes(self) -> int:
+        return self.tight_bytes or self._share_bytes
 
     def _offer(self, snapshot: SnapshotPoint) -> None:
         self._state_bytes = snapshot.copied_bytes

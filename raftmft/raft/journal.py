@@ -67,6 +67,7 @@ class Journal(JournalIndex, PysyncobjJournal):
                  on_gap: Callable[[list[str], int], None] = lambda names, base_index: None) -> None:
         JournalIndex.__init__(self, STRETCH_BYTES)
         self.path = path
+        self.max_segment_bytes = 1 << 62
         self.await_space: Callable[[bool], bool] = lambda refused: not refused
         """Called by `put` before it writes, and with True if the disk was full. May block. False fails the journal."""
         self.run_deletion: Callable[[Callable[[], None]], None] = lambda delete: delete()
@@ -323,7 +324,8 @@ class Journal(JournalIndex, PysyncobjJournal):
             return None
         if self._failure:
             raise JournalFailed(self._failure)
-        records, fresh = b"".join(self._pending), self._reset or self._segments[-1].size >= SEGMENT_BYTES
+        records = b"".join(self._pending)
+        fresh = self._reset or self._segments[-1].size >= min(SEGMENT_BYTES, self.max_segment_bytes)
         data = b""
         if fresh:
             part, data = self._new_segment()

@@ -105,7 +105,7 @@ class StateFile:
             time.sleep(_READER_POLL_S)
         return True
 
-    def drain(self, patience_s: float) -> bool:
+    def drain(self, patience_s: float, truncates: bool = False) -> bool:
         """Flushes the whole WAL and lets it restart. The writer must pause meanwhile.
 
         Returns whether the file now contains the whole state. It then stays unchanged until the next flush.
@@ -113,7 +113,7 @@ class StateFile:
         # A transaction that begins after a complete flush does not use the WAL, so the fence moves once more.
         if not self.flush(patience_s) or self._advance() != self._measure()[1]:
             return False
-        is_large = os.fstat(self._wal).st_size > LARGE_WAL_BYTES
+        is_large = truncates or os.fstat(self._wal).st_size > LARGE_WAL_BYTES
         self._db.execute(f"PRAGMA busy_timeout={round(patience_s * 1000)}").fetchall()
         self._db.execute(f"PRAGMA wal_checkpoint({'TRUNCATE' if is_large else 'RESTART'})").fetchall()
         if is_large:

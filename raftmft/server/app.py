@@ -115,6 +115,7 @@ class Node(Components):
             essential("load-sampling", self.pressure.run),
             essential("drill-faults", faults.run),
             Task("log-scrub", self.log_scrubber.run),
+            Task("disk-reserve", self.reserve.run),
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
             Task("feature-callbacks", self.state.raise_feature_errors),

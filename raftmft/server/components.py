@@ -37,6 +37,7 @@ from raftmft.cluster.repair_pipeline import BUSY_ENTRIES_S, RateBudget
 from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import Replicator
+from raftmft.coordination.shortage import Shortage, of_cluster
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet, ExpireMember
 from raftmft.core.identity.commands import Arrange, PlanStep
@@ -72,8 +73,9 @@ from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.reclaimer import Reclaimer
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.references import files_of
+from raftmft.node.chunks.reserve_copies import ReserveCopies
 from raftmft.node.chunks.scrubber import Scrubber
-from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.space import DiskSpace, look_at
 from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper
@@ -108,6 +110,7 @@ from raftmft.node.members.spare import SpareUpdater
 from raftmft.node.members.view import ClusterView
 from raftmft.node.members.worker_peers import WorkerPeers
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.reserve_keeper import ReserveKeeper
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import TaskRunner, note_error, note_run
 from raftmft.node.services.bandwidth import Bandwidth
@@ -177,7 +180,7 @@ class Components:
         self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
         journal.await_space = self.full_disk.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
-        self.replica.compaction.fit(self.space.now.size)
+        self.replica.compaction.fit(look_at(self.data_dir.path, 0).size)
         self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= SMALL_FILES
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
                                  lambda: self.links.together, self.poller)
@@ -259,7 +262,8 @@ class Components:
         self.assurance = Assurance(self.me, self.view, self.driver, self.gossip, self.repairer, self.space)
         self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
                                  self.view.storing, self.view.replicas, self.placement, self.view.write_quorum,
-                                 self.assurance.extra_copies)
+                                 self.assurance.extra_copies,
+                                 ReserveCopies(self.me, self.links, self.storage, self.local_chunks))
         self.presence = Presence(self.logged.is_here,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
                                  self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
@@ -269,6 +273,8 @@ class Components:
         self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, opened.checkpoint,
                                          self.logged.sync)
         self.snapshotter = Snapshotter(self.driver, self.snapshots, self.checkpointer, self.pool.get)
+        self.reserve = ReserveKeeper(self.data_dir, self.replica, self.checkpointer, self.snapshotter,
+                                     self._cluster_shortage, self._restrict)
         self.repairer.on_pass, self.snapshotter.on_round, self.snapshotter.on_error = note_run, note_run, note_error
         bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
                           shares=self.deduplicator.shares, forwarding=self.forwarding)
@@ -330,7 +336,7 @@ class Components:
         self.vault = Vault(self.state, self.epoch, self.keys.present)
         self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
                                  self.vault.content_keys, self.presence)
-        reads = Reads(self.state, self.epoch, self.me)
+        self.reads = reads = Reads(self.state, self.epoch, self.me)
         self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
@@ -404,6 +410,7 @@ class Components:
             activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,
+            shortage=self.reserve.shortage,
             ftps_audience=self.ports.ftp_routing.audience,
             has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
             and self.epoch.is_valid and self._is_joined())
@@ -491,8 +498,20 @@ class Components:
     def _is_dead(self, member: str) -> bool:
         return self.view.states().get(member, "dead") == "dead" and not self.links.hears(member)
 
+    def _cluster_shortage(self, own: Shortage) -> Shortage:
+        voters = self.view.voters()
+        loads = [self.gossip.load_of(voter) for voter in voters if voter != self.me and self.view.alive(voter)]
+        return of_cluster([load.shortage if load else 0 for load in loads] + [own] * (self.me in voters), len(voters))
+
+    def _restrict(self, shortage: Shortage) -> None:
+        self.epoch.gate.shortage, self.reads.must_commit = shortage, bool(shortage)
+        self.logins.save_space(shortage is Shortage.CRITICAL)
+        self.failures.save_space(shortage is Shortage.CRITICAL)
+
     def _wants_lease(self) -> bool:
         """A node that is stopping lets its read lease expire first, so that its absence delays no commit."""
+        if self.reads.must_commit:
+            return False
         return self.epoch.is_valid and not self.stop.is_set() and self.measured.mode != WITNESS
 
     def _greet(self, worker: Worker) -> Greeting:

@@ -39,7 +39,8 @@ class SegmentStore:
         self.space = Space(self.directory, self.index, self.writer.segment_size)
         mover = SegmentWriter(  # only this writer may use the reserved segment (reserve.py)
             directory, writer + MOVED, segment_size, last_number=last_number(self.index.segments.names, writer + MOVED),
-            reserve_bytes=max(0, self.writer.reserve_bytes - self.writer.segment_size))
+            reserve_bytes=max(0, self.writer.reserve_bytes - self.writer.segment_size),
+            uses_reserve=reserve_bytes is None)
         self.reclaimer = Reclaimer(self.directory, self.index, self.reader, self.space, mover, self._forgotten,
                                    punches=punches)
 
@@ -59,6 +60,13 @@ class SegmentStore:
         """Stores and indexes the chunk, without syncing it. Raises StoreFull or StoreBroken."""
         self.index.require_space()
         location = self.writer.append(chunk_id, data)
+        self.index.add(chunk_id, location)
+        return location
+
+    def append_in_reserve(self, chunk_id: bytes, data: Buffer) -> Location:
+        """Like `append`, for a chunk that saves more space elsewhere than it takes."""
+        self.index.require_space()
+        location = self.writer.append(chunk_id, data, uses_reserve=True)
         self.index.add(chunk_id, location)
         return location
 

@@ -1,13 +1,15 @@
 """The free space that the chunk store leaves on its disk, and what each part is for.
 
     0 .. floor          the node writes nothing: the journal waits, as it does for a stalled disk
-    floor .. reserve    for the journal, the state, snapshots and compaction; no new content
+    floor .. reserve    for the journal, the state, snapshots, audit packs and compaction; no new content
     above the reserve   content
 
 Other programs may share the disk, so each component checks the current free space rather than its own usage.
 """
 
 from __future__ import annotations
+
+import os
 
 DISK_SHARE = 16
 """A segment is at most the disk's size divided by this number, because compaction needs free space for one segment."""
@@ -16,6 +18,9 @@ STATE_ROOM_BYTES = 1 << 30
 FLOOR_BYTES = 64 << 20
 """Space for writes that cannot wait: applying journal entries to the state, and writing marker files and keys."""
 FLOOR_SHARE = 64
+TIGHT_FLOORS, SEVERE_FLOORS, CRITICAL_FLOORS, LAST_FLOORS = 7, 4, 3, 1.5
+"""The stages within the reserve, as multiples of the floor. See "A full disk" in node/DESIGN.md."""
+BALLAST_FLOORS = 3
 
 
 def reserve_bytes(disk_bytes: int, segment_bytes: int) -> int:
@@ -28,3 +33,9 @@ def reserve_bytes(disk_bytes: int, segment_bytes: int) -> int:
 def floor_bytes(disk_bytes: int) -> int:
     """Returns the space that the journal must leave free."""
     return min(FLOOR_BYTES, disk_bytes // FLOOR_SHARE)
+
+
+def free_and_floor(folder: str | os.PathLike[str]) -> tuple[int, int]:
+    """Returns the free space and the floor of a directory's disk, in bytes. Raises OSError."""
+    disk = os.statvfs(folder)
+    return disk.f_bavail * disk.f_frsize, floor_bytes(disk.f_blocks * disk.f_frsize)

@@ -22,7 +22,7 @@ from raftmft.store import files, format
 from raftmft.store.direct import DirectAppender
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Hint, Location, RecordCodec
-from raftmft.store.reserve import DISK_SHARE
+from raftmft.store.reserve import DISK_SHARE, LAST_FLOORS, floor_bytes
 from raftmft.store.reserve import reserve_bytes as usual_reserve
 
 SEGMENT_SIZE = 256 << 20
@@ -63,12 +63,14 @@ class SegmentWriter:
     """
 
     def __init__(self, directory: str | os.PathLike[str], writer: str, segment_size: int = SEGMENT_SIZE,
-                 *, reserve_bytes: int | None = None, last_number: int | None = None) -> None:
+                 *, reserve_bytes: int | None = None, last_number: int | None = None,
+                 uses_reserve: bool = False) -> None:
         """Creates the directory if necessary. The first segment is created by the first append.
 
         `segment_size` is in bytes and is limited to a sixteenth of the disk. The writer leaves `reserve_bytes` free (by
         default, see reserve.py), so that compaction and the Raft journal still work when the store is full.
         `last_number` is the highest number among the writer's segments. Without it, the directory is listed.
+        With `uses_reserve`, every append may use the reserve, but nothing is allocated there in advance.
         """
         self._directory = os.fspath(directory)
         self.name = format.check_writer(writer)
@@ -77,6 +79,7 @@ class SegmentWriter:
         disk_bytes = disk.f_blocks * disk.f_frsize
         self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
         self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
+        self._uses_reserve, self._last_bytes = uses_reserve, int(LAST_FLOORS * floor_bytes(disk_bytes))
         self._number = last_number
         self._device, self._was_labeled = os.stat(self._directory).st_dev, False
         self._check_directory()
@@ -100,7 +103,7 @@ class SegmentWriter:
         """Whether a segment is waiting for `sync` to finish it."""
         return bool(self._full)
 
-    def append(self, chunk_id: bytes, data: Buffer) -> Location:
+    def append(self, chunk_id: bytes, data: Buffer, *, uses_reserve: bool = False) -> Location:
         """Writes the chunk to the page cache and returns its location. Any process can read it, but it is not durable.
 
         `data` must be 1 to MAX_CHUNK bytes long, and is not checked against `chunk_id`. Raises StoreFull if there is no
@@ -116,7 +119,7 @@ class SegmentWriter:
                 self._check()
             segment, need = self._current, format.aligned(written)
             if segment is None or segment.end + need > segment.ready or segment.count >= MAX_CHUNKS:
-                segment = self._make_space(need)
+                segment = self._make_space(need, uses_reserve)
             start = segment.end
             offset = start + format.RECORD_HEADER
             self._write(segment.fd, (segment.codec.pack(chunk_id, length, start, segment.synced), data), start, written)
@@ -242,7 +245,7 @@ class SegmentWriter:
         if self._closed:
             raise StoreBroken(f"{self._directory}: the segment writer {self.name} is closed")
 
-    def _make_space(self, need: int) -> _Segment:
+    def _make_space(self, need: int, uses_reserve: bool = False) -> _Segment:
         """Returns a segment with space for `need` more bytes. An error changes nothing, but may leave a new segment."""
         segment = self._current
         if segment is None or (segment.end + need > self.segment_size and segment.entries) or (
@@ -250,7 +253,7 @@ class SegmentWriter:
             segment = self._next_segment()
         end = segment.end + need
         if end > segment.allocated and self._preallocates:
-            self._preallocate(segment, end)
+            self._preallocate(segment, end, uses_reserve or self._uses_reserve)
         if end <= segment.allocated and need <= SMALL:
             segment.ready = files.fill_cache(segment.fd, max(segment.end, segment.ready), end, segment.allocated)
         return segment
@@ -303,13 +306,14 @@ class SegmentWriter:
             os.close(fd)
         raise StoreBroken(f"{self._directory}: no free segment name for {self.name}; is another process writing them?")
 
-    def _preallocate(self, segment: _Segment, least: int) -> None:
+    def _preallocate(self, segment: _Segment, least: int, uses_reserve: bool) -> None:
         """Allocates the segment up to the offset `least`, or by a whole step if there is space. Raises StoreFull."""
         disk = os.statvfs(self._directory)
-        free = disk.f_bavail * disk.f_frsize - self.reserve_bytes
+        free = disk.f_bavail * disk.f_frsize
+        last_bytes = min(self._last_bytes, self.reserve_bytes) if uses_reserve else self.reserve_bytes
         step = min(max(least, segment.allocated + PREALLOCATE_STEP), max(least, self.segment_size))
-        for wanted in (step, least):
-            if wanted - segment.allocated > free:
+        for wanted, kept_bytes in ((step, self.reserve_bytes), (least, last_bytes)):
+            if wanted - segment.allocated > free - kept_bytes:
                 continue
             try:
                 os.posix_fallocate(segment.fd, segment.allocated, wanted - segment.allocated)

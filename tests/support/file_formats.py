@@ -41,6 +41,7 @@ ON_DEMAND = {
     "disks": volumes.MAGIC,
     "chunks/label": volumes.MAGIC,
     "raft/history": history_file.MAGIC,
+    "ballast": b"",
     "opens/*": open_journal.MAGIC,
     "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",

@@ -96,7 +96,8 @@ class Packer:
     async def _store(self, pack: Draft) -> None:
         with trio.move_on_after(STORE_LIMIT_S):
             await self._contents.store(_once(pack.data), lambda content, _, placement: self._epoch.value(
-                AuditPack(pack.records, pack.head, pack.root, pack.bloom, content, placement)), encrypts=False)
+                AuditPack(pack.records, pack.head, pack.root, pack.bloom, content, placement)),
+                encrypts=False, is_pack=True)
             return
         raise RaftmftError(f"a pack was not stored within {STORE_LIMIT_S:.0f} s")
 

@@ -68,6 +68,7 @@ MAX_WAITING, MAX_ADDRESSES_WAITING = 64, 192
 so that a brute-force attack from one address does not lock others out.
 """
 MAX_REFUSALS_A_SECOND = 100
+REFUSALS_DELAY_S, SPARING_DELAY_S = 1.0, 60.0
 MAX_REASON_CHARS = 256
 CREDENTIAL_ATTEMPTS = 3
 NEWCOMER = -1
@@ -105,7 +106,8 @@ class Logins:
         self._refused: dict[tuple[str, str, str, str], int] = {}  # by protocol, host, user and reason
         self.refused_count = 0
         """The number of logins that this node has refused since it started."""
-        self._refusals: Batcher[None] = Batcher(self._commit_refusals, delay_s=1.0, most_at_once=1, most_waiting=1)
+        self._refusals: Batcher[None] = Batcher(
+            self._commit_refusals, delay_s=REFUSALS_DELAY_S, most_at_once=1, most_waiting=1)
 
     async def run(self) -> None:
         """Commits refusals once a second until cancelled."""
@@ -116,6 +118,10 @@ class Logins:
     async def finish(self) -> None:
         """Commits the pending refusals on a clean shutdown."""
         await self._refusals.finish()
+
+    def save_space(self, is_needed: bool) -> None:
+        """Begins or ends counting refusals for a minute instead of a second."""
+        self._refusals.delay_s = SPARING_DELAY_S if is_needed else REFUSALS_DELAY_S
 
     def known_as(self, user: str) -> str:
         """Returns the stored form of a user name. Names arrive in composed Unicode, but older ones may be decomposed.

@@ -68,18 +68,18 @@ class Contents:
             raise RaftmftError("this file has too few chunks: its manifest is damaged")
 
     async def store(self, content: AsyncIterator[bytes], commit: Callable[[Manifest, str, int], Awaitable[T]], *,
-                    encrypts: bool = True) -> T:
+                    encrypts: bool = True, is_pack: bool = False) -> T:
         """Stores `content` on a write quorum, and returns the result of `commit(manifest, digest, placement)`.
 
         `commit` is called again if it raises Rejected(STALE_PLACEMENT). Raises RaftmftError. After a failure or
-        cancellation, the sweep deletes any unreferenced chunks.
+        cancellation, the sweep deletes any unreferenced chunks. For `is_pack`, see Coverage.put_pack.
         """
         epoch = self._epoch.number
         if not self._machine.writers.has(self._me):
             await self._epoch.value(MemberWrites(self._me))
         with self._in_use.making() as used:
             placement = self._coverage.epoch()
-            manifest, digest = await self._put_all(content, used, self.keys() if encrypts else ContentKeys())
+            manifest, digest = await self._put_all(content, used, self.keys() if encrypts else ContentKeys(), is_pack)
             for _ in range(MAX_PLACEMENTS):
                 if placement != self._coverage.epoch():
                     placement = await self._coverage.ensure(manifest)
@@ -100,7 +100,8 @@ class Contents:
             self._in_use.doubt(used)
             raise
 
-    async def _put_all(self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys) -> tuple[Manifest, str]:
+    async def _put_all(self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys,
+                       is_pack: bool) -> tuple[Manifest, str]:
         room, digest, size, ids = memoryview(bytearray(MAX_STORED)), blake3(), 0, []
 
         def encrypted(plain: bytes) -> bytes:
@@ -110,7 +111,10 @@ class Contents:
         async def put(data: bytes, *, is_index: bool = False) -> bytes:
             chunk_id = blake3(data).digest()
             used.stored.append(key_of(chunk_id))
-            await self._coverage.put(chunk_id, data, is_index=is_index)
+            if is_pack:
+                await self._coverage.put_pack(chunk_id, data)
+            else:
+                await self._coverage.put(chunk_id, data, is_index=is_index)
             return chunk_id
 
         async with aclosing(_chunks(content)) as chunks:

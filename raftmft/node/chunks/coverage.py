@@ -24,6 +24,7 @@ from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.extra_copies import ExtraCopies
 from raftmft.node.chunks.locator import ids_in
+from raftmft.node.chunks.reserve_copies import ReserveCopies
 from raftmft.store.errors import StoreFull
 
 OPERATION = "chunks.durable"
@@ -43,8 +44,9 @@ class Coverage:
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, fetcher: Fetcher, replicator: Replicator,
                  storing: Callable[[], placement.Members], replicas: Callable[[], int],
-                 epoch: Callable[[], int], write_quorum: Callable[[], int], extra: ExtraCopies | None = None) -> None:
-        self._extra = extra or ExtraCopies()
+                 epoch: Callable[[], int], write_quorum: Callable[[], int], extra: ExtraCopies | None = None,
+                 reserve: ReserveCopies | None = None) -> None:
+        self._extra, self._reserve = extra or ExtraCopies(), reserve
         self._write_quorum = write_quorum
         self._me, self._links, self._local_chunks = me, links, local_chunks
         self._fetcher, self._replicator = fetcher, replicator
@@ -88,6 +90,17 @@ class Coverage:
         began = trio.current_time()
         await self._replicator.put(chunk_id, lambda: data, owners, lambda: self._extra.needed(
             min(self._write_quorum(), placement.write_quorum(replicas)), own, began) - own)
+
+    async def put_pack(self, chunk_id: bytes, data: bytes) -> None:
+        """Like `put`, for a pack of audit records, which may use its owners' disk reserve."""
+        try:
+            await self.put(chunk_id, data, is_index=False)
+        except RaftmftError:
+            replicas = self._replicas()
+            owners = placement.owners(chunk_id, self._storing(), replicas)
+            stored = await self._reserve.put(data, owners) if self._reserve else 0
+            if stored < max(1, min(self._write_quorum(), placement.write_quorum(replicas))):
+                raise
 
     async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int,
                           replicas: int) -> None:

@@ -1,4 +1,4 @@
-"""Waits while the disk is completely full, which happens only if another program fills it (store/reserve.py).
+"""Waits while the disk is completely full, even after the ballast was deleted (ballast.py, store/reserve.py).
 
 Journal writes and the start of a node cannot be skipped, so they wait for free space instead of failing. To the
 cluster, a full disk therefore looks like an unresponsive one: the node acknowledges nothing that is not on the disk,
@@ -17,7 +17,8 @@ from pathlib import Path
 
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.store.reserve import floor_bytes
+from raftmft.node.host.ballast import Ballast
+from raftmft.store.reserve import free_and_floor
 
 log = logging.getLogger(__name__)
 
@@ -29,8 +30,8 @@ TRUST_AMPLE_S = 0.1
 
 def spare_bytes(folder: str | os.PathLike[str]) -> int:
     """Returns the free space on this directory's disk beyond the reserve for essential writes. It may be negative."""
-    disk = os.statvfs(folder)
-    return disk.f_bavail * disk.f_frsize - floor_bytes(disk.f_blocks * disk.f_frsize)
+    free, floor = free_and_floor(folder)
+    return free - floor
 
 
 class FullDiskWait:
@@ -64,6 +65,9 @@ class FullDiskWait:
         if now < self._ample_until:
             return True
         spare = spare_bytes(self._folder)
+        if spare <= 0:
+            Ballast(self._folder).adjust()
+            spare = spare_bytes(self._folder)
         if spare >= AMPLE_BYTES:
             self._ample_until = now + TRUST_AMPLE_S
         return spare > 0

@@ -18,6 +18,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.coordination import routing, scores
+from raftmft.coordination.shortage import EFFECTS, of_cluster
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
@@ -54,6 +55,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     if missing:
         reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
                        "file list --damaged lists the files)")
+    reasons += _shortage_reasons(facts)
     disk_reasons = {m: _disk_reason(facts, m) for m in facts.members
                     if m not in dead and not (m in failed and _disk(facts, m) is Disk.STALLED)}
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
@@ -192,6 +194,13 @@ def _room(facts: Facts, member: MemberRow) -> int:
 
 def _disk(facts: Facts, member: MemberRow) -> Disk:
     return Disk(_load(facts, member, "disk"))
+
+
+def _shortage_reasons(facts: Facts) -> list[str]:
+    alive = {m: facts.load_of(m).shortage for m in facts.members if facts.states.get(m.id) == "alive"}
+    if shortage := of_cluster([own for m, own in alive.items() if m.id in facts.voters], len(facts.voters)):
+        return [EFFECTS[shortage]]
+    return [f"{m.name}: almost no disk space for the Raft log and the metadata" for m, own in alive.items() if own]
 
 
 def _disk_reason(facts: Facts, member: MemberRow) -> str:

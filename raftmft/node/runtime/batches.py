@@ -25,7 +25,7 @@ class Batcher(Generic[Item]):
 
     def __init__(self, flush: Callable[[list[Item]], Awaitable[None]], *, delay_s: float, most_at_once: int,
                  most_waiting: int) -> None:
-        self._flush, self._delay_s = flush, delay_s
+        self._flush, self.delay_s = flush, delay_s
         self._most_at_once, self._most_waiting = most_at_once, most_waiting
         self._items: list[Item] = []
         self._wake = trio.Event()
@@ -40,7 +40,7 @@ class Batcher(Generic[Item]):
             del self._items[0]
             self.dropped += 1
         if not self._wake.is_set():
-            self._due = trio.current_time() + self._delay_s
+            self._due = trio.current_time() + self.delay_s
             self._wake.set()
 
     async def run(self) -> None:
@@ -77,7 +77,7 @@ class Batcher(Generic[Item]):
                 await self._flush(batch)
             except RaftmftError as error:
                 self._items[:0] = batch
-                self._due = trio.current_time() + self._delay_s
+                self._due = trio.current_time() + self.delay_s
                 self._wake.set()
                 log.warning("%d records could not be committed yet: %s", len(self._items), error,
                             extra=fields(count=len(self._items)))

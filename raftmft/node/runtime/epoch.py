@@ -32,6 +32,7 @@ from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import meters, oplog
 from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.space_gate import SpaceGate
 from raftmft.raft.callbacks import Reply
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.proposer import Done, EpochOver, Proposer
@@ -57,6 +58,7 @@ class Epoch:
         self._recorded, self._level_due = recorded, level_due
         self._proposer: Proposer | None = None
         self.number = 0
+        self.gate = SpaceGate()
         self.over = trio.Event()
         self.begun = trio.Event()
         self._next_boot = trio.Event()
@@ -173,6 +175,9 @@ class Epoch:
         level = levels.CURRENT.level_of(type(command))
         if level > self._level():
             done(Outcome(0, rejection=Rejection(Code.CONFLICT, levels.not_yet(level, self._level()))))
+            return _nothing
+        if self.gate.shortage and (refusal := self.gate.refusal(command, trio.current_time())):
+            done(Outcome(0, rejection=refusal))
             return _nothing
         if self._proposer is None:
             done(NotApplied(NOT_JOINED))

@@ -103,6 +103,8 @@ class FailureLimiter:
         self._sessions: dict[int | None, _Session] = {}
         self._users: OrderedDict[str | None, _Bucket] = OrderedDict()
         self._node = _Bucket(NODE_RATE)
+        self.only_counts = False
+        """Whether no tokens are granted, because the disks have almost no space for records."""
 
     def add(self, failed: Failed, now_s: float) -> None:
         """Adds one failure of a live session."""
@@ -163,6 +165,8 @@ class FailureLimiter:
 
     def _take(self, buckets: list[_Bucket], now_s: float) -> bool:
         """Takes a token from each bucket, or none at all."""
+        if self.only_counts:
+            return False
         for bucket in buckets:
             bucket.refill(now_s)
         if len(self.ready) + len(self._counts) >= MAX_WAITING or any(bucket.tokens < 1 for bucket in buckets):

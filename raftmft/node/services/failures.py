@@ -79,6 +79,10 @@ class Failures:
     def _confirm(self, _: Worker, __: ConfirmFailures) -> None:
         """Messages are handled in order, so the reply alone confirms the earlier reports."""
 
+    def save_space(self, is_needed: bool) -> None:
+        """Begins or ends recording only the number of failures for each kind and reason."""
+        self._limiter.only_counts = is_needed
+
     async def run(self) -> None:
         """Commits records until cancelled. Call `finish` afterwards for the remaining ones."""
         while True:

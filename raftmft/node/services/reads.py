@@ -144,6 +144,8 @@ class Reads:
         """Returns, for each worker that answers opens, the oldest state that its uncollected ones can have read."""
         self.on_recorded: Callable[[dict[str, int]], None] = lambda positions: None
         """Called after each batch, with the position that it has reached in each journal."""
+        self.must_commit = False
+        """Whether all opens are strict for now, so that they can be refused (node/runtime/space_gate.py)."""
         self.journal: JournalWriter | None = None
         """The journal for the opens that the node answers."""
 
@@ -185,7 +187,7 @@ class Reads:
             elif not self._open_journaled(record, value, reply, opened):
                 commit()
 
-        if machine.options.opens_are_deferred and not self.is_full:
+        if machine.options.opens_are_deferred and not self.is_full and not self.must_commit:
             reply.after_barrier(self._epoch, read)
         else:
             commit()

@@ -6,12 +6,14 @@ import os
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 
+from raftmft.core.machine.database import open_reader
+from raftmft.store.reserve import free_and_floor
 from tests.support import tiers
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import wait_for
@@ -40,14 +42,21 @@ class SmallDisk(PowerDisk):
 
     def fill(self, leave_bytes: int) -> None:
         """Somebody else takes what is free but for so much."""
-        with open(self.folder / "ballast", "ab") as file:
+        with open(self.folder / "foreign", "ab") as file:
             size = self.free_bytes - leave_bytes
             if size > 0:
-                os.posix_fallocate(file.fileno(), file.tell(), size)
+                with suppress(OSError):  # the node has written meanwhile, and the rest is taken anyway
+                    os.posix_fallocate(file.fileno(), file.tell(), size)
+
+    def exhaust(self) -> None:
+        """Takes all space, including that of the node's ballast."""
+        self.fill(leave_bytes=0)
+        (self.folder / "ballast").unlink(missing_ok=True)
+        self.fill(leave_bytes=0)
 
     def free(self) -> None:
         """And gives it back."""
-        (self.folder / "ballast").unlink()
+        (self.folder / "foreign").unlink()
 
 
 @pytest.fixture
@@ -134,8 +143,7 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(
     assert document["verdict"] == "degraded" and f"{three}: disk full, accepts no new content" in document["reasons"]
     wait_for_uploads(uploads, 3)
 
-    disk.fill(leave_bytes=0)
-    wait_for("a disk without any room to be told", lambda: state_of(cluster, three, one) == "stuck")
+    wait_for("a disk without any room to be told", lambda: disk.exhaust() or state_of(cluster, three, one) == "stuck")
     wait_for_uploads(uploads[:2], 8)
     assert cluster.nodes[three].poll() is None, cluster.log(three)[-2000:]
 
@@ -199,8 +207,8 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredC
     one, _, three = cluster.names
     (tmp_path / "file").write_bytes(os.urandom(700_000))
     cluster.sftp(three, f"put {tmp_path / 'file'} before\n")
-    disk_of(cluster, three).fill(leave_bytes=0)
     cluster.kill(three)
+    disk_of(cluster, three).exhaust()
     cluster.restart(three)
     wait_for("a node that waits", lambda: "completely full, so this node is paused" in cluster.log(three))
     cluster.sftp(one, f"put {tmp_path / 'file'} meanwhile\n")
@@ -211,3 +219,47 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredC
         cluster.sftp(three, f"get {name} {tmp_path / 'got'}\n")
         assert (tmp_path / "got").read_bytes() == (tmp_path / "file").read_bytes()
     assert "Traceback" not in cluster.log(three)
+
+
+@pytest.mark.timings(FAST_SWEEP)
+def test_audit_records_and_other_programs_never_end_deletions(cluster: PoweredCluster, tmp_path: Path) -> None:
+    one, two, _ = cluster.names
+    disks = [disk_of(cluster, name) for name in cluster.names]
+    floor = free_and_floor(disks[0].folder)[1]
+
+    def unpacked() -> int:
+        with closing(open_reader(str(disks[0].folder / "state/state.db"))) as db:
+            return int(db.execute("SELECT count(*) FROM audit").fetchone()[0])
+
+    def is_restricted() -> bool:
+        return any("can only log in, list and delete" in reason for reason in cluster.status(two)["reasons"])
+
+    def download() -> bool:
+        return not cluster.sftp(two, "get small /dev/null\n", check=False).returncode
+
+    (tmp_path / "large").write_bytes(os.urandom(6 * floor))
+    (tmp_path / "small").write_bytes(b"prices")
+    cluster.sftp(one, f"put {tmp_path / 'large'}\nput {tmp_path / 'small'}\n")
+    cluster.settle()
+    cluster.stop()  # which frees all preallocated space
+    for disk in disks:
+        disk.fill(leave_bytes=6 * floor)
+    assert not cluster.come_up()
+    cluster.run("config", "set", "audit.keep_records", "32")
+    cluster.sftp(one, "get small /dev/null\n" * 100)
+    wait_for("packs in the reserve", lambda: unpacked() < 64)
+    wait_for("empty WALs", lambda: not any((disk.folder / "state/state.db-wal").stat().st_size for disk in disks))
+    records = cluster.audit()
+
+    cluster.kill(*cluster.names)
+    for disk in disks:
+        disk.fill(leave_bytes=0)
+    assert not cluster.come_up()
+    wait_for("the restriction in the status", is_restricted)
+    wait_for("a refused download", lambda: not download())
+    wait_for("its reason", lambda: "No space left" in str(cluster.audit()))
+    cluster.sftp(two, "ls\nrm large\n")
+    wait_for("free space", lambda: not is_restricted(), 120)
+    wait_for("a download", download)
+    assert records[-1] in cluster.audit()
+    cluster.run("audit", "verify")

@@ -73,7 +73,7 @@ class Site(Node):
     async def value(self, command, **_):
         return await super().value(command)
 
-    async def store(self, parts, commit, encrypts):
+    async def store(self, parts, commit, encrypts, is_pack):
         (data,) = [part async for part in parts]
         self.chunks[chunk_id := blake3(data).digest()] = data
         await commit(Manifest(len(data), 0, chunk_id), "", self.machine.settings.placement)

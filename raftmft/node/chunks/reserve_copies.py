@@ -1,0 +1,60 @@
+"""Stores packs of audit records in the disk reserve of their owners, when too few members accept content.
+
+A pack is far smaller than its records are in the state and its checkpoint, so refusing it would cost more space.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import trio
+from blake3 import blake3
+
+from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.core.audit import packs
+from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.errors import RaftmftError
+from raftmft.store.disk import SegmentStore
+
+OPERATION = "chunks.reserve"
+"""Members before version 0.5.0 refuse it."""
+ASK_LIMIT_S = 10.0
+
+
+class ReserveCopies:
+    """Sends such packs, and stores those of other members."""
+
+    def __init__(self, me: str, links: PeerLinks, storage: SegmentStore, local_chunks: LocalChunks) -> None:
+        self._me, self._links, self._storage, self._local_chunks = me, links, storage, local_chunks
+        links.handle(OPERATION, self._store)
+
+    async def put(self, data: bytes, owners: Sequence[str]) -> int:
+        """Returns how many of the owners have stored the pack durably."""
+        stored_by = []
+
+        async def ask(owner: str) -> None:
+            with suppress(RaftmftError):
+                await (self._store(owner, {"data": data}) if owner == self._me
+                       else self._links.request(owner, OPERATION, {"data": data}, timeout_s=ASK_LIMIT_S))
+                stored_by.append(owner)
+
+        async with trio.open_nursery() as nursery:
+            for owner in owners:
+                nursery.start_soon(ask, owner)
+        return len(stored_by)
+
+    async def _store(self, _: str, args: dict[str, Any]) -> bool:
+        data = args.get("data")
+        if not isinstance(data, bytes) or not data.startswith(packs.MAGIC) or len(data) > CHUNK_SIZE:
+            raise ValueError("only a pack of audit records may use the disk reserve")
+        chunk_id = blake3(data).digest()
+        try:
+            place = self._local_chunks.find(chunk_id) or await trio.to_thread.run_sync(
+                self._storage.append_in_reserve, chunk_id, data)
+        except OSError as error:
+            raise RaftmftError(f"a pack of audit records cannot be stored: {error}") from error
+        await self._local_chunks.durable(place)
+        return True
