@@ -168,6 +168,10 @@ class ContentIndex:
     def __init__(self, state: State) -> None:
         self._state = state
 
+    def log_bytes_after(self, cursor: reference_log.Cursor) -> int:
+        """See reference_log.bytes_after."""
+        return reference_log.bytes_after(self._state.db, cursor)
+
     def log_head(self) -> reference_log.Cursor:
         """Returns the end of the log of references, which exists from feature level 13."""
         return reference_log.head(self._state.db)

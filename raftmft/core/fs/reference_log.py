@@ -1,8 +1,11 @@
 """The log of references to content that were added and removed, from which each node derives its reference counts.
 
-Triggers (tables.py) write it, so no command can forget to. It keeps the newest REFERENCE_LOG_ROWS rows. `chain` is
-a running checksum, by which a reader recognizes that the log continues the one that it has read. `apply` never reads
-the log and members do not compare it, because SQLite does not define the order in which one statement visits its rows.
+Triggers (tables.py) write it, so no command can forget to. It keeps the newest REFERENCE_LOG_ROWS rows, and from
+feature level 14 only about REFERENCE_LOG_BYTES of chunk ids.
+
+`chain` is a running checksum, by which a reader recognizes that the log continues the one that it has read. `apply`
+never reads the log and members do not compare it, because SQLite does not define the order in which one statement
+visits its rows.
 
 A new row is on a page that has no checksum yet, and one wrong bit would make a count too low. Each row therefore has
 an `echo` of its values in another encoding, which the reader compares.
@@ -57,6 +60,12 @@ class Cursor(NamedTuple):
 def head(db: sqlite3.Connection) -> Cursor:
     """Returns the cursor of a reader that begins now."""
     return Cursor(*db.execute("SELECT seq, chain FROM reference_log ORDER BY seq DESC LIMIT 1").fetchone())
+
+
+def bytes_after(db: sqlite3.Connection, cursor: Cursor) -> int:
+    """Returns about how much of REFERENCE_LOG_BYTES the rows after the cursor take. It needs feature level 14."""
+    return int(db.execute("SELECT coalesce(max(total) - min(total), 0) FROM reference_log_sizes WHERE seq >= ?",
+                          (cursor.seq,)).fetchone()[0])
 
 
 def read(db: sqlite3.Connection, cursor: Cursor, until: int) -> tuple[list[Change], Cursor]:

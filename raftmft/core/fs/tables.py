@@ -16,6 +16,7 @@ from raftmft.core.command import (
     EVENT_ORDER,
     PULL_JOBS,
     RELEASE_0_4,
+    RELEASE_0_5,
     SAFE_TRASH,
     SMALL_FILES,
     WEB_ACCESS,
@@ -187,6 +188,9 @@ _SYMLINKS = (
 )
 
 REFERENCE_LOG_ROWS, _TRIM_EVERY = 1 << 17, 256
+REFERENCE_LOG_BYTES = 32 << 20
+"""Limits the chunk ids in the log. Their size is IDS_BYTES, because the echo repeats them in hex."""
+IDS_BYTES = "3 * coalesce(sum(length(ids)), 0)"
 _CHAIN_MODULUS = (1 << 40) - 87
 
 
@@ -252,6 +256,23 @@ _REFERENCE_LOG = (
     f"CREATE TRIGGER reference_log_grown AFTER INSERT ON reference_log WHEN new.seq % {_TRIM_EVERY} = 0 "
     f"BEGIN DELETE FROM reference_log WHERE seq < new.seq - {REFERENCE_LOG_ROWS}; END",
     *(trigger for source, logged in enumerate(LOGGED) for trigger in _log_triggers(source, logged)),
+)
+
+_REFERENCE_LOG_SIZES = (
+    # `total` is the size of all ids that were logged up to the row `seq`. A log from level 13 shrinks gradually.
+    "CREATE TABLE reference_log_sizes (seq INTEGER PRIMARY KEY, total INTEGER)",
+    "DROP TRIGGER reference_log_grown",
+    f"""CREATE TRIGGER reference_log_grown AFTER INSERT ON reference_log WHEN new.seq % {_TRIM_EVERY} = 0 BEGIN
+        INSERT INTO reference_log_sizes
+            SELECT new.seq, {IDS_BYTES} + (SELECT coalesce(max(total), 0) FROM reference_log_sizes)
+            FROM reference_log WHERE seq > new.seq - {_TRIM_EVERY};
+        DELETE FROM reference_log WHERE seq IN (SELECT seq FROM reference_log WHERE seq < max(
+            new.seq - {REFERENCE_LOG_ROWS},
+            (SELECT coalesce(max(seq), 0) FROM reference_log_sizes
+             WHERE total < (SELECT max(total) FROM reference_log_sizes) - {REFERENCE_LOG_BYTES}))
+            ORDER BY seq LIMIT {32 * _TRIM_EVERY});
+        DELETE FROM reference_log_sizes WHERE seq < (SELECT min(seq) FROM reference_log);
+        END""",
 )
 
 _OPEN_JOURNALS = (
@@ -357,4 +378,5 @@ LAYOUTS = {
         Table("ftp_uploads", "parent, name"), Table("ftp_replaced", "id"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
+    RELEASE_0_5: Layout(_REFERENCE_LOG_SIZES),
 }

@@ -14,7 +14,7 @@ _OMITTED = {"audit", "audit_packs", "dentries", "ages", "events", "event_results
             "resumable", "share_links", "share_link_downloads", "share_link_codes", "share_link_mail", "symlinks",
             "arrivals", "uncollected", "misses", "api_keys", "ended_sessions", "user_sign_ins", "pull_files",
             "password_tokens", "imported",
-            "audit_blooms", "protected_trash", "reference_log", "mail_limits"}
+            "audit_blooms", "protected_trash", "reference_log", "reference_log_sizes", "mail_limits"}
 """Large tables that never affect whether a configuration change is rejected. New tables are copied by default."""
 _SOME_ROWS = {
     "inodes": "id IN (SELECT home FROM users UNION ALL SELECT id FROM folders)",

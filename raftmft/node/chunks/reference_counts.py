@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core.fs.reference_log import Cursor, LogDamaged, LogGap
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe, log_sql_error
@@ -33,7 +33,7 @@ from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
 
-BACKLOG_ROWS = 8192
+BACKLOG_ROWS, BACKLOG_BYTES = 8192, 2 << 20
 LOOK_EVERY_S = 1.0
 """How often the backlog is measured while entries are being applied."""
 RETRY_S = 600.0
@@ -284,7 +284,9 @@ class ReferenceCounts:
                 await trio.to_thread.run_sync(file.close)
 
     def _lags(self, tally: Tally) -> bool:
-        return self.head().seq - tally.progress.cursor.seq >= BACKLOG_ROWS
+        cursor, machine = tally.progress.cursor, self._machine
+        return self.head().seq - cursor.seq >= BACKLOG_ROWS or (
+            machine.settings.level >= RELEASE_0_5 and machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES)
 
     def _wake(self, *_: object) -> None:
         self._applied.set()

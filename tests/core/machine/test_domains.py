@@ -56,4 +56,4 @@ def test_the_digest_covers_every_table_but_the_logs(world: World) -> None:
     for level in levels.LEVELS:
         world.rise(level.number)
         tables = {name for name, in world.machine._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-        assert set(levels.CURRENT.tables(level.number)) == tables - {"audit", "reference_log"}
+        assert set(levels.CURRENT.tables(level.number)) == tables - {"audit", "reference_log", "reference_log_sizes"}

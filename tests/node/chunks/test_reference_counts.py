@@ -21,8 +21,8 @@ import raftmft.core
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.fs import content_registry, reference_log
-from raftmft.core.fs.tables import REFERENCE_LOG_ROWS
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
+from raftmft.core.fs.tables import IDS_BYTES, REFERENCE_LOG_BYTES, REFERENCE_LOG_ROWS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.errors import RaftmftError
@@ -59,7 +59,7 @@ class Site:
         self.folder, self.path = folder, folder / "references.db"
         self.world, self.disk, self.numbers = World(folder / "state.db"), Disk(), count()
         for member in self.world.machine.members.list():
-            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", RELEASE_0_4))
+            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", max(level, RELEASE_0_4)))
         with first_raise.remembered(self.world.machine):
             self.world.ok(c.FeatureRaise(level))
         self.machine, self.has_space, self.used, self.published = self.world.machine, True, set(), []
@@ -275,6 +275,19 @@ async def test_the_log_is_bounded_and_counts_that_fall_out_of_it_are_rebuilt(sit
         site.machine._db.execute("INSERT INTO reference_log (seq, chain) VALUES (?, 0)", (2 * REFERENCE_LOG_ROWS,))
         assert site.machine._db.execute("SELECT count(*) FROM reference_log").fetchone() == (1,)
         await site.require_clean_disk()
+
+
+@pytest.mark.parametrize(("level", "chunks", "is_trimmed"), [
+    (RELEASE_0_4, 60, False), (RELEASE_0_5, 1, False), (RELEASE_0_5, 60, True)])
+def test_the_log_is_bounded_by_bytes_from_level_14(tmp_path, level, chunks, is_trimmed):
+    with closing(Site(tmp_path, level).machine) as machine:
+        db, start = machine._db, reference_log.head(machine._db)
+        db.execute("WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 8000) "
+                   "INSERT INTO reference_log (ids) SELECT zeroblob(?) FROM n", (32 * chunks,))
+        first, size = db.execute(f"SELECT min(seq), {IDS_BYTES} FROM reference_log").fetchone()
+        assert (first > 0) == is_trimmed
+        if is_trimmed:
+            assert REFERENCE_LOG_BYTES <= reference_log.bytes_after(db, start) <= size < 1.1 * REFERENCE_LOG_BYTES
 
 
 @pytest.mark.parametrize("damage", ["ids = zeroblob(32)", "delta = 0", "depth = 0", "source = 64"])

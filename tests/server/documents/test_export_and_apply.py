@@ -44,7 +44,7 @@ NOT_CONFIGURATION = {
     "protected_trash", "stale_histories",
     "reservations", "reserved_trees",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
-    "symlinks", "symlink_scan", "digest_cursors", "reference_log", "open_journals",
+    "symlinks", "symlink_scan", "digest_cursors", "reference_log", "reference_log_sizes", "open_journals",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
     "link_details", "link_recipients", "link_files", "link_uses", "link_pending", "link_notices", "deleted_links",
