@@ -38,6 +38,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.reserve_keeper import ReserveKeeper
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task
 from raftmft.node.services.bandwidth import Bandwidth
@@ -73,6 +74,7 @@ class Node(Protocol):
     space: DiskSpace
     fetcher: Fetcher
     contents: Contents
+    reserve: ReserveKeeper
     presence: Presence
     logins: Logins
     bandwidth: Bandwidth

@@ -44,6 +44,7 @@ class AuditFeature(Feature):
         self.pack_filter: OpenPackFilter = nullcontext
         own = AuditReader(self._machine.path, node.fetcher.read)
         self._packer = Packer(node.state, node.epoch, own, node.contents, node.is_leader)
+        node.reserve.on_tight = self._packer.fit
         self._expirer = Expirer(node.state, node.epoch, own, self._packer, node.is_leader)
         self._sender = Sender(node.state, node.epoch, own, node.vault, node.is_leader)
 

@@ -29,6 +29,7 @@ log = logging.getLogger(__name__)
 AGAIN_S = 10.0
 MAX_REST_S = 1.0
 STORE_LIMIT_S = 60.0
+LARGE_RECORD_BYTES, MIN_KEPT_RECORDS = 16 << 10, 64
 _CHANGES = (Arrange, AuditPack, ConfigSet, FeatureRaise, PlanStep, Refound)
 """The commands that may change when the next pack is due."""
 
@@ -46,16 +47,23 @@ class Packer:
         self._contents, self._leads = contents, leads
         self._due_at = math.inf
         """The number of records at which the next pack is due."""
+        self._most_kept: int | None = None
         self._due, self._packing = trio.Event(), trio.Lock()
         state.subscribe(self._applied)
         state.subscribe(lambda *_: self._due.set(), _CHANGES)
         state.on_installed(lambda: self._due.set())
+
+    def fit(self, space_bytes: int | None) -> None:
+        """Keeps only as many records in the state as fit into this space, or with None, as many as configured."""
+        self._most_kept = None if space_bytes is None else max(MIN_KEPT_RECORDS, space_bytes // LARGE_RECORD_BYTES)
+        self._due.set()
 
     async def run(self) -> None:
         """Packs records whenever enough have accumulated, and retries after errors. Runs until cancelled."""
         last_error = ""
         while True:
             self._due, keep = trio.Event(), self._machine.options.get(KEEP_RECORDS_KEY)
+            keep = min(keep, self._most_kept or keep)
             is_possible = self._machine.settings.level >= AUTOMATION
             self._due_at = _due_at(self._machine.audit.packed()[0], keep) if is_possible else math.inf
             if not self._is_due():

@@ -93,14 +93,19 @@ class Coverage:
 
     async def put_pack(self, chunk_id: bytes, data: bytes) -> None:
         """Like `put`, for a pack of audit records, which may use its owners' disk reserve."""
+        if not self._fetcher.has_space() and await self._put_in_reserve(chunk_id, data):
+            return  # `put` would first wait for members with space
         try:
             await self.put(chunk_id, data, is_index=False)
         except RaftmftError:
-            replicas = self._replicas()
-            owners = placement.owners(chunk_id, self._storing(), replicas)
-            stored = await self._reserve.put(data, owners) if self._reserve else 0
-            if stored < max(1, min(self._write_quorum(), placement.write_quorum(replicas))):
+            if not await self._put_in_reserve(chunk_id, data):
                 raise
+
+    async def _put_in_reserve(self, chunk_id: bytes, data: bytes) -> bool:
+        replicas = self._replicas()
+        owners = placement.owners(chunk_id, self._storing(), replicas)
+        stored = await self._reserve.put(data, owners) if self._reserve else 0
+        return stored >= max(1, min(self._write_quorum(), placement.write_quorum(replicas)))
 
     async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int,
                           replicas: int) -> None:

@@ -25,6 +25,8 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 0.25
 SHRINK_EVERY_S = 10.0
 """While space is tight, the files are shrunk this often, and also whenever half a floor of space has been used."""
+SMALL_WAL_BYTES = 64 << 10
+"""A truncated WAL is not quite empty."""
 LOG_SHARE = 4
 """While space is tight, the log between checkpoints, and that for lagging members, are a floor divided by this."""
 
@@ -49,6 +51,8 @@ class ReserveKeeper:
         folders = [data_dir.chunks, data_dir.path] if is_separate else [data_dir.path]
         self._ballasts = {folder: Ballast(folder) for folder in folders}
         self.shortage = self._in_force = Shortage.NONE
+        self.on_tight: Callable[[int | None], None] = lambda floor: None
+        """Called with the floor in bytes when space becomes tight, and with None when that ends."""
         self._shrink_due = trio.Event()
         self._shrunk_at, self._free_after = -math.inf, 0
 
@@ -69,6 +73,8 @@ class ReserveKeeper:
 
     def _measured(self, free: int, floor: int) -> None:
         is_tight = free < TIGHT_FLOORS * floor
+        if is_tight != self._checkpointer.truncates_wal:
+            self.on_tight(floor if is_tight else None)
         self._checkpointer.truncates_wal = is_tight
         self._replica.compaction.tight_bytes = floor // LOG_SHARE if is_tight else None
         if not is_tight:
@@ -78,7 +84,8 @@ class ReserveKeeper:
         wal_bytes = _size_of(Path(f"{self._data_dir.state}-wal"))
         owed_bytes = max(0, _size_of(self._data_dir.state) - self._checkpointer.checkpoint.size_bytes)
         self.shortage = judge((free + wal_bytes - owed_bytes) / floor, self.shortage)
-        has_work = wal_bytes > 0 or self._checkpointer.machine.applied > self._checkpointer.checkpoint.index
+        has_work = (wal_bytes > SMALL_WAL_BYTES
+                    or self._checkpointer.machine.applied > self._checkpointer.checkpoint.index)
         if has_work and (trio.current_time() >= self._shrunk_at + SHRINK_EVERY_S
                          or free < self._free_after - floor // 2):
             self._shrink_due.set()

@@ -248,7 +248,7 @@ def test_audit_records_and_other_programs_never_end_deletions(cluster: PoweredCl
     cluster.run("config", "set", "audit.keep_records", "32")
     cluster.sftp(one, "get small /dev/null\n" * 100)
     wait_for("packs in the reserve", lambda: unpacked() < 64)
-    wait_for("empty WALs", lambda: not any((disk.folder / "state/state.db-wal").stat().st_size for disk in disks))
+    wait_for("short WALs", lambda: all((d.folder / "state/state.db-wal").stat().st_size < 65536 for d in disks))
     records = cluster.audit()
 
     cluster.kill(*cluster.names)
