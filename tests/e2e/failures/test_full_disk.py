@@ -227,6 +227,12 @@ def test_audit_records_and_other_programs_never_end_deletions(cluster: PoweredCl
     disks = [disk_of(cluster, name) for name in cluster.names]
     floor = free_and_floor(disks[0].folder)[1]
 
+    def leave(floors: float) -> bool:
+        """Fills the disks, again after the nodes have shrunk their own files."""
+        for disk in disks:
+            disk.fill(leave_bytes=int(floors * floor))
+        return True
+
     def unpacked() -> int:
         with closing(open_reader(str(disks[0].folder / "state/state.db"))) as db:
             return int(db.execute("SELECT count(*) FROM audit").fetchone()[0])
@@ -242,20 +248,19 @@ def test_audit_records_and_other_programs_never_end_deletions(cluster: PoweredCl
     cluster.sftp(one, f"put {tmp_path / 'large'}\nput {tmp_path / 'small'}\n")
     cluster.settle()
     cluster.stop()  # which frees all preallocated space
-    for disk in disks:
-        disk.fill(leave_bytes=6 * floor)
+    leave(6)
     assert not cluster.come_up()
     cluster.run("config", "set", "audit.keep_records", "32")
     cluster.sftp(one, "get small /dev/null\n" * 100)
     wait_for("packs in the reserve", lambda: unpacked() < 64)
-    wait_for("short WALs", lambda: all((d.folder / "state/state.db-wal").stat().st_size < 65536 for d in disks))
+    wait_for("short WALs", lambda: leave(6) and all(
+        (disk.folder / "state/state.db-wal").stat().st_size < 65536 for disk in disks))
     records = cluster.audit()
 
     cluster.kill(*cluster.names)
-    for disk in disks:
-        disk.fill(leave_bytes=0)
+    leave(0)
     assert not cluster.come_up()
-    wait_for("the restriction in the status", is_restricted)
+    wait_for("the restriction in the status", lambda: leave(3) and is_restricted())
     wait_for("a refused download", lambda: not download())
     wait_for("its reason", lambda: "No space left" in str(cluster.audit()))
     cluster.sftp(two, "ls\nrm large\n")
