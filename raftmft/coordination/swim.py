@@ -186,6 +186,8 @@ class Load:
     share: Share = Share.UNREPORTED
     shortage: int = 0
     """A value of shortage.Shortage."""
+    has_broken_link: bool = False
+    """Whether its link to some working member keeps failing."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -407,6 +407,7 @@ class Components:
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed, share=self.assurance.share,
+            has_broken_link=self.assurance.has_broken_link,
             activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,

@@ -135,7 +135,6 @@ const COMMON = {
       + "Check its disks, its network and its log.",
     filling: (name) => `The disk of ${name} is nearly full. Free up space, add a member, or lower its weight.`,
     full: (name) => `The disk of ${name} is too full to accept new content. Free up space, or add a member.`,
-    stalled: (name) => `The disk of ${name} is not responding. Check the disk and the kernel log.`,
     stuck: (name) => `The disk of ${name} has no space for the Raft log. Free up space, and the node will resume.`,
     draining: (name) => `${name} is drained and accepts no new sessions. Undrain it when maintenance is complete.`,
     leaving: (name) => `${name} is leaving the cluster. Remove it to complete the removal, or undrain it to keep it.`,

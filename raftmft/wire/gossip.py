@@ -271,7 +271,7 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
         None if load.activity is None else _small(load.activity),
         None if (work := load.work) is None else _small((*work.log, *work.content, work.has_leader, work.pause_ms)),
-        int(load.share), min(int(load.shortage), 127))
+        int(load.share), min(int(load.shortage), 127), int(load.has_broken_link))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -298,7 +298,7 @@ def _load_in(value: Any) -> Load:
                 _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]),
                 _work_in(more[_SPACE_FIELDS + 6 :]),
                 Share(min(_number_in(more[_SPACE_FIELDS + 7 :]), Share.UNCHECKED)),
-                _number_in(more[_SPACE_FIELDS + 8 :]))
+                _number_in(more[_SPACE_FIELDS + 8 :]), bool(_number_in(more[_SPACE_FIELDS + 9 :])))
     raise FrameError("a malformed load report")
 
 

@@ -161,7 +161,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
          *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
          m["version"]) for m in members], width)
     disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [
-        (m["name"], m["disk"] if _is_current(m) else "unknown", *_if_current(
+        (m["name"], _disk(m) if _is_current(m) else "unknown", *_if_current(
             m, *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
             m["missing_chunks"]))
         for m in members if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)], width)  # 0.1.0 has none
@@ -189,6 +189,11 @@ def _gateway(gateway: dict[str, Any]) -> str:
 def _scores(members: list[dict[str, Any]]) -> list[str]:
     scores = [f"{m['name']} {m['score']:.1f} ({m['score_cause']})" for m in members if m.get("score") is not None]
     return [f"routing scores (lower is better): {', '.join(scores)}"] if scores else []
+
+
+def _disk(member: dict[str, Any]) -> str:
+    is_slow = member["disk"] == "fine" and member.get("health") in ("slow", "stalled")
+    return str(member["health" if is_slow else "disk"])
 
 
 def _is_current(member: dict[str, Any]) -> bool:

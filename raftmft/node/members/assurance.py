@@ -16,6 +16,9 @@ from raftmft.node.members.commit_watch import CommitWatch
 from raftmft.node.members.view import ClusterView
 from raftmft.raft.driver import RaftDriver
 
+BROKEN_SAMPLES, MAX_BROKEN_SAMPLES = 12, 20
+"""A link counts as broken once this many more samples have found it down than up. There are four per second."""
+
 
 class Assurance:
     """Has no task of its own: `sample` must be called before each load report."""
@@ -25,15 +28,23 @@ class Assurance:
         self._me, self._view, self._driver, self._gossip, self._space = me, view, driver, gossip, space
         self._commits = CommitWatch(self._can_acknowledge)
         self._tracker = ShareTracker(me, repairer, self.is_working, self._reported_share)
-        self._goal = 0
+        self._goal = self._broken_samples = 0
         self.extra_copies = ExtraCopies(me, lambda: self._goal, view.storing, self._can_take)
         self.share = Share.UNCHECKED
         view.is_blocked = lambda: self._commits.is_blocked(driver.status().commit_index)
+
+    @property
+    def has_broken_link(self) -> bool:
+        """Whether the link to some working member keeps failing. Both may be healthy as long as a third one leads."""
+        return self._broken_samples >= BROKEN_SAMPLES
 
     def sample(self) -> None:
         """Updates `share`, the number of copies that uploads await, and whether the cluster can commit."""
         now, status, replicas = trio.current_time(), self._driver.status(), self._view.replicas()
         self._commits.observe(status, now)
+        is_broken = any(member.id != self._me and self._view.is_link_broken(member.id) and self.is_working(member.id)
+                        for member in self._view.members())
+        self._broken_samples = min(MAX_BROKEN_SAMPLES, max(0, self._broken_samples + (1 if is_broken else -1)))
         tolerated_voters = (len(status.configuration.voters) - 1) // 2
         self._goal = min(replicas, tolerated_voters + 1)
         self.share = self._tracker.update(now, self._view.storing(), replicas, has_space=self._space.takes(self._me),

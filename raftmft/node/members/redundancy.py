@@ -11,7 +11,7 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.members.facts import Facts
 from raftmft.node.members.status import hindrance
-from raftmft.node.members.tolerance import acknowledged_copies, proven_copies
+from raftmft.node.members.tolerance import acknowledged_copies, proven_copies, with_broken_links
 from raftmft.text.display import counted
 
 RELAYS = "door.relays"
@@ -21,7 +21,9 @@ ANSWER_LIMIT_S = 2.0
 def why_needed(facts: Facts, member: str) -> str:
     """Returns why the cluster needs this member, or "" if it would keep serving without it."""
     others = [m for m in facts.members if m.id != member and facts.is_working(m)]
-    if not facts.has_quorum or facts.is_blocked or 2 * sum(m.id in facts.voters for m in others) <= len(facts.voters):
+    voters = [m for m in others if m.id in facts.voters]
+    connected = len(voters) - len(with_broken_links(facts, voters)[1:])
+    if not facts.has_quorum or facts.is_blocked or 2 * connected <= len(facts.voters):
         return "the others would have no quorum"
     if all(hindrance(facts, m) for m in others):
         return "no other member accepts sessions"

@@ -57,7 +57,7 @@ def describe(facts: Facts) -> dict[str, Any]:
                        "file list --damaged lists the files)")
     reasons += _shortage_reasons(facts)
     disk_reasons = {m: _disk_reason(facts, m) for m in facts.members
-                    if m not in dead and not (m in failed and _disk(facts, m) is Disk.STALLED)}
+                    if m not in dead and _disk(facts, m) is not Disk.STALLED}  # that is part of its health
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
     reasons += filter(None, disk_reasons.values())
     # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
@@ -88,6 +88,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     to_copy = _to_copy(facts, here)
     return {
         "cluster": facts.cluster, "verdict": verdict, "availability": availability, "reasons": reasons,
+        "member_problems": [*facts.history_problems, *_shortage_reasons(facts)],
         "configuration_warnings": warnings, "copies": copies._asdict(),
         "broken_rules": [{"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
                          for rule in facts.broken_rules],

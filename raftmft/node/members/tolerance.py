@@ -43,7 +43,15 @@ def tolerance(facts: Facts) -> Tolerance:
         Tolerance(serving - 1, f"sessions can be served by {counted(serving, 'member')}"),
         Tolerance(proven_copies(facts) - 1, _copies_note(facts, working)),
         key=lambda limit: limit.members)
+    if names := with_broken_links(facts, working):
+        # Without all but one of them, the remaining members reach each other.
+        members, note = members - max(1, len(names) - 1), f"links of {', '.join(names)} are down (raftmft doctor)"
     return Tolerance(max(0, members), note)
+
+
+def with_broken_links(facts: Facts, members: Sequence[MemberRow]) -> list[str]:
+    """Returns the sorted names of those working `members` that cannot reach some other working member."""
+    return sorted(one.name for one in members if facts.is_working(one) and facts.load_of(one).has_broken_link)
 
 
 def acknowledged_copies(facts: Facts) -> int:

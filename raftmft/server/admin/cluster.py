@@ -34,7 +34,7 @@ STATUS = {
     "broken_rules": [{"name": str, "problems": [str], "affects_inspection": bool}],
     "can_lose": {"members": int, "disks": int}, "under_replicated": int, "feature_level": int,
     "voting": {"voters": [str], "non_voters": [str], "quorum": int, "limit": int},
-    "under_replicated_note": str, "can_lose_note": str, "attention": [ENTRY],
+    "under_replicated_note": str, "can_lose_note": str, "member_problems": [str], "attention": [ENTRY],
     "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
     "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),

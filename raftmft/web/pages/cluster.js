@@ -19,6 +19,7 @@ const isKnown = (live, member) => !live.blindSince && (member.is_reporting ?? me
 /** Returns whether a member answers but does not do its work. */
 const isImpaired = ({ state, health = "healthy" }) => state === "alive" && health !== "healthy";
 const conditionOf = (member) => (isImpaired(member) ? member.health : member.state);
+const diskOf = ({ disk, health }) => badge(disk === "fine" && ["slow", "stalled"].includes(health) ? health : disk);
 const stateOf = (live, member) => badge(live.blindSince ? "unknown" : conditionOf(member));
 const membersOf = (live) => live.status.members.map((member) => ({ ...member, ...live.members[member.name] }));
 
@@ -59,7 +60,7 @@ export function Cluster() {
       load: known((load) => T.percent(load)),
       score: known((_, member) => scoreOf(member)),
       lag: known((_, member) => newest - member.applied_index),
-      disk: known((disk, member) => html`${badge(disk)} ${T.room(size(member.room_bytes))}`),
+      disk: known((_, member) => html`${diskOf(member)} ${T.room(size(member.room_bytes))}`),
       version: null,
       certificate_end: (end) => (end ? html`<time title=${time(end)}>${time(end).slice(0, 10)}</time>` : T.unknown),
       actions: (_, member) => buttons([isOut(member) ? "undrain" : "drain"], member, member.name),
@@ -77,16 +78,15 @@ function scoreOf({ score, score_cause }) {
 function advice(live) {
   const { status } = live;
   const members = membersOf(live);
-  const impaired = members.filter(isImpaired).map(T.advice.impaired);
+  const impaired = (status.member_problems ?? []).map(sentence)
+    .concat(members.filter(isImpaired).map(T.advice.impaired));
   if (status.verdict === "no-quorum") {
     const silent = members.filter(({ state }) => state !== "alive").map(({ name }) => name);
     return impaired.length && !silent.length ? impaired : [...impaired, ...T.advice.noQuorum(live.here, silent)];
   }
-  const lines = impaired.concat(members.flatMap((member) => {
-    const { name, state, disk, mode, certificate_end: end } = member;
-    const isExplained = disk === "stalled" && isImpaired(member);
+  const lines = impaired.concat(members.flatMap(({ name, state, disk, mode, certificate_end: end }) => {
     const isExpiring = end && Date.parse(end) < live.now_ms + LATE_MS;
-    return (state === "alive" ? [!isExplained && disk, mode, isExpiring && "certificate"] : [state])
+    return (state === "alive" ? [disk, mode, isExpiring && "certificate"] : [state])
       .map((what) => T.advice[what]?.(name));
   }));
   const shownApart = backupWarnings(status);
@@ -108,7 +108,7 @@ export function Member({ query: { name = "" } }) {
     const { id, mode, weight, zone, host, version, feature_level } = member;
     const now = live.status?.members.find((one) => one.name === name) ?? { ...member, is_reporting: false };
     const figures = isKnown(live, now) && { role: word(now.role), sessions: now.sessions, load: T.percent(now.load),
-      score: scoreOf(now), disk: html`${badge(now.disk)} ${T.room(size(now.room_bytes))}` };
+      score: scoreOf(now), disk: html`${diskOf(now)} ${T.room(size(now.room_bytes))}` };
     return html`
       ${live.status && !figures && html`<p class="notice warn">${T.notReporting}</p>`}
       ${figures && isImpaired(now) && html`<p class="notice warn">${text(T.advice.impaired(now))}</p>`}

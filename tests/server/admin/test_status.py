@@ -120,7 +120,7 @@ def test_disks_that_fill_up_are_reported_and_full_ones_degrade_the_cluster() -> 
     assert document["room_bytes"] == 400 << 20, "30 MiB with three copies, and the rest with two"
     document = disks(well, well, {**filling, "disk": 2})
     assert document["verdict"] == "degraded" and document["reasons"] == ["n3: disk full, accepts no new content"]
-    assert disks(well, {**well, "disk": 3}, well)["reasons"] == ["n2: disk does not respond"]
+    assert disks(well, {**well, "disk": 3}, well)["reasons"] == [], "the health of n2 decides, and not one long sync"
 
 
 def test_what_a_full_member_is_owed_is_not_a_missing_copy_while_others_replace_it() -> None:

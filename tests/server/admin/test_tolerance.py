@@ -20,12 +20,13 @@ from raftmft.server.autoscaling.policy import Pods, why_not_fewer
 
 
 def facts(members: str, **changes: Any) -> Facts:
-    """Each word describes one voter in a zone of its own: "ok", "full", a mode, a condition or a share."""
+    """Each word describes one voter in a zone of its own: "ok", "full", "cut", a mode, a condition or a share."""
     words = {f"n-{number}": word for number, word in enumerate(members.split())}
     rows = [MemberRow(name, name, "h", 1, 1, 1, "f", word if word in ("witness", "draining", "leaving") else "active",
                       zone=name) for name, word in words.items()]
     loads = {name: {"has_quorum": True, "share": Share.__members__.get(word.upper(), Share.COMPLETE),
-                    "disk": Disk.FULL if word == "full" else Disk.FINE} for name, word in words.items()}
+                    "disk": Disk.FULL if word == "full" else Disk.FINE, "has_broken_link": word == "cut"}
+             for name, word in words.items()}
     health = {name: Health(Condition(word), "why") for name, word in words.items() if word in list(Condition)}
     return replace(Facts("c", rows, dict.fromkeys(words, "alive"), loads, {}, "n-0", 1, 1, True, 3, 50, list(words),
                          health=health), **changes)
@@ -40,6 +41,7 @@ def facts(members: str, **changes: Any) -> Facts:
     ("ok ok ok ok trailing", 3, 1, "on n-4"), ("ok ok ok ok short", 3, 1, "only 2 copies"),
     ("ok ok ok stalled unchecked", 3, 0, "on n-4"), ("ok ok witness", 3, 1, ""), ("ok trailing witness", 3, 0, "n-1"),
     ("ok ok full", 3, 0, "stored on 2 members"), ("ok draining draining", 3, 0, "served by 1 member"),
+    ("ok cut cut", 3, 0, "links of n-1, n-2"), ("ok ok ok cut cut", 3, 1, "links"),
     ("lost lost lost", 3, 0, "on no member"), ("unreported unreported ok", 3, 1, "")])
 def test_the_lowest_limit_applies(members: str, replicas: int, tolerated: int, note: str) -> None:
     status = describe(facts(members, replicas=replicas))
@@ -66,6 +68,10 @@ def test_guards_do_not_count_a_member_that_has_not_checked_its_content() -> None
     assert [zone["can_lose"] for zone in describe(given)["zones"]] == [False, True, True]
     assert "checking" in why_not_fewer(Pods("n", 4), facts("ok ok unchecked ok"))
     assert "no copy" in why_needed(facts("leaving trailing ok", replicas=1), "n-0")
+
+
+def test_the_member_that_connects_two_others_is_needed() -> None:
+    assert why_needed(facts("ok cut cut"), "n-0") and not why_needed(facts("ok cut cut"), "n-1")
 
 
 def test_lost_content_does_not_prevent_maintenance() -> None:

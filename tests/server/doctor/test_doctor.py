@@ -8,10 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftmft.coordination.health import Condition, Health
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import DiskUsage
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
+from raftmft.node.members.facts import Facts
 from raftmft.server.doctor import doctor, host
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
@@ -36,14 +38,16 @@ async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock)
     monkeypatch.setattr(host, "look_at", lambda *_: DiskUsage(1 << 40, 1 << 31, 1 << 30, False))
     monkeypatch.setattr(host.resource, "getrlimit", lambda _: (1024, 1024))
     rows = [MemberRow(name, name, "localhost", 1, 1, 2, "", version=name) for name in "ab"]
-    parts = SimpleNamespace(members=lambda: rows, has_quorum=lambda: True, handle=lambda *_: None, request=request,
+    facts = Facts("c", rows, dict.fromkeys("ab", "alive"), {"a": {}, "b": {}}, {}, "a", 1, 1, True, 3, 0,
+                  is_replicas_set=True, health={"b": Health(Condition.SLOW, "why")})
+    parts = SimpleNamespace(members=lambda: rows, handle=lambda *_: None, request=request,
                             hears=bool, answers_by_udp=works,
-                            facts=lambda: SimpleNamespace(members=rows, replicas=3, is_replicas_set=True))
+                            facts=lambda: facts)
     soon = (datetime.now(UTC) + timedelta(days=3)).timestamp
     findings = await doctor.Doctor("a", settings, data_dir, parts, parts, parts, works, True, soon,
                                    host_limit_s=60).examine()
     assert {one.check: one.verdict for one in findings} == {
         **dict.fromkeys(("node", "disks", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"), "clock of b": clock,
         **dict.fromkeys(("last stop", "versions", "admin port", "free space", "open files", "copies"), "warning"),
-        **dict.fromkeys(("disk sync", "certificate", "DNS", "advertised address"), "problem")}
+        **dict.fromkeys(("disk sync", "certificate", "DNS", "advertised address", "health"), "problem")}
     assert all(bool(one.advice) == (one.verdict != "ok") for one in findings)
