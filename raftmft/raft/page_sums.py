@@ -72,6 +72,6 @@ class PageSums:
         for page, crc in zip(stored, map(zlib.crc32, contents), strict=True):
             if crc != self._in_file[page]:
                 raise PageDamaged(f"page {page} fails its checksum")
-        for frame, crc in [self._in_wal[page] for page in pages if page in self._in_wal]:
-            if zlib.crc32(self._wal.content(frame)) != crc:
-                raise PageDamaged("a frame of its WAL fails its checksum")
+        by_frame = dict([self._in_wal[page] for page in pages if page in self._in_wal])
+        if list(map(zlib.crc32, self._wal.contents(by_frame))) != list(by_frame.values()):
+            raise PageDamaged("a frame of its WAL fails its checksum")

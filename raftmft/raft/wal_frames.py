@@ -21,7 +21,7 @@ HEAD_BYTES, FRAME_HEAD_BYTES = 32, 24
 _SALT_OFFSET, _FRAME_SALT_OFFSET, _SALT_BYTES = 16, 8, 8
 _PAGE_COUNT_OFFSET = 4
 _CHECKSUM = struct.Struct(">II")
-_FRAMES_PER_READ = 64
+_FRAMES_PER_READ = 128
 _SECTOR_BYTES = 512
 _WORD = 0xFFFFFFFF
 _NO_SALT = bytes(_SALT_BYTES)
@@ -51,9 +51,10 @@ class WalFrames:
         salt = os.pread(self._fd, _SALT_BYTES, self._offset(frame) + _FRAME_SALT_OFFSET)
         return bool(salt) and salt == self.salt()
 
-    def content(self, frame: int) -> bytes:
-        """Returns the page in a frame, unverified."""
-        return os.pread(self._fd, self.page_bytes, self._offset(frame) + FRAME_HEAD_BYTES)
+    def contents(self, frames: Iterable[int]) -> Iterable[bytes]:
+        """Yields the pages in these frames, unverified."""
+        offsets = [HEAD_BYTES + frame * self.frame_bytes + FRAME_HEAD_BYTES for frame in frames]
+        return map(os.pread, repeat(self._fd), repeat(self.page_bytes), offsets)
 
     def scan(self, first: int, end: int, salt: bytes) -> Versions:
         """Verifies the frames of committed transactions, and returns their pages. Raises PageDamaged."""
