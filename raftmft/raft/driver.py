@@ -31,6 +31,7 @@ from raftmft.polling import Poller
 from raftmft.raft import patches
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, Waiter
 from raftmft.raft.callbacks import Callbacks, Reply
+from raftmft.raft.catching_up import CatchUp
 from raftmft.raft.compaction import Compaction
 from raftmft.raft.engine import LEADER, Contradicted
 from raftmft.raft.messages import MAX_PAYLOAD_BYTES
@@ -76,6 +77,7 @@ class RaftDriver:
         self._is_flushing = False
         self._governor = Governor(replica.pacer)
         self._alarm, self._alarm_at = trio.CancelScope(), math.inf
+        self._catch_up = CatchUp(replica, lambda: self._wake.set())
         self._callbacks = Callbacks()
         self._barriers, self._timed_barriers = Barriers(), Barriers()
         self._deadlines: dict[Waiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
@@ -99,6 +101,7 @@ class RaftDriver:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._follow_clock, thread)
                 nursery.start_soon(self._follow_pace)
+                nursery.start_soon(self._catch_up.run)
                 nursery.start_soon(watch.wait)
                 nursery.start_soon(self._run_timed_barriers)
                 task_status.started()
@@ -332,8 +335,8 @@ class RaftDriver:
                 self._set_alarm()
             if has_committed or pacer.rounds != rounds:
                 self._governor.overhead_s += patches.monotonic() - began
-            if replica.is_apply_due() and replica.apply():
-                self._wake.set()
+            if not self._catch_up.is_resting and replica.is_apply_due() and replica.apply():
+                self._catch_up.more_waiting(patches.monotonic() - began)
         except Exception as error:
             self._stop(error)
 
