@@ -100,7 +100,10 @@ class Journal(JournalIndex, PysyncobjJournal):
     @staticmethod
     def exists(path: str) -> bool:
         """Whether any file of a journal with this path exists."""
-        return bool(OsDisk().names(path + "."))
+        try:
+            return bool(OsDisk().names(path + "."))
+        except FileNotFoundError:
+            return False
 
     def _recover(self, disk: Disk, was_closed: bool, on_gap: Callable[[list[str], int], None]) -> bool:
         """Loads a new Journal from its files. Returns False if there are none. CorruptFile leaves them unchanged."""

@@ -9,6 +9,7 @@ from raftmft.core.commands import ExpireMember
 from tests.sim.clients import Clients
 from tests.sim.cluster import Cluster
 from tests.sim.leases import LeaseFaults
+from tests.sim.log_damage import LogDamage
 from tests.sim.member import Member
 from tests.sim.old_acks import OldAcks
 from tests.sim.patterns import Patterns
@@ -36,6 +37,7 @@ class Nemesis:
             "isolate": (2, self.isolate), "storm": (2, self.storm), "molasses": (2, self.molasses),
             "failing sync": (1, self.failing_sync), "stall": (2, self.stall), "link": (2, self.link),
             "wipe": (1.5, self.wipe), "members": (4, self.change_members), "hand over": (1, self.hand_over),
+            "log damage": (1.5, LogDamage(patterns).at_start), "log rewrite": (1, LogDamage(patterns).while_running),
             "clock": (1, self.clock), "expire": (2, self.expire),
             "lonely leader": (3, patterns.lonely_leader), "leader hunt": (1.5, patterns.hunt_leaders),
             "voter hunt": (3, patterns.hunt_voters), "two majorities": (1.5, lambda: TwoMajorities(patterns).begin()),

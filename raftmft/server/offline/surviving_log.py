@@ -14,6 +14,7 @@ from raftmft.cluster.repair_marker import Marker
 from raftmft.errors import ConfigError, PromisesLost
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load
+from raftmft.node.host.volumes import check_disks
 from raftmft.node.runtime.log_opening import LogOpener
 from raftmft.raft.anchor import LogImage
 from raftmft.raft.checkpoint import Checkpoint
@@ -63,6 +64,7 @@ class SurvivingLog:
         return journal
 
     def _open_remains(self, what: str) -> Journal:
+        check_disks(self._data_dir)  # the log may only be on a disk that is not mounted
         self._data_dir.journal.parent.mkdir(mode=0o700, exist_ok=True)
         image, highest = Salvage(OsDisk(), str(self._data_dir.journal)).remains(self._opener.saved_index())
         last = image.end[0]
@@ -79,5 +81,6 @@ class SurvivingLog:
 
     def _store(self) -> closing[SegmentStore]:
         data_dir = self._data_dir
+        check_disks(data_dir)
         return closing(SegmentStore(data_dir.chunks, f"node{time.time_ns():x}", load(data_dir.path).segment_bytes,
                                     on_lost=Marker(data_dir.repair_mark).reset))

@@ -164,6 +164,7 @@ def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, 
     assert "chmod 700" in one_line(node(data_dir))
     os.chmod(data_dir, 0o700)
     journal = data_dir / "raft" / "journal.00000001"
+    (data_dir / "raft" / "anchor").unlink(missing_ok=True)  # with it, the node would repair the damage
     whole = journal.read_bytes()
     journal.write_bytes(b"\x80\x04\x95" + f"cos\nsystem\n(S'touch {tmp_path}/pwned'\ntR.".encode() * 10)
     assert str(journal) in one_line(node(data_dir)), "pickles in the journal"

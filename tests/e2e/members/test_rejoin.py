@@ -108,17 +108,19 @@ def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> N
         assert status.returncode in (0, 3), (kind, b.log.read_text()[-3000:])
         print(f"{kind}: ready after {time.monotonic() - began:.1f} s")
         assert get(b, "before") == CONTENT and get(b, "meanwhile") == kind.encode(), kind
-        is_new = kind in ("raft/journal.*", ONLY_SNAPSHOT)
+        is_new = kind == ONLY_SNAPSHOT
         assert (member_id(b) != before) == is_new, (kind, b.log.read_text()[-3000:])
         assert metric(b, "repaired_chunks_total") <= 1, kind  # what was put while it was away
         was.add(member_id(b))
     hosts.settle(a, b, c)
     assert names(hosts, a) == ["a", "b", "c"]
-    assert len(was) == 3 + len(once_more)
+    assert len(was) == 2
     assert not (was - {member_id(b)}) & {member["id"] for member in hosts.members(a)}
 
 
 def damage_journal(host: Host, dice: random.Random) -> None:
+    """Damages the journal beyond repair."""
+    (host.data_dir / "raft/anchor").unlink(missing_ok=True)
     flip(max((host.data_dir / "raft").glob("journal.*[0-9]"), key=lambda file: file.stat().st_size), dice)
 
 
@@ -180,6 +182,7 @@ def test_a_member_that_waits_for_others_that_never_come_can_be_recovered(hosts: 
     for host in made:
         hosts.end(host)
     journal = max((a.data_dir / "raft").glob("journal.*[0-9]"))
+    (a.data_dir / "raft/anchor").unlink()  # with it, the node would repair the damage
     data = journal.read_bytes()
     journal.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))  # the last record: what stands before it is whole
     hosts.start(a)

@@ -104,6 +104,7 @@ def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) ->
         shutil.rmtree(c.data_dir)
         shutil.copytree(whole, c.data_dir)
         if what == "journal":
+            (c.data_dir / "raft/anchor").unlink()  # with it, the node would repair the damage
             damage(max((c.data_dir / "raft").glob("journal.*[0-9]"), key=lambda file: file.stat().st_size))
         elif what == "keys":
             for file in (c.data_dir / "keys").iterdir():

@@ -4,7 +4,7 @@ One member runs with its real journal, state, snapshots and confirmation. Its st
 tests/sim/mutants has patches that these tests must catch.
 """
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, nullcontext
 from unittest.mock import patch
 
 import pytest
@@ -19,7 +19,9 @@ from raftmft.core.members.placement import StorageMember, ranking
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import logged
 from raftmft.node.chunks.confirmation import Confirmation
+from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.runtime.log_opening import LogOpener
 from raftmft.node.runtime.state import ReplicatedState, open_state, prepare_state
 from raftmft.raft import compaction, journal
 from raftmft.raft.checkpointer import Checkpointer
@@ -27,6 +29,7 @@ from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
+from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Location
 from tests.support.core.machine_world import BOOTSTRAP, MEMBERS
@@ -267,3 +270,43 @@ async def test_a_failed_write_stops_the_member_and_the_chunk_is_stored_at_its_ne
             assert not owner.store.find(chunk_id), "the entry is not applied again, but it is still in the journal"
             await owner.confirm()
         assert [data for _, data in owner.store.chunks] == [b"content"]
+
+
+def damage_first_file(member, files):
+    """Damages the entry of the first of `files`, and removes it from them."""
+    data = files.pop(next(iter(files)))
+    path = next(path for path in member.folder.rglob("journal.*") if data in path.read_bytes())
+    path.write_bytes(path.read_bytes().replace(data, bytes(len(data))))
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+async def test_the_scrub_stores_unconfirmed_chunks_before_it_drops_a_damaged_log(witness, monkeypatch, is_listed):
+    monkeypatch.setattr(journal, "MEMORY_BYTES", 4000)
+    monkeypatch.setattr(journal, "STRETCH_BYTES", 1)
+    monkeypatch.setattr(logged, "MAX_UNCONFIRMED", 100 if is_listed else 0)
+    async with witness.running():
+        files = await witness.put_many()
+        await witness.compact()
+        damage_first_file(witness, files)
+        scrubber = LogScrubber(witness.journal, witness.driver, witness.logged, witness.snapshotter.save, lambda: 0,
+                               lambda: True, witness.folder / "damaged")
+        witness.store.is_full = True
+        assert not await scrubber.scrub() and (scrubber.bad, scrubber.repaired) == (1, 0)
+        witness.store.is_full = False
+        assert await scrubber.scrub() and (scrubber.bad, scrubber.repaired) == (1, 1)
+    async with witness.running():
+        assert dict(witness.store.chunks) == files
+
+
+@pytest.mark.parametrize("is_missing", [False, True])
+async def test_the_start_stores_the_chunks_of_the_entries_that_its_repair_drops(witness, is_missing):
+    async with witness.running():
+        files = await witness.put_many()
+        await witness.compact()
+    if is_missing:
+        sorted(witness.folder.rglob("journal.*"))[-2].unlink()
+    else:
+        damage_first_file(witness, files)
+    with closing(SegmentStore(witness.folder / "store", "node", 1 << 20)) as store:
+        LogOpener(data_dir_in(witness.folder), lambda: nullcontext(store)).open().close()
+        assert all(store.find(chunk_id) for chunk_id in files)
