@@ -65,7 +65,8 @@ def test_an_account_expires_by_the_corrected_clocks_but_not_by_a_clock_that_was_
     with ahead(w):
         assert w.refused(login(w)) == Code.PERMISSION
     w.ok(login(w))
-    for w.now_ms in (w.now_ms + DAY_MS, 1000):
+    for now_ms in (w.now_ms + DAY_MS, 1000):
+        w.now_ms = now_ms
         assert w.apply(login(w)).rejection.text == "account expired"
 
 
