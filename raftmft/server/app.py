@@ -20,11 +20,13 @@ from raftmft.node.auth.session_policy import enforce_session_policy
 from raftmft.node.chunks.index_keeper import keep_index
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.config.plans import PlanFinisher
+from raftmft.node.host.clock import now_ms
 from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.host.volumes import watch_content
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.members.faults import Faults
+from raftmft.node.runtime.clock_watch import watch_clocks
 from raftmft.node.runtime.state import close_state
 from raftmft.node.runtime.tasks import Task
 from raftmft.server.autoscaling.startup import autoscaler_tasks
@@ -149,6 +151,7 @@ class Node(Components):
             Task("member-address", self.address.run),
             Task("certificate-renewal", self.renewal.run),
             Task("ca-rotation", self.rollover.run),
+            Task("clock-watch", partial(watch_clocks, machine, self.epoch, now_ms)),
             Task("host-keys", self.host_keys.run),
             Task("key-exports", partial(record_key_exports, self.me, self.data_dir, machine.settings, self.epoch)),
             Task("session-policy", partial(enforce_session_policy, machine, self.workers)),

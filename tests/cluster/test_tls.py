@@ -6,6 +6,7 @@ import os
 import random
 import socket
 import ssl
+from dataclasses import replace
 
 import pytest
 import trio
@@ -219,7 +220,7 @@ async def test_tls_1_2_another_ca_and_no_certificate_are_refused(selves, tmp_pat
     assert "unsupported protocol" in await refusal_of(server.server, old)
 
 
-async def test_an_expired_certificate_is_refused(selves, tmp_path):
+async def test_an_expired_certificate_is_left_to_the_member_list(tmp_path):
     from datetime import datetime, timedelta, timezone
 
     authority = certificates.make_authority("test")
@@ -227,7 +228,11 @@ async def test_an_expired_certificate_is_refused(selves, tmp_path):
     files, _ = make_files(tmp_path / "late", "a", authority)
     past = datetime.now(timezone.utc) - timedelta(days=91)
     certificates.write_member_files(files, authority.certificate, certificates.issue_member(authority, "a", now=past))
-    assert "expired" in await refusal_of(server.server, certificates.client_context(files))
+    late = replace(server, client=certificates.client_context(files))
+    dialed, accepted = await linked(((late, ""), (server, "")))
+    assert accepted.peer_fingerprint() == certificates.load_member(files).fingerprint
+    dialed.close()
+    accepted.close()
 
 
 async def test_a_silent_peer_times_out(selves):

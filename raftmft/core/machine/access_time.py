@@ -6,6 +6,8 @@ use the *access time* instead. From feature level 14, it is the entry's timestam
 before the state's time, and not before EARLIEST_MS. Otherwise, it is the state's time.
 
 A correction cannot be told from clocks that are wrongly set back, so those make expired credentials valid again.
+Undoing only the last forward jump would not be enough: an idle period looks like a jump, and a cluster can be created
+with a wrong clock.
 """
 
 from __future__ import annotations

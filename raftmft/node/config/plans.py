@@ -24,6 +24,7 @@ from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.config.proposing import arrange, for_level
 from raftmft.node.host.allocator import trim_heap
+from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.runtime.state import ReplicatedState
@@ -120,7 +121,8 @@ def _rehearse(path: str, staging: Sequence[Stage], start: Start) -> None:
     """For a thread. Raises Rejected."""
     def apply(command: Command) -> Outcome:
         copy.catalog.rows("DELETE FROM audit")  # the records of a large plan would take tens of megabytes
-        return copy.apply_batch([Entry(copy.applied + 1, copy.now_ms, Envelope(command))])[0]
+        stamp_ms = min(copy.now_ms, now_ms())  # the clocks may have been set back
+        return copy.apply_batch([Entry(copy.applied + 1, stamp_ms, Envelope(command))])[0]
 
     copy = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
     try:

@@ -5,19 +5,22 @@ from __future__ import annotations
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.api.finding import WARNING, Finding
+from raftmft.node.runtime.clock_watch import setback_warning
 from raftmft.node.runtime.schedules import is_ahead
 from raftmft.text.ages import age_text
 
 
 def clock_problem(machine: Machine, now_ms: int) -> str:
-    """Returns one line if the recorded time is ahead of the clock, and otherwise ""."""
+    """Returns one line if the recorded time is ahead of this host's clock or the voters', and otherwise ""."""
+    setback = setback_warning(machine)
     if not is_ahead(machine.now_ms, now_ms):
-        return ""
+        return setback
     lead = age_text((machine.now_ms - now_ms) // 1000)
     schedules = ("schedules follow the clocks" if machine.settings.level >= RELEASE_0_4 else
                  "schedules may be suspended until all members are upgraded")
     return (f"the cluster's recorded time is {lead} ahead of this host's clock, so a clock is or was wrong; "
-            f"{schedules}, but files and audit records get the recorded time until the clocks reach it")
+            f"{schedules}, but files and audit records get the recorded time until the clocks reach it"
+            + (setback and f"; {setback}"))
 
 
 def clock_findings(machine: Machine, now_ms: int) -> list[Finding]:

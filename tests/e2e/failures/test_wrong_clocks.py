@@ -28,7 +28,8 @@ DAYS_TO_1970 = -int(time.time() // DAY_S)
 
 pytestmark = [pytest.mark.usefixtures("faulty_hosts"), pytest.mark.timings({
     "node.members.renewal.LOOK_EVERY_S": 0.5, "node.members.renewal.RETRY_S": 0.5,
-    "node.members.rollover.LOOK_EVERY_S": 1.0, "node.api.tls.LOOK_EVERY_S": 0.5})]
+    "node.members.rollover.LOOK_EVERY_S": 1.0, "node.api.tls.LOOK_EVERY_S": 0.5,
+    "node.runtime.clock_watch.LOOK_EVERY_S": 1.0})]
 
 
 def shift(cluster: Cluster, days: int) -> None:
@@ -64,6 +65,13 @@ def test_running_nodes_follow_wrong_clocks_and_their_correction(cluster: Cluster
     for offset in (days, 0):
         shift(cluster, offset)
         assert_serves(cluster, offset, *cluster.names)
+
+
+def test_an_idle_node_reports_that_the_clocks_were_set_back(lone: Cluster) -> None:
+    lone.settle()
+    HostFaults(lone.folder / "n1").shift_clock(-3600)
+    wait_for("the warning", lambda: "are valid again" in (lone.folder / "n1.log").read_text())
+    assert "are valid again" in str(lone.status()["attention"])
 
 
 def test_a_cluster_that_was_off_beyond_the_expiry_of_its_ca_serves_without_its_removed_member(cluster: Cluster) -> None:
