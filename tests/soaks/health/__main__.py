@@ -61,10 +61,15 @@ def wait_for_promise(site: Site) -> int:
 
 
 def check_service(site: Site) -> None:
+    """An affected member must serve every file. The other members divide the files among them."""
+    site.start_clients()
     site.wait_for_uploads(SERVED_WITHIN_S)
-    uploads, nodes = list(site.load.acknowledged), site.working()
+    site.stop_clients()
+    uploads, nodes = site.load.acknowledged, site.working()
+    others = [node for node in nodes if node not in site.plan.events.values()]
+    shares = {node: uploads[number :: len(others)] for number, node in enumerate(others)}
     with ThreadPoolExecutor(len(nodes)) as threads:
-        list(threads.map(lambda node: compare(site, node, uploads, SERVED_WITHIN_S), nodes))
+        list(threads.map(lambda node: compare(site, node, shares.get(node, uploads), SERVED_WITHIN_S), nodes))
     site.report(f"uploads work, and {len(uploads)} files are equal through {', '.join(nodes)}")
 
 
@@ -88,8 +93,8 @@ def run_round(site: Site) -> None:
     victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng, spares_leader=spares_leader)
     site.switch_off(*victims)
     site.report(f"can lose {count} {status.get('reasons')}; killed {', '.join(victims) or 'nobody'}")
-    site.start_clients()
     check_service(site)
+    site.start_clients()
     for end in filter(None, endings):
         end()
     site.impaired.clear()

@@ -36,7 +36,7 @@ class Site(MixedCluster):
         super().__init__(folder, plan.members, "--replicas", str(replicas))
         self.plan, self.old_members = plan, plan.old_members
         self.rng = random.Random(plan.seed)
-        self.load = UploadLoad(self, SIZES, timeout_s=10, files_per_session=10, pause_s=0.5)
+        self.load = UploadLoad(self, SIZES, timeout_s=10, files_per_session=10, pause_s=plan.members / 5)
         self.clock_offset_s = 0
         self.impaired: set[str] = set()
         """The members that cannot work until their fault ends."""
