@@ -17,11 +17,11 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.renewing import settle
 from raftmft.cluster.repair_marker import Marker
 from raftmft.errors import PromisesLost
+from raftmft.node.chunks.log_opening import LogOpener
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.volumes import check_disks, label_disks
-from raftmft.node.runtime.log_opening import LogOpener
 from raftmft.node.runtime.state import prepare_state
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore

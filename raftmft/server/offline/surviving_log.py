@@ -12,10 +12,10 @@ from contextlib import closing
 
 from raftmft.cluster.repair_marker import Marker
 from raftmft.errors import ConfigError, PromisesLost
+from raftmft.node.chunks.log_opening import LogOpener
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load
 from raftmft.node.host.volumes import check_disks
-from raftmft.node.runtime.log_opening import LogOpener
 from raftmft.raft.anchor import LogImage
 from raftmft.raft.checkpoint import Checkpoint
 from raftmft.raft.disk import OsDisk

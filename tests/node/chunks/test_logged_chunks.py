@@ -19,9 +19,9 @@ from raftmft.core.members.placement import StorageMember, ranking
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import logged
 from raftmft.node.chunks.confirmation import Confirmation
+from raftmft.node.chunks.log_opening import LogOpener
 from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.chunks.logged import LoggedChunks
-from raftmft.node.runtime.log_opening import LogOpener
 from raftmft.node.runtime.state import ReplicatedState, open_state, prepare_state
 from raftmft.raft import compaction, journal
 from raftmft.raft.checkpointer import Checkpointer
