@@ -39,6 +39,8 @@ def _add_differences(status: dict[str, Any], names: list[str]) -> None:
     for name in names:
         status["reasons"].append(f"the state of member {name} differs from this member's (unless a majority repairs "
                                  "this, see docs/recovery/recover-cluster.md)")
+        status["member_problems"].append(status["reasons"][-1])
+        status["can_lose_note"] = "the members do not agree on the state"
         status["can_lose"]["members"] = 0
         if status["verdict"] == "ok":
             status["verdict"] = "degraded"
