@@ -60,6 +60,16 @@ def test_crashes_partitions_and_lost_records_accuse_nobody(sim: CheckedCluster) 
     assert all(host.actions <= HARMLESS for host in sim.members.values())
 
 
+def test_entries_that_were_never_synced_may_be_lost(sim: CheckedCluster) -> None:
+    host = split(sim)[1][0]
+    host.stall_s = 60.0
+    sim.work(20)
+    assert host.replica.engine.commit_index() > host.replica.journal.durable_index
+    restart([host])
+    sim.settle()
+    assert host.actions <= HARMLESS
+
+
 def test_a_cluster_that_is_reverted_as_a_whole_continues(sim: CheckedCluster) -> None:
     images = {host: host.image() for host in sim.running()}
     restart(sim.running())

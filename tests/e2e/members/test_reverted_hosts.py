@@ -145,6 +145,7 @@ def test_both_sides_of_a_fork_keep_their_files_until_the_recovery(clusters: Clus
     upload(cluster, "n2", "forked")
     cluster.restart("n1")
     wait_reported(cluster, "have forked")
+    wait_for("no tolerance", lambda: cluster.status("n2")["can_lose"]["members"] == 0)
     assert ["forked" in str(record) for record in cluster.audit("--kind", "publish", node="n2")] == [True]
     assert serves(cluster, "n2", "forked")
 
