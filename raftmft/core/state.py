@@ -50,6 +50,7 @@ class State:
                  "next_sweep_ms", "next_uid", "now_ms", "stamp_ms")
     applied: int
     now_ms: int
+    access_ms: int
     next_sweep_ms: int
     next_uid: int
     audit_count: int

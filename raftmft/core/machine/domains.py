@@ -62,6 +62,8 @@ from raftmft.core.wiring import Context, combine
 class Domains:
     """The components of all domains, which the node reads, and the table of handlers. Machine applies the entries."""
 
+    _state: State
+
     def __init__(self, state: State, known: Features) -> None:
         self._handlers: Handlers = {NoOp: lambda _: {}}
         handlers = self._handlers
