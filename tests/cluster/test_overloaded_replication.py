@@ -35,3 +35,22 @@ async def test_overload_causes_no_further_copies_but_a_hung_owner_does(autojump_
         hung.add("b")
         assert "d" in await put()
         nursery.cancel_scope.cancel()
+
+
+async def test_an_avoided_owner_gets_only_copies_that_no_other_member_can_take(autojump_clock: Any) -> None:
+    sent, alive = [], set("bcd")
+
+    async def chain(members: Any, _: bytes, __: bytes, on_result: Any) -> None:
+        sent.extend(members)
+        for member in members:
+            on_result(member, "")
+
+    replicator = Replicator("a", chain, alive.__contains__, alive.__contains__, lambda _: "bcd", is_avoided="b".__eq__)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(replicator.run)
+        for need, dead, expected in ((2, "", "cd"), (1, "d", "c"), (2, "d", "bc")):
+            sent.clear()
+            alive.discard(dead)
+            await replicator.put(bytes(32), lambda: bytes(CHUNK_SIZE), "bc", need)
+            assert sorted(sent) == list(expected)
+        nursery.cancel_scope.cancel()

@@ -6,8 +6,10 @@ from raftmft.coordination.health import Assessment
 from raftmft.raft.base import LEADER
 from raftmft.raft.replica import Replica
 
-GRACE_PAUSES, MAX_GRACE_S = 10, 2.0
-"""Under overload, a connected member may be silent for this many of the measured pauses, up to the limit."""
+GRACE_PAUSES, MAX_GRACE_S = 10, 1.8
+"""Under overload, a connected member may be silent for this many of the measured pauses, up to the limit. That leaves
+time to replace a silently failed leader within the 3 s of docs/contract.md.
+"""
 
 
 def apply_health(replica: Replica, assessment: Assessment) -> None:
