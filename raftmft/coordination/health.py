@@ -16,7 +16,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from raftmft.coordination.swim import SMALL_CLUSTER, Disk, Load, MemberView, SyncTimes, Work
-from raftmft.coordination.work_meters import MAX_STEP_S
+from raftmft.coordination.work_meters import GAPS_OVER_S, MAX_STEP_S
 
 SLOW_FACTOR = 4
 LOG_FLOOR_S, CONTENT_FLOOR_S = 0.1, 0.25
@@ -32,7 +32,9 @@ LATE_S, GOSSIP_S_PER_MEMBER = 5.0, 0.25
 SILENT_S = 2.0
 """The leader does not count a member as following if it has acknowledged nothing for this long."""
 LEADERLESS_S, MAX_LEADERLESS_S = 3.0, 4.0
-"""A member is behind once it has spent this much more time without the leader than with it, as on a lossy link."""
+"""A member is behind once it has spent this much more time without the leader than with it."""
+EXCESS_GAPS = 3
+"""A member's link is lossy if it has this many more gaps in the leader's heartbeats than most other members."""
 FAILED_AFTER_S = 3.0
 MAX_COMMITS = 1200
 
@@ -137,12 +139,16 @@ class HealthJudge:
         works = {member: load.work for member, load in loads.items() if load.work is not None}
         highs_ms = (sorted(work.log.high_ms for work in works.values()),
                     sorted(work.content.high_ms for work in works.values()))
+        gaps = sorted(work.gaps for work in works.values())
         for member, load in loads.items():
             record, work = self._records[member], load.work
             change_s = step_s if following and member not in following else -step_s
             record.leaderless_s = min(max(0.0, record.leaderless_s + change_s), MAX_LEADERLESS_S)
             lag_s = max(0.0, self._lag_s(load.applied_index) - seen[member].load_age_s)
             disk, progress = self._judge_disks(record, load, highs_ms), _judge_progress(record, lag_s, limit_s)
+            if not progress and work and work.gaps >= EXCESS_GAPS + _of_most_others(gaps, work.gaps):
+                progress = _Finding(Condition.BEHIND, f"it lost contact with the leader {work.gaps} times in "
+                                                      f"{GAPS_OVER_S:.0f} s")
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
             condition, reason, _ = disk or progress or _Finding(Condition.HEALTHY, "")
@@ -200,9 +206,7 @@ class HealthJudge:
         usual_s, pending_s = times.usual_ms / 1000, times.pending_ms / 1000
         if usual_s < share * floor_s and pending_s < self._stall_s:
             return None
-        others_ms = list(highs_ms)
-        others_ms.remove(times.high_ms)
-        majority_s = others_ms[len(others_ms) // 2] / 1000 if others_ms else math.inf
+        majority_s = _of_most_others(highs_ms, times.high_ms) / 1000
         if pending_s >= max(self._stall_s, min(SLOW_FACTOR * majority_s, 2 * self._stall_s)):
             return _Finding(Condition.STALLED, f"a sync of its {name} disk has been pending for {pending_s:.0f} s",
                             is_severe=True)
@@ -211,6 +215,13 @@ class HealthJudge:
         others = f", against {_duration(majority_s)} on most other members" if majority_s < usual_s / 2 else ""
         return _Finding(Condition.SLOW, f"its {name} disk takes {_duration(usual_s)} per sync{others}",
                         is_severe=usual_s >= UNUSABLE_S)
+
+
+def _of_most_others(ordered: list[int], own: int) -> float:
+    """Returns the figure that more than half of the other members do not exceed. `ordered` includes `own`."""
+    others = list(ordered)
+    others.remove(own)
+    return others[len(others) // 2] if others else math.inf
 
 
 def _follows(load: Load) -> bool:

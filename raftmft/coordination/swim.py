@@ -139,6 +139,8 @@ class Work(NamedTuple):
     """Whether it hears from the leader, or leads a majority."""
     pause_ms: int = 0
     """How long its event loop has repeatedly been late in the last minute."""
+    gaps: int = 0
+    """How often it has recently missed several heartbeats of the leader in a row."""
 
 
 @dataclass(frozen=True, slots=True)

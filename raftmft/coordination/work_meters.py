@@ -1,4 +1,4 @@
-"""Summarizes a member's own syncs and pauses for its load report. Pure: the caller supplies the measurements.
+"""Summarizes a member's own syncs, pauses and contact for its load report. Pure: the caller supplies the measurements.
 
 The meters are sampled every SAMPLE_S instead of at each sync. That costs nothing per entry, and it weights a sync by
 its duration, so many quick syncs do not hide a disk that spends most of its time in slow ones.
@@ -19,6 +19,8 @@ WINDOW_STALLS = 1.5
 PROBE_EVERY_S, PROBE_AGAIN_S, QUICK_S = 2.0, 0.25, 0.05
 """A disk is probed if it has completed no sync for the first time, or the second if its last sync was not quick."""
 PAUSE_SAMPLES = 240
+GAP_S, GAPS_OVER_S = 0.35, 15.0
+"""A longer silence of the leader is a gap, and counts for the second time."""
 
 
 class SyncMeter:
@@ -44,6 +46,21 @@ class SyncMeter:
     def is_probe_due(self, now_s: float) -> bool:
         """Returns whether the last completed sync is too old to describe the disk."""
         return now_s - self._ended_s >= (PROBE_EVERY_S if self._took_s < QUICK_S else PROBE_AGAIN_S)
+
+
+class GapMeter:
+    """Counts the silences of the leader. A lossy link causes many that are each too short to lose the leader."""
+
+    def __init__(self) -> None:
+        self._began_s: deque[float] = deque()
+
+    def sample(self, heard_s: float, pause_s: float, now_s: float) -> int:
+        """Takes when the leader was last heard, and the pause that overload may cause. Returns `Work.gaps`."""
+        if now_s - heard_s > GAP_S + 2 * pause_s and heard_s > max(self._began_s, default=-math.inf):
+            self._began_s.append(heard_s)
+        while self._began_s and now_s - self._began_s[0] > GAPS_OVER_S:
+            self._began_s.popleft()
+        return len(self._began_s)
 
 
 class PauseMeter:

@@ -62,7 +62,7 @@ _HEAD = len(_PREFIX) + MAC_SIZE
 _MAC_CONTEXT = "raftmft 2026 gossip datagram mac v1"
 _HELLO, _WELCOME = 16, 17
 _BIG = 1 << 63
-_SPACE_FIELDS, _WORK_FIELDS = 6, 8
+_SPACE_FIELDS, _WORK_FIELDS = 6, 9
 _SMALL = (1 << 32) - 1
 """Limits the disk figures so that five load reports fit in a datagram. As a number of MiB, it is 4 PiB."""
 
@@ -270,7 +270,7 @@ def _load_out(load: Load) -> tuple[Any, ...]:
                  load.https_port, load.https_audience)),
         _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
         None if load.activity is None else _small(load.activity),
-        None if (work := load.work) is None else _small((*work.log, *work.content, work.has_leader, work.pause_ms)),
+        None if (work := load.work) is None else _small((*work.log, *work.content, *work[2:])),
         int(load.share), min(int(load.shortage), 127), int(load.has_broken_link))
 
 
@@ -336,7 +336,7 @@ def _work_in(more: list[Any]) -> Work | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
         case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and all(map(_count, numbers[:_WORK_FIELDS])):
-            return Work(SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7])
+            return Work(SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7], numbers[8])
     return None
 
 

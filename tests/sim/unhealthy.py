@@ -11,7 +11,7 @@ from random import Random
 from raftmft.cluster.gossip import TICK_S
 from raftmft.coordination.health import Assessment, HealthJudge
 from raftmft.coordination.swim import Load, Membership, Message, Outgoing, Work
-from raftmft.coordination.work_meters import SAMPLE_S, PauseMeter, SyncMeter
+from raftmft.coordination.work_meters import SAMPLE_S, GapMeter, PauseMeter, SyncMeter
 from raftmft.node.members.raft_health import apply_health
 from raftmft.raft import patches, replica
 from raftmft.raft.voters import Candidate
@@ -33,7 +33,7 @@ class Host(Member):
     def start(self) -> None:
         """Also starts the gossip and the measurements."""
         cluster, stall_s = self.cluster, self.cluster.timing.stall_s
-        self.assessment = Assessment()
+        self.assessment, self._gaps = Assessment(), GapMeter()
         self._judge, self._meter, self._pauses = HealthJudge(stall_s), SyncMeter(stall_s), PauseMeter()
         self._last_sync, self._probe_began_s = (-math.inf, 0.0), math.inf
         self._gossip = Membership(self.name, incarnation=int(cluster.now * 1000), chance=Random(cluster.rng.random()))
@@ -59,7 +59,8 @@ class Host(Member):
         times = self._meter.sample(self._last_sync, max(self.replica.persisting_s, now - self._probe_began_s))
         if self._meter.is_probe_due(now):
             self._probe_began_s = min(self._probe_began_s, now)
-        work = Work(times, has_leader=engine.has_quorum(), pause_ms=self._pauses.sample(now - due_s))
+        work = Work(times, has_leader=engine.has_quorum(), pause_ms=self._pauses.sample(now - due_s),
+                    gaps=self._gaps.sample(engine.heard_leader_at, max(now - due_s, self.assessment.pause_s), now))
         self._gossip.set_load(Load(applied_index=self.state.applied, work=work))
         self.assessment = self._judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now)
         self.cluster.ever_avoided |= self.assessment.avoided

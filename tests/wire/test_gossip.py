@@ -11,7 +11,18 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.coordination.swim import MAX_INCARNATION, Activity, Disk, Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import (
+    MAX_INCARNATION,
+    Activity,
+    Disk,
+    Kind,
+    Load,
+    Message,
+    Rumour,
+    State,
+    SyncTimes,
+    Work,
+)
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
@@ -20,7 +31,7 @@ pytestmark = pytest.mark.slow
 KEY = b"the cluster's secret"
 MEMBERS = {"a", "b", "c"}
 LOAD = Load(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True, missing_bytes=1 << 50, copied_bytes_per_s=9,
-            ftps_audience=7)
+            ftps_audience=7, work=Work(SyncTimes(1, 2, 3), SyncTimes(4, 5, 6), True, 7, 8))
 PING = Message(Kind.PING, 7, "b", (Rumour("a", State.ALIVE, 5, 2, LOAD), Rumour("c", State.DEAD, 9)))
 
 

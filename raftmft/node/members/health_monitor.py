@@ -13,7 +13,7 @@ from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.coordination.health import Assessment, Health, HealthJudge
 from raftmft.coordination.swim import Work
-from raftmft.coordination.work_meters import SAMPLE_S, PauseMeter, SyncMeter
+from raftmft.coordination.work_meters import SAMPLE_S, GapMeter, PauseMeter, SyncMeter
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.disk_probe import DiskProbe
@@ -39,19 +39,20 @@ class HealthMonitor:
         """Runs until cancelled."""
         replica, engine = self._replica, self._replica.engine
         stall_s = engine.timing.stall_s
-        judge, pauses = HealthJudge(stall_s), PauseMeter()
+        judge, pauses, gaps = HealthJudge(stall_s), PauseMeter(), GapMeter()
         log_meter, content_meter = SyncMeter(stall_s), SyncMeter(stall_s)
         with (closing(DiskProbe(self._data_dir.journal.parent)) as log_probe,
               closing(DiskProbe(self._data_dir.chunks)) as content_probe):
             while True:
                 due_s = next_beat(SAMPLE_S)
                 await beat(SAMPLE_S)
+                now_s, late_s = time.monotonic(), trio.current_time() - due_s
                 self.work = Work(
                     log_meter.sample(max(replica.last_sync, log_probe.last_sync),
                                      max(replica.persisting_s, log_probe.pending_s)),
                     content_meter.sample(content_probe.last_sync, content_probe.pending_s, self._chunks.syncing_s),
-                    engine.has_quorum(), pauses.sample(trio.current_time() - due_s))
-                now_s = time.monotonic()
+                    engine.has_quorum(), pauses.sample(late_s),
+                    gaps.sample(engine.heard_leader_at, max(late_s, self._view.assessment.pause_s), now_s))
                 if log_meter.is_probe_due(now_s) or log_probe.pending_s:
                     log_probe.begin()
                 if content_meter.is_probe_due(now_s):

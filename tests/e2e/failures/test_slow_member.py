@@ -47,7 +47,7 @@ def test_a_session_on_a_member_with_a_hung_disk_stops_counting_toward_a_limit(
     faults = HostFaults(cluster.folder / hung)
     with subprocess.Popen(cluster.sftp_command(hung, user="single"), stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
                           stderr=subprocess.DEVNULL):
-        wait_for("the session", lambda: b"single" in cluster.run("session", "list").stdout)
+        wait_for("the session", lambda: b"single" in cluster.run("sessions", "list").stdout)
         faults.hang_syncs(directory)
         try:
             wait_for("the finding", lambda: f"stalled: a sync of its {disk} disk" in health(cluster, leader, hung))
