@@ -34,7 +34,11 @@ SILENT_S = 2.0
 LEADERLESS_S, MAX_LEADERLESS_S = 3.0, 4.0
 """A member is behind once it has spent this much more time without the leader than with it."""
 EXCESS_GAPS = 3
-"""A member's link is lossy if it has this many more gaps in the leader's heartbeats than most other members."""
+"""A member's link is lossy if its gaps in the leader's heartbeats exceed twice those of most others by this many."""
+LEADER_GAPS, MAX_LEADER_PAUSE_MS, BLAME_AGAIN_S = 4, 100, 3600.0
+"""The leader's link is lossy if all others have this many gaps, unless it is overloaded. No other leader is blamed for
+BLAME_AGAIN_S, so that leadership does not circle in a network that is lossy everywhere.
+"""
 FAILED_AFTER_S = 3.0
 MAX_COMMITS = 1200
 
@@ -112,12 +116,13 @@ class HealthJudge:
     def __init__(self, stall_s: float) -> None:
         self._stall_s = stall_s
         self._clock_s, self._assessed_s = 0.0, math.inf
+        self._blamed_leader, self._blamed_s = "", -math.inf
         self._records: dict[str, _Record] = {}
         self._commits: deque[tuple[int, float]] = deque(maxlen=MAX_COMMITS)
         """Increasing indexes, with the time at which a member first reported each as applied."""
 
     def assess(self, seen: Mapping[str, MemberView], voters: Collection[str], contacts: Mapping[str, float],
-               now_s: float) -> Assessment:
+               now_s: float, leader: str | None = None) -> Assessment:
         """Takes gossip's view and `RaftStatus.contacts`. Call it every SAMPLE_S."""
         step_s = min(max(0.0, now_s - self._assessed_s), MAX_STEP_S)
         self._clock_s, self._assessed_s = self._clock_s + step_s, now_s
@@ -146,9 +151,8 @@ class HealthJudge:
             record.leaderless_s = min(max(0.0, record.leaderless_s + change_s), MAX_LEADERLESS_S)
             lag_s = max(0.0, self._lag_s(load.applied_index) - seen[member].load_age_s)
             disk, progress = self._judge_disks(record, load, highs_ms), _judge_progress(record, lag_s, limit_s)
-            if not progress and work and work.gaps >= EXCESS_GAPS + _of_most_others(gaps, work.gaps):
-                progress = _Finding(Condition.BEHIND, f"it lost contact with the leader {work.gaps} times in "
-                                                      f"{GAPS_OVER_S:.0f} s")
+            if work and not progress:
+                progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
             condition, reason, _ = disk or progress or _Finding(Condition.HEALTHY, "")
@@ -177,6 +181,15 @@ class HealthJudge:
     def _lag_s(self, applied: int) -> float:
         at = bisect_right(self._commits, (applied, math.inf))
         return self._clock_s - self._commits[at][1] if at < len(self._commits) else 0.0
+
+    def _judge_leaders_link(self, leader: str, work: Work, gaps: list[int]) -> _Finding | None:
+        """`gaps` has the sorted counts of all members. The first is taken as the leader's own."""
+        if len(gaps) < 3 or gaps[1] < LEADER_GAPS or work.pause_ms > MAX_LEADER_PAUSE_MS:
+            return None
+        if leader != self._blamed_leader and self._clock_s - self._blamed_s < BLAME_AGAIN_S:
+            return None
+        self._blamed_leader, self._blamed_s = leader, self._clock_s
+        return _Finding(Condition.BEHIND, "it leads, but all other members keep losing contact with it")
 
     def _judge_disks(self, record: _Record, load: Load, highs_ms: tuple[list[int], list[int]]) -> _Finding | None:
         """Returns what is wrong with the member's disks, or was until recently."""
@@ -226,6 +239,12 @@ def _of_most_others(ordered: list[int], own: int) -> float:
 
 def _follows(load: Load) -> bool:
     return load.has_quorum if load.work is None else load.work.has_leader
+
+
+def _judge_link(work: Work, gaps: list[int]) -> _Finding | None:
+    if work.gaps < EXCESS_GAPS or work.gaps < EXCESS_GAPS + 2 * _of_most_others(gaps, work.gaps):
+        return None
+    return _Finding(Condition.BEHIND, f"it lost contact with the leader {work.gaps} times in {GAPS_OVER_S:.0f} s")
 
 
 def _judge_progress(record: _Record, lag_s: float, limit_s: float) -> _Finding | None:

@@ -53,9 +53,13 @@ class GapMeter:
 
     def __init__(self) -> None:
         self._began_s: deque[float] = deque()
+        self._term = 0
 
-    def sample(self, heard_s: float, pause_s: float, now_s: float) -> int:
+    def sample(self, term: int, heard_s: float, pause_s: float, now_s: float) -> int:
         """Takes when the leader was last heard, and the pause that overload may cause. Returns `Work.gaps`."""
+        if term != self._term:
+            self._term = term
+            self._began_s.clear()
         if now_s - heard_s > GAP_S + 2 * pause_s and heard_s > max(self._began_s, default=-math.inf):
             self._began_s.append(heard_s)
         while self._began_s and now_s - self._began_s[0] > GAPS_OVER_S:

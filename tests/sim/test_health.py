@@ -67,7 +67,7 @@ def test_a_slow_member_leads_if_only_it_has_the_whole_log() -> None:
 
 @pytest.mark.parametrize("sync_s", [0.3, 1.4])
 def test_equally_slow_members_keep_their_leader_and_can_elect_another(sync_s: float) -> None:
-    with judged_cluster(4) as cluster:
+    with judged_cluster(4, 5) as cluster:
         elections = len(cluster.leaders)
         for _ in range(20):
             for host in cluster.running():
@@ -92,6 +92,17 @@ def test_overload_changes_no_leader_and_does_not_delay_the_replacement_of_a_kill
         assert cluster.run(1.5, lambda: cluster.leader() is not None)
 
 
+def test_leadership_does_not_circle_if_all_links_are_lossy() -> None:
+    with judged_cluster(7, is_idle=True) as cluster:
+        elections = len(cluster.leaders)
+        for _ in range(60):
+            cluster.losses = dict.fromkeys(cluster.names, 1.0)
+            cluster.run(0.4)
+            cluster.losses.clear()
+            cluster.run(0.7)
+        assert len(cluster.leaders) <= elections + 1
+
+
 def test_a_slow_voter_is_replaced_by_a_member_that_joins() -> None:
     with judged_cluster(6) as cluster:
         slow = followers(cluster)[0]
@@ -101,7 +112,7 @@ def test_a_slow_voter_is_replaced_by_a_member_that_joins() -> None:
         assert {slow.name, spare.name} & {*voters(cluster.leading_host())} == {spare.name}
 
 
-@pytest.mark.parametrize("seeds", [[*range(8), 29, 79], pytest.param(range(200), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [[*range(8), 79, 149], pytest.param(range(200), marks=pytest.mark.soak)])
 def test_any_majority_that_was_judged_as_working_for_15_s_commits_without_the_others(seeds: Sequence[int]) -> None:
     for seed in seeds:
         with judged_cluster(seed, 5 if seed % 3 == 0 else 3, is_idle=seed % 2 == 0) as cluster:

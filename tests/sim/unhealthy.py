@@ -60,9 +60,11 @@ class Host(Member):
         if self._meter.is_probe_due(now):
             self._probe_began_s = min(self._probe_began_s, now)
         work = Work(times, has_leader=engine.has_quorum(), pause_ms=self._pauses.sample(now - due_s),
-                    gaps=self._gaps.sample(engine.heard_leader_at, max(now - due_s, self.assessment.pause_s), now))
+                    gaps=self._gaps.sample(engine.term(), engine.heard_leader_at,
+                                           max(now - due_s, self.assessment.pause_s), now))
         self._gossip.set_load(Load(applied_index=self.state.applied, work=work))
-        self.assessment = self._judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now)
+        self.assessment = self._judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now,
+                                             engine.leader())
         self.cluster.ever_avoided |= self.assessment.avoided
         apply_health(self.replica, self.assessment)
         self.later(SAMPLE_S, partial(self._sample, now + SAMPLE_S))

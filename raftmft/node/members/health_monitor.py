@@ -52,12 +52,14 @@ class HealthMonitor:
                                      max(replica.persisting_s, log_probe.pending_s)),
                     content_meter.sample(content_probe.last_sync, content_probe.pending_s, self._chunks.syncing_s),
                     engine.has_quorum(), pauses.sample(late_s),
-                    gaps.sample(engine.heard_leader_at, max(late_s, self._view.assessment.pause_s), now_s))
+                    gaps.sample(engine.term(), engine.heard_leader_at, max(late_s, self._view.assessment.pause_s),
+                                now_s))
                 if log_meter.is_probe_due(now_s) or log_probe.pending_s:
                     log_probe.begin()
                 if content_meter.is_probe_due(now_s):
                     content_probe.begin()
-                self._adopt(judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now_s))
+                self._adopt(judge.assess(self._gossip.view(), engine.configuration.voters, engine.contacts(), now_s,
+                                         engine.leader()))
                 note_run()
 
     def _adopt(self, assessment: Assessment) -> None:
