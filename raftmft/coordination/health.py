@@ -116,6 +116,7 @@ class HealthJudge:
     def __init__(self, stall_s: float) -> None:
         self._stall_s = stall_s
         self._clock_s, self._assessed_s = 0.0, math.inf
+        self._leader, self._leads_since_s = "", 0.0
         self._blamed_leader, self._blamed_s = "", -math.inf
         self._records: dict[str, _Record] = {}
         self._commits: deque[tuple[int, float]] = deque(maxlen=MAX_COMMITS)
@@ -144,6 +145,9 @@ class HealthJudge:
         works = {member: load.work for member, load in loads.items() if load.work is not None}
         highs_ms = (sorted(work.log.high_ms for work in works.values()),
                     sorted(work.content.high_ms for work in works.values()))
+        if leader and leader != self._leader:
+            self._leader, self._leads_since_s = leader, self._clock_s
+        are_gaps_current = self._clock_s - self._leads_since_s >= limit_s / 2  # else some are the previous leader's
         gaps = sorted(work.gaps for work in works.values())
         for member, load in loads.items():
             record, work = self._records[member], load.work
@@ -151,7 +155,7 @@ class HealthJudge:
             record.leaderless_s = min(max(0.0, record.leaderless_s + change_s), MAX_LEADERLESS_S)
             lag_s = max(0.0, self._lag_s(load.applied_index) - seen[member].load_age_s)
             disk, progress = self._judge_disks(record, load, highs_ms), _judge_progress(record, lag_s, limit_s)
-            if work and not progress:
+            if work and are_gaps_current and not progress:
                 progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0

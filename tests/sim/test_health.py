@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 
@@ -94,13 +95,16 @@ def test_overload_changes_no_leader_and_does_not_delay_the_replacement_of_a_kill
 
 def test_leadership_does_not_circle_if_all_links_are_lossy() -> None:
     with judged_cluster(7, is_idle=True) as cluster:
+        for host in cluster.running():  # so that the gaps themselves cause no elections
+            assert host.replica is not None
+            host.replica.engine.timing = replace(cluster.timing, election_min_s=0.8)
         elections = len(cluster.leaders)
         for _ in range(60):
             cluster.losses = dict.fromkeys(cluster.names, 1.0)
             cluster.run(0.4)
             cluster.losses.clear()
             cluster.run(0.7)
-        assert len(cluster.leaders) <= elections + 1
+        assert len(cluster.leaders) == elections + 1
 
 
 def test_a_slow_voter_is_replaced_by_a_member_that_joins() -> None:
