@@ -90,7 +90,8 @@ def run_round(site: Site) -> None:
     status = site.status(min(site.working(), key=affected.__contains__))
     # An election can also hide a defect, because a new leader starts to replicate to each follower from scratch.
     spares_leader = site.rng.random() < 0.3 or "reverted-member" in site.plan.events
-    victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng, spares_leader=spares_leader)
+    victims = choose_victims(count, site.running(), affected, status.get("leader"), site.rng,
+                             spares_leader=spares_leader)
     site.switch_off(*victims)
     site.report(f"can lose {count} {status.get('reasons')}; killed {', '.join(victims) or 'nobody'}")
     check_service(site)

@@ -100,8 +100,7 @@ def _recover(site: Site, survivor: str) -> None:
 def _join(site: Site, name: str, through: str, *options: str) -> None:
     token = site.folder / f"{name}.token"
     token.write_text(site.run_at(through, "token", "create").splitlines()[-1])
-    site.run_at(name, "join", "--token-file", str(token), "--name", name, "--advertise", "127.0.0.1",
-                "--listen", "127.0.0.1", *options)
+    site.run_at(name, "join", "--token-file", str(token), *options)
 
 
 def _add_host(site: Site) -> str:
@@ -114,7 +113,8 @@ def _add_host(site: Site) -> str:
 
 def join(site: Site, _: str) -> None:
     name = _add_host(site)
-    _join(site, name, site.names[0], *port_options())
+    _join(site, name, site.names[0], "--name", name, "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
+          *port_options())
     port = load(site.folder / name).sftp_port
     site.node(name)["sftp"] = f"127.0.0.1:{port}"
     with open(site.about["known_hosts"], "a") as known_hosts:
