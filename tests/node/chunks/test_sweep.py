@@ -368,10 +368,12 @@ def test_a_pass_waits_for_a_hung_member_exactly_until_its_sessions_have_ended(tm
             await cluster.start(background)
             owner, hung, *_ = sorted(cluster.members, key=lambda one: one.name not in one.owners(IDS[0]))
             await Client(hung, "ann").log_in()
-            hung.handlers[sweep.OPERATION] = lambda *_: trio.sleep_forever()
+            asked = trio.Event()
+            hung.handlers[sweep.OPERATION] = lambda *_: asked.set() or trio.sleep_forever()
+            owner.apply(len(cluster.log))
             await owner.local_chunks.put(IDS[0], CONTENTS[0])
             await trio.sleep(120)
-            assert not owner.sweeper.dropped_chunks
+            assert asked.is_set() and not owner.sweeper.dropped_chunks
             owner.apply(cluster.append(ExpireMember(hung.name, hung.machine.members.epoch(hung.name))))
             await trio.sleep(5)
             assert owner.sweeper.dropped_chunks == 1
