@@ -21,6 +21,7 @@ from pathlib import Path
 import trio
 
 from raftmft.cluster.certificates import write_file
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.errors import PromisesLost, RaftmftError, first_exception
 from raftmft.logs.lines import fields
 from raftmft.node.api.outages import REPLACED_STATE, Outage
@@ -49,11 +50,15 @@ class Incident:
 
 @contextmanager
 def restarting_if_diverged(node: Components) -> Iterator[None]:
-    """Records the incident if the running node raises Diverged, and requests a restart unless it was stopping."""
+    """Records the incident if the running node raises Diverged, and requests a restart unless it was stopping.
+
+    Below feature level 14, a fork can go undetected. The member that differs may then be the only one with the newer
+    files, so it only stops.
+    """
     try:
         yield
     except* Diverged as group:
-        if not node.settings.heal:
+        if not node.settings.heal or node.state.machine.settings.level < RELEASE_0_5:
             raise
         error = first_exception(group)
         assert isinstance(error, Diverged)

@@ -5,10 +5,19 @@ from types import SimpleNamespace
 
 import pytest
 
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
-from raftmft.server.state_repair import MAX_REPAIRS, PERIOD_MS, Incident, record_incident, refuse_diverged_state
+from raftmft.node.members.divergence import Diverged
+from raftmft.server.state_repair import (
+    MAX_REPAIRS,
+    PERIOD_MS,
+    Incident,
+    record_incident,
+    refuse_diverged_state,
+    restarting_if_diverged,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -71,3 +80,12 @@ def test_a_damaged_record_is_reported(data_dir, caplog):
     data_dir.divergence_record.write_text("{")
     refuse_diverged_state(data_dir)
     assert "is damaged" in caplog.text
+
+
+def test_the_state_is_kept_while_older_members_could_hide_a_fork(data_dir):
+    state = SimpleNamespace(machine=SimpleNamespace(settings=SimpleNamespace(level=RELEASE_0_4)))
+    node = SimpleNamespace(settings=SimpleNamespace(heal=True), state=state, data_dir=data_dir)
+    with pytest.RaisesGroup(Diverged), restarting_if_diverged(node):
+        raise Diverged("the rows differ")
+    refuse_diverged_state(data_dir)
+    assert data_dir.state.exists()
