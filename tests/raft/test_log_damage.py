@@ -190,3 +190,14 @@ def test_a_leader_that_cannot_read_old_entries_keeps_sending_heartbeats(monkeypa
 def test_an_uncached_read_returns_what_the_file_has(tmp_path: Path, size: int):
     (tmp_path / "file").write_bytes(data := os.urandom(5000))
     assert read_uncached(str(tmp_path / "file"), size) == data[:size]
+
+
+def test_a_repair_drops_no_entry_that_only_the_unsaved_state_has():
+    bench = Bench()
+    with patches.use_clock(lambda: bench.now):
+        bench.start().lead().propose()
+        bench.tick()
+        bench.acknowledge("a")
+        bench.replica.apply()
+    assert not bench.replica.compaction.repair(bench.machine.applied)
+    assert bench.replica.compaction.repair(0)
