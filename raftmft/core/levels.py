@@ -130,7 +130,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
     _collect(RELEASE_0_4, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
-    _collect(RELEASE_0_5, "a minimum length for passwords that users choose"),
+    _collect(RELEASE_0_5, "a minimum length for passwords that users choose, and recovery from wrong clocks and forks"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
