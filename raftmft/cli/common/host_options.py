@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Callable
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from raftmft.cli.common.container import container_of
 from raftmft.core.names import NAME_RULE, user_name_problem
@@ -19,13 +22,15 @@ from raftmft.text.passive import DEFAULT_PORTS
 
 F = TypeVar("F", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)
+_SETTINGS = ("name", "advertise", "zone", "listen", "sftp_port", "https_port", "ftp_port", "ftp_implicit_port",
+             "ftp_passive_ports", "ftp_advertise", "peer_port", "gossip_port", "admin_port")
 
 
 def host_options(command: F) -> F:
     """Adds the options to a command, which gets `data_dir: Path` and `settings: Settings`.
 
-    If the command's `replace` option is set and --advertise is omitted, the settings are read from the data directory.
-    In a container, a command that has this option gets them from the environment instead.
+    If the command's `replace` option is set, the data directory's settings are kept, except for the given options.
+    In a container without --advertise, a command that has this option gets them from the environment instead.
     """
 
     @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
@@ -56,22 +61,45 @@ def host_options(command: F) -> F:
     @click.option("--admin-port", type=PORT, default=7480, show_default=True,
                   help="TCP port for the admin API and control panel, bound to loopback.")
     @functools.wraps(command)
-    def wrapped(data_dir: str, name: str | None, advertise: str | None, zone: str, listen: str | None,
-                sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, https_port: int, ftp_port: int,
-                ftp_implicit_port: int, ftp_passive_ports: str, ftp_advertise: tuple[str, ...], **rest: Any) -> Any:
-        if advertise is None:
-            if "replace" in rest and (container := container_of(Path(data_dir))):
-                return command(data_dir=Path(data_dir).absolute(), settings=container.settings, **rest)
-            if not rest.get("replace") or not (Path(data_dir) / FILE_NAME).exists():
-                raise click.UsageError("Missing option '--advertise'.")
-            return command(data_dir=Path(data_dir).absolute(), settings=load(Path(data_dir)), **rest)
-        settings = host_settings(name, advertise, listen, sftp_port=sftp_port, peer_port=peer_port,
-                                 gossip_port=gossip_port, admin_port=admin_port, zone=zone, https_port=https_port,
-                                 ftp_port=ftp_port, ftp_implicit_port=ftp_implicit_port,
-                                 ftp_passive_ports=ftp_passive_ports, ftp_advertise=", ".join(ftp_advertise))
+    def wrapped(data_dir: str, **rest: Any) -> Any:
+        options = {name: rest.pop(name) for name in _SETTINGS}
+        options["ftp_advertise"] = ", ".join(options["ftp_advertise"])
+        has_address = options["advertise"] is not None
+        if not has_address and "replace" in rest and (container := container_of(Path(data_dir))):
+            settings = container.settings
+        elif rest.get("replace") and (stored := _stored(Path(data_dir), is_optional=has_address)):
+            settings = _updated(stored, options)
+        elif has_address:
+            settings = host_settings(**options)
+        else:
+            raise click.UsageError("Missing option '--advertise'.")
         return command(data_dir=Path(data_dir).absolute(), settings=settings, **rest)
 
     return wrapped  # type: ignore[return-value]
+
+
+def _stored(data_dir: Path, *, is_optional: bool) -> Settings | None:
+    """Returns the directory's settings, if it has any. Damaged ones raise ConfigError unless they are optional."""
+    try:
+        return load(data_dir) if os.path.exists(data_dir / FILE_NAME) else None
+    except ConfigError as error:
+        if not is_optional:
+            raise
+        click.echo(f"Warning: {error}; using only the given options", err=True)
+        return None
+
+
+def _updated(stored: Settings, options: dict[str, Any]) -> Settings:
+    """Returns the stored settings with those options that the user has given."""
+    source_of = click.get_current_context().get_parameter_source
+    given = {name: value for name, value in options.items() if source_of(name) is not ParameterSource.DEFAULT}
+    if "advertise" in given:
+        host = host_of(given["advertise"])
+        if stored.listen == stored.advertise:
+            given.setdefault("listen", host)
+        elif stored.listen == "0.0.0.0" and is_ipv6(host):
+            given.setdefault("listen", "::")
+    return host_settings(**asdict(stored) | given) if given else stored
 
 
 def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_port: int, peer_port: int,
