@@ -111,7 +111,8 @@ async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel
             if known is None and channel == peer.CONTROL:
                 welcome = await _say_hello(me, stream, peer.LINEAGE, member)
                 if objection := me.judge(member, stream.peer_certificate(), welcome.chain):
-                    raise PeerRefused(f"{who} not listed: {objection}")
+                    raise PeerRefused(f"{who} not listed: {objection}; if this host was reverted to a snapshot and "
+                                      "only the others have a quorum, run raftmft join --replace here")
             elif known != member:
                 raise PeerRefused(f"{who} {f'that of {known}' if known else 'not listed'}; check the member's address")
             check = me.check_history(member) if me.check_history and channel == peer.CONTROL else None

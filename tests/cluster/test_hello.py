@@ -150,7 +150,7 @@ async def test_a_member_that_no_peer_accepts_is_notified(
     elif how == "never listed":
         del old.directory[first.fingerprint]
     reason = ("refused the link: your certificate is not listed" if dialler == "new" else
-              "its certificate is not listed: .*(endorses|retired|forged)")
+              "its certificate is not listed: .*(endorses|retired|forged).*was reverted.*join --replace")
     with pytest.raises(PeerRefused, match=reason):
         await link(pair[dialler], new if dialler == "old" else old)
     assert new.issued.fingerprint not in old.directory and not old.welcomed and not new.welcomed
