@@ -16,14 +16,17 @@ from raftmft.core.options import TEMPORARY_KEY
 from raftmft.core.settings import Settings
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.core.state import State
+from raftmft.errors import RaftmftError
 from raftmft.features.transfers import blocks, terms
 from raftmft.features.transfers.database import Position, Start, Unusable, boot_id, position_of, start_of
 from raftmft.features.transfers.indexing.indexer import Indexer
 from raftmft.features.transfers.indexing.writer import Record
+from raftmft.store.reserve import INDEX_FLOORS, free_and_floor
 from raftmft.text.display import counted
 
 OTHER_LOG = "it was derived from another audit log"
 OVERTAKEN = "retention has removed all of its records"
+NO_SPACE = "this node's disk is full"
 MIN_SAVING = 4
 """An index of the newest records is built only if the log has this many times as many."""
 Fields = Sequence[Any]
@@ -33,7 +36,7 @@ class Builder:
     """Brings the index `db` up to date with the audit log in the state at `state_path`. `read` returns a pack's chunk.
 
     Its methods raise Unusable if the index does not match the log, sqlite3.Error if the index cannot be written, and
-    RaftmftError if the state cannot be read.
+    RaftmftError if the state cannot be read or the disk has too little space.
     """
 
     def __init__(self, db: sqlite3.Connection, state_path: str | Path, read: ReadChunk) -> None:
@@ -90,19 +93,32 @@ class Builder:
         db.execute("BEGIN IMMEDIATE")
         try:
             began = position = position_of(db)
-            indexer, total = Indexer(db), -1
+            indexer, total, began_bytes = Indexer(db), -1, self._size_bytes()
             while position.records != total and position.records < began.records + least_records:
+                self._check_space(began_bytes)
                 records, position, total = self._next(position)
                 indexer.add(records)
                 terms.add(db, records)
             if position != began:
                 blocks.update(db, began.records, position.records, indexer.save())
                 db.execute("UPDATE position SET count = ?, idx = ?, head = ?, boot = ?", (*position, boot_id()))
+                self._check_space(began_bytes)
             db.execute("COMMIT")
         finally:
             if db.in_transaction:
                 db.execute("ROLLBACK")
         return position, position.records == total
+
+    def _size_bytes(self) -> int:
+        return int(self._db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
+                   .fetchone()[0])
+
+    def _check_space(self, began_bytes: int) -> None:
+        """Keeps the index, which can wait, from taking the space that logins and deletions need."""
+        free, floor = free_and_floor(Path(self._state_path).parent)
+        needed = 2 * (self._size_bytes() - began_bytes)  # new pages are written to the WAL, and then to the file
+        if free - needed < INDEX_FLOORS * floor:
+            raise RaftmftError(NO_SPACE)
 
     @contextmanager
     def _state(self) -> Iterator[sqlite3.Connection]:

@@ -33,7 +33,7 @@ from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.transfers import database, process, pruning, search
-from raftmft.features.transfers.builder import Builder, warnings_of
+from raftmft.features.transfers.builder import NO_SPACE, Builder, warnings_of
 from raftmft.features.transfers.database import FAILURES, Position, Start, Unusable, is_damage
 from raftmft.features.transfers.model import Completeness, Page, Progress, Timeline, Transfer, TransferQuery
 from raftmft.features.transfers.terms import PackFilter
@@ -62,7 +62,6 @@ AGAIN_S, GAPS_AGAIN_S = 10.0, 60.0
 MAX_SYNC_S = 5.0
 MAX_THREADS = 2
 MAX_GAPS_TRIED = 8
-NO_SPACE = "this node's disk is full"
 _REBUILT = "the transfer index will be rebuilt from the audit log: %s"
 
 

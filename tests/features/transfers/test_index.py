@@ -24,6 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers import blocks, database, service, terms
 from raftmft.features.transfers.globs import Glob
 from raftmft.features.transfers.service import Indexing
+from raftmft.store.reserve import INDEX_FLOORS
 from tests.support.node.api_world import NOW_MS, Client, bearer
 from tests.support.node.indexed_node import LIST, PACK_RECORDS, Node
 
@@ -194,6 +195,16 @@ def test_the_command_waits_for_the_index_and_fails_if_it_cannot_be_updated(node,
         run("list")
     node.disk = Disk.FULL  # no more content fits, but the reserve is left
     assert run("list").stdout.count("upload") == 31
+
+
+async def test_a_batch_that_would_use_up_the_disk_reserve_waits_for_space(node, monkeypatch):
+    node.grow(300)
+    floor = 4 << 20
+    with monkeypatch.context() as patch:
+        patch.setattr("raftmft.features.transfers.builder.free_and_floor", lambda _: (INDEX_FLOORS * floor, floor))
+        with pytest.raises(Indexing, match="this node's disk is full"):
+            await node.transfers.read(lambda db: None)
+    assert await node.transfers.read(lambda db: db.execute("SELECT count(*) FROM transfers").fetchone()) == (300,)
 
 
 async def test_a_failed_write_is_reported_and_loses_nothing(node, monkeypatch):
