@@ -80,10 +80,11 @@ class ReserveKeeper:
         if not is_tight:
             self.shortage, self._shrunk_at = Shortage.NONE, -math.inf
             return
-        # The next checkpoint frees the WAL, and takes as much as the state has grown.
+        # The next checkpoint frees the WAL, and takes as much as the state has grown. A long read or a backup can
+        # delay it indefinitely, so at most one floor of the WAL counts as free.
         wal_bytes = _size_of(Path(f"{self._data_dir.state}-wal"))
         owed_bytes = max(0, _size_of(self._data_dir.state) - self._checkpointer.checkpoint.size_bytes)
-        self.shortage = judge((free + wal_bytes - owed_bytes) / floor, self.shortage)
+        self.shortage = judge((free + min(wal_bytes, floor) - owed_bytes) / floor, self.shortage)
         has_work = (wal_bytes > SMALL_WAL_BYTES
                     or self._checkpointer.machine.applied > self._checkpointer.checkpoint.index)
         if has_work and (trio.current_time() >= self._shrunk_at + SHRINK_EVERY_S

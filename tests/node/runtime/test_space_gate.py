@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 from raftmft.coordination.shortage import Shortage, of_cluster
 from raftmft.core import commands as c
-from raftmft.node.runtime.reserve_keeper import judge
+from raftmft.node.runtime.reserve_keeper import ReserveKeeper, judge
 from raftmft.node.runtime.space_gate import LOGIN_BURST, LOGIN_EVERY_S, NO_SPACE, SpaceGate
 from raftmft.node.services.failure_limits import COUNT_S, Failed, FailureLimiter
 
@@ -12,6 +14,17 @@ from raftmft.node.services.failure_limits import COUNT_S, Failed, FailureLimiter
 def test_a_shortage_ends_at_more_space_than_it_begins():
     shortage = Shortage.NONE
     assert [shortage := judge(floors, shortage) for floors in (4.1, 3.9, 2.9, 3.2, 4.1, 4.6)] == [0, 1, 2, 2, 1, 0]
+
+
+async def test_a_wal_that_cannot_be_truncated_does_not_hide_a_shortage(tmp_path):
+    floor = 1024
+    (tmp_path / "state.db-wal").write_bytes(bytes(6 * floor))
+    checkpointer = SimpleNamespace(truncates_wal=True, checkpoint=SimpleNamespace(size_bytes=0, index=0),
+                                   machine=SimpleNamespace(applied=1))
+    keeper = ReserveKeeper(SimpleNamespace(path=tmp_path, chunks=tmp_path, state=tmp_path / "state.db"),
+                           SimpleNamespace(compaction=SimpleNamespace()), checkpointer, None, None, None)
+    keeper._measured(int(2.5 * floor), floor)
+    assert keeper.shortage is Shortage.SEVERE
 
 
 def test_a_member_without_space_restricts_clients_only_if_the_majority_needs_it():
