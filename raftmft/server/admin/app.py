@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import trio
 from starlette.routing import Route
 
 from raftmft.core.identity.admins.commands import AdminDid
@@ -44,6 +45,8 @@ from raftmft.server.admin.scrub import ScrubApi
 from raftmft.server.admin.tasks import TasksApi
 from raftmft.server.admin.usage import UsageApi
 from raftmft.server.components import Components
+
+START_LIMIT_S = 5.0
 
 
 def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[Route]]:
@@ -87,10 +90,25 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
         *JoiningApi(node.inviting).operations(),
         *DrillsApi(epoch, faults, members.named).operations(),
         doctor_operation(node),
-        *(operation for feature in features for operation in feature.operations()),
+        *(_after_start(operation, node) for feature in features for operation in feature.operations()),
     ]
     metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name, features)
     return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]
+
+
+def _after_start(operation: Operation, node: Components) -> Operation:
+    """Wraps an operation, so that a starting node with a quorum opens its client ports before it reports success.
+
+    Scripts take the answer to a command such as `user add` as the sign that they can connect.
+    """
+    async def handler(call: Call) -> Any:
+        value = await operation.handler(call)
+        if not node.serving.is_set() and node.view.has_quorum():
+            with trio.move_on_after(START_LIMIT_S):
+                await node.serving.wait()
+        return value
+
+    return replace(operation, handler=handler)
 
 
 def _recorded(operation: Operation, epoch: Epoch) -> Operation:
