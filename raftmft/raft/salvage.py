@@ -31,15 +31,15 @@ class _Content:
     salt: int
     unreadable_to: int
 
+BATCHES_PER_STEP = 256
+
 
 def damage_in(name: str, data: bytes, salt: int, size: int, between: Callable[[], object] = lambda: None) -> str:
-    """Describes the first damage in a segment of `size` bytes, or returns "". Calls `between` for each batch."""
+    """Describes the first damage in a segment of `size` bytes, or returns "". Calls `between` after each step."""
     offset = 0
     if data.startswith(segment.head(salt)):
         offset = segment.HEAD_SIZE
-        for start, end, _ in segment.batches(data, salt):
-            if start != offset:
-                break
+        while (end := segment.skip_valid(memoryview(data), salt, offset, BATCHES_PER_STEP)) > offset:
             offset = end
             between()
     return f"{name} is damaged at byte {offset}" if offset < size else ""

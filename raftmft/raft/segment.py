@@ -100,6 +100,22 @@ def batch_at(view: memoryview, salt: int, at: int, offset: int) -> memoryview | 
     return records if _crc(salt, length, offset, records) == crc else None
 
 
+def skip_valid(view: memoryview, salt: int, offset: int, most: int) -> int:
+    """Returns the end of at most `most` valid batches in a row. The scrub needs this to be faster than `batch_at`."""
+    size, salted = len(view), zlib.crc32(_U64.pack(salt))
+    for _ in range(most):
+        if (start := offset + BATCH_SIZE) > size:
+            break
+        mark, length, own, crc = _BATCH.unpack_from(view, offset)
+        if mark != MARK or own != offset or not 0 < length <= size - start:
+            break
+        length_and_offset = view[offset + 4 : start - 4]
+        if zlib.crc32(view[start : start + length], zlib.crc32(length_and_offset, salted)) != crc:
+            break
+        offset = start + length
+    return offset
+
+
 def later_batch(data: bytes, salt: int, offset: int) -> int | None:
     """Returns the offset of the first valid batch after `offset`, or None."""
     view, later = memoryview(data), data.find(MARK, offset + 1)

@@ -7,7 +7,6 @@ therefore replace the whole journal, wherever the damage is, without a quorum. S
 from __future__ import annotations
 
 import errno
-import itertools
 import logging
 import os
 import time
@@ -37,7 +36,7 @@ FIRST_SCRUB_S, SCRUB_EVERY_S = 60.0, 3600.0
 RETRY_S = 30.0
 MAX_ANCHOR_BYTES = 4 << 20
 """No anchor is written if more log than this follows the checkpoint. The base of a segment is near it then."""
-REST_S, BATCHES_PER_REST = 0.001, 256
+REST_S = 0.001
 """The reading thread pauses, because it competes with the event loop for the interpreter."""
 _POLL_S, _MAX_POLLS = 0.05, 200
 
@@ -154,14 +153,8 @@ class LogScrubber:
 
 def _verify(part: Segment, size: int) -> str:
     """Describes the damage in the first `size` bytes of a segment, or returns "". Call it in a thread."""
-    counter = itertools.count(1)
-
-    def rest() -> None:
-        if next(counter) % BATCHES_PER_REST == 0:
-            time.sleep(REST_S)
-
     try:
-        return damage_in(part.path, read_uncached(part.path, size), part.salt, size, rest)
+        return damage_in(part.path, read_uncached(part.path, size), part.salt, size, lambda: time.sleep(REST_S))
     except OSError as error:
         if error.errno not in (*UNREADABLE, errno.ENOENT):
             raise
