@@ -21,6 +21,7 @@ from raftmft.raft.stretches import last_run, number_of, segment_names
 
 MAX_UNREADABLE_BLOCKS = 256
 """The rest of a segment is given up after this many read errors."""
+BATCHES_PER_STEP = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,8 +31,6 @@ class _Content:
     data: bytes
     salt: int
     unreadable_to: int
-
-BATCHES_PER_STEP = 256
 
 
 def damage_in(name: str, data: bytes, salt: int, size: int, between: Callable[[], object] = lambda: None) -> str:
