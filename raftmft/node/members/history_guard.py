@@ -87,6 +87,7 @@ class HistoryGuard:
         self._regressions: dict[str, int] = {}
         self._to_save = dict(record.sightings)
         self._changed = trio.Event()
+        self.ask_limit_s = ASK_LIMIT_S
         links.on_message(POSITION, self._reported)
         links.handle(GREETED, self._has_greeted)
         links.handle(IS_RUNNING, lambda _, args: self._is_running(str(args["member"])))
@@ -136,7 +137,7 @@ class HistoryGuard:
     async def _compare_with_link(self, member: str, account: Account) -> Finding | None:
         """Returns a finding if the member's existing link belongs to another process, or may."""
         try:
-            is_same = await self._links.request(member, GREETED, {"nonce": account.nonce}, timeout_s=ASK_LIMIT_S)
+            is_same = await self._links.request(member, GREETED, {"nonce": account.nonce}, timeout_s=self.ask_limit_s)
         except RaftmftError as error:
             if isinstance(error, RequestFailed) and UNKNOWN_REQUEST in str(error):
                 return Finding.CLONE  # the linked process runs an earlier release
@@ -215,7 +216,7 @@ class HistoryGuard:
         if is_running is False and leader is not None and leader != self._engine.member:
             try:
                 is_running = await self._links.request(leader, IS_RUNNING, {"member": member},
-                                                       timeout_s=2 * ASK_LIMIT_S)
+                                                       timeout_s=2 * self.ask_limit_s)
             except RaftmftError as error:
                 is_running = False if UNKNOWN_REQUEST in str(error) else None
         if is_running:
@@ -228,7 +229,7 @@ class HistoryGuard:
         try:
             if member != self._engine.member:
                 with suppress(RequestFailed):
-                    await self._links.request(member, GREETED, {"nonce": b""}, timeout_s=ASK_LIMIT_S)
+                    await self._links.request(member, GREETED, {"nonce": b""}, timeout_s=self.ask_limit_s)
         except RaftmftError:
             return None if member in self._links.connected() else False
         return True

@@ -154,12 +154,11 @@ def test_a_writer_creates_no_segment_under_the_mount_point(member, tmp_path):
     assert not any(member.chunks.iterdir())
 
 
-def test_a_container_waits_so_that_the_command_can_be_run_in_it(member, monkeypatch):
+def test_a_container_waits_so_that_the_command_can_be_run_in_it(member):
     class Administrator:
         def report(self, reason, event):
             assert event == "WrongDisk" and run_replace(member).exit_code == 0
 
-    monkeypatch.setattr(enrollment, "PAUSE_S", 0)
     shutil.rmtree(member.chunks)
     enrollment._await_disks(member, Administrator())
     check_disks(member)

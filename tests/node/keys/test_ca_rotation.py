@@ -139,7 +139,8 @@ async def test_clients_see_the_old_ca_until_a_day_before_it_expires_whatever_a_c
 async def test_a_ca_that_is_not_valid_yet_is_reported_and_can_be_replaced(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr(certs, "EARLIEST_MS", now_ms() + 9000 * DAY_MS)  # version 0.4.0 backdates a CA by only a day
+        # Version 0.4.0 backdates a CA by only a day.
+        patch.setattr(certs, "_authority_period", lambda now: (now - certs.BACKDATED, certs.AUTHORITY_DAYS))
         _, a, b = await cluster(tmp_path, days_left=5000)
     assert connects(a, b) and "--overlap 0s" in a.warning()
     await a.rotate(0, "")

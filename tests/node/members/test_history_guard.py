@@ -58,6 +58,7 @@ class Process(Node):
         state = Mock(**{"machine.settings.get.return_value": b""})
         roster = Mock(rows=lambda: [SimpleNamespace(id=one, name=one) for one in "ab"])
         self.guard = HistoryGuard(Mock(), self.record, self.replica, state, self.links, roster, Mock(), lambda: False)
+        self.guard.ask_limit_s = GUARD_S
         self.me.check_history = self.guard.begin_check
 
     async def greet(self, other: Process) -> None:
@@ -85,11 +86,6 @@ async def linked(folder: Path, earlier_release: str = "") -> AsyncIterator[tuple
         nursery.cancel_scope.cancel()
 
 
-@pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history_guard, "ASK_LIMIT_S", GUARD_S)
-
-
 @pytest.mark.parametrize("earlier_release", ["", "b"])
 async def test_a_clone_with_the_same_memory_is_refused(tmp_path: Path, earlier_release: str) -> None:
     async with linked(tmp_path, earlier_release) as (a, b):
@@ -105,9 +101,9 @@ async def test_a_process_may_replace_its_own_link(tmp_path: Path) -> None:
         await b.greet(a)
 
 
-async def test_a_half_open_link_only_delays_a_restarted_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history_guard, "ASK_LIMIT_S", 0.01)
+async def test_a_half_open_link_only_delays_a_restarted_member(tmp_path: Path) -> None:
     async with linked(tmp_path) as (a, b):
+        a.guard.ask_limit_s = 0.01
         b.links._handlers[GREETED] = lambda *_: trio.sleep_forever()
         restarted = b.copy()
         restarted.record.begin_run(b"other id", restarted.replica.journal)
