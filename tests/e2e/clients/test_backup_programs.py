@@ -61,6 +61,7 @@ def test_duplicity_backs_up_verifies_and_restores(shared_cluster: Cluster, sourc
         return run("duplicity", *words, "--no-encryption", "--archive-dir", tmp_path / "archive", *before, store,
                    *after, FTP_PASSWORD=door.password, HOME=str(tmp_path))
 
+    os.utime(source / "large", (1e9, 1e9))  # duplicity overlooks a change that leaves the mtime in the same second
     duplicity(one, "full", before=(source,))
     (source / "large").write_bytes(os.urandom(LARGE_BYTES - 1))
     duplicity(two, "incremental", before=(source,))
