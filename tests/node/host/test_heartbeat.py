@@ -63,7 +63,7 @@ def await_heartbeats(systemd: socket.socket) -> None:
 
 
 @pytest.mark.parametrize(("hang", "code"), [
-    ("os.kill(os.getpid(), signal.SIGSTOP)", -signal.SIGUSR2),
+    ("os.kill(os.getpid(), signal.SIGSTOP); signal.pause()", -signal.SIGUSR2),  # another thread may get the signal
     ("ctypes.PyDLL(None).pause()", -signal.SIGUSR2),  # keeps the interpreter lock
     ("with HEARTBEAT.from_event_loop(True): signal.pause()", -signal.SIGUSR2),
     ("signal.signal(signal.SIGUSR2, signal.SIG_IGN); HEARTBEAT.stop(); signal.pause()", -signal.SIGKILL),
