@@ -205,6 +205,7 @@ INLINE_KEY = "upload.inline"
 SYMLINKS_KEY = "symlinks.create"
 VOTERS_KEY = "raft.max_voters"
 PROTOCOLS_KEY = "login.protocols"
+PASSWORD_CACHE_KEY = "password.cache_s"
 READS_KEY, LEASED = "reads.mode", "leased"
 TRANSPORT_KEY, DIRECT = "replication.transport", "direct"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
@@ -302,6 +303,10 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "minimum number of characters in a password that users choose themselves, for their account or for a link "
            "in the web client; password.min_length applies as well; the default is 1 in clusters that were created "
            "before feature level 14", _whole(1, 128), level=RELEASE_0_5),
+    Option(PASSWORD_CACHE_KEY, "int", "90000", "a whole number, 0 to 2592000",
+           "seconds after its last use for which a node remembers a verified password, as a keyed hash in memory; "
+           "changes to the account still take effect immediately; 0 verifies every login with the slow hash",
+           _whole(0, 30 * 86_400), level=RELEASE_0_5),
     Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
            "minimum number of character classes in a user's new password; the classes are lowercase letters, "
            "uppercase letters, digits and other characters", _whole(1, 4), level=SHARING),
@@ -537,6 +542,8 @@ class Options:
             return str(self._settings.first_replicas)
         if key == CHOSEN_LENGTH_KEY and self._settings.level < RELEASE_0_5:
             return "1"  # as on the members that are not upgraded yet
+        if key == PASSWORD_CACHE_KEY and self._settings.level < RELEASE_0_5:
+            return "0"  # nobody could turn it off yet
         # see "default.*" in the tables.py files
         return self._settings.get(f"default.{key}", "") or OPTIONS[key].default
 

@@ -33,6 +33,7 @@ from raftmft.core.identity.credentials.totp import NOT_ENROLLED
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
 from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
+from raftmft.core.options import PASSWORD_CACHE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.core.web_accounts.sign_ins import OIDC
@@ -48,6 +49,7 @@ from raftmft.node.config.proposing import arrange
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.hashes import password_matches
 from raftmft.node.keys.vault import Vault
+from raftmft.node.keys.verified_passwords import VerifiedPasswords
 from raftmft.node.runtime import meters
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
@@ -79,8 +81,9 @@ OTHERS = ("(others)", "(others)", "too many to list")
 class OtherProtocol(NamedTuple):
     """A protocol whose password login works like that of SSH.
 
-    `objection` is called with a user whose password is correct. It returns why the login must be treated like one with
-    a wrong password, or "". `command` turns the login into the command that is committed in its place.
+    `objection` is called with a user whose password is correct, or who needs no one-time code. It returns why the login
+    must be treated like one with a wrong password, or "".
+    `command` turns the login into the command that is committed in its place.
     """
 
     name: str
@@ -103,6 +106,7 @@ class Logins:
         self._threads = trio.CapacityLimiter(MAX_VERIFYING)
         self._waiting: Counter[str] = Counter()  # by the client's host
         self._recent = RecentPasswords()
+        self._verified = VerifiedPasswords(lambda: state.machine.options.get(PASSWORD_CACHE_KEY))
         self._refused: dict[tuple[str, str, str, str], int] = {}  # by protocol, host, user and reason
         self.refused_count = 0
         """The number of logins that this node has refused since it started."""
@@ -114,6 +118,7 @@ class Logins:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._refusals.run)
             nursery.start_soon(self._failed_logins.run)
+            nursery.start_soon(self._verified.run)
 
     async def finish(self) -> None:
         """Commits the pending refusals on a clean shutdown."""
@@ -140,7 +145,8 @@ class Logins:
             await self._epoch.barrier()
             user = self.directories.account(user)
             code = password[-DIGITS:] if self.codes.is_needed(user) else None
-            credential = await self._proven(user, password if code is None else password[:-DIGITS], address, protocol)
+            credential = await self._proven(user, password if code is None else password[:-DIGITS], address, protocol,
+                                            other)
             if credential and other is not None and (reason := other.objection(user)):
                 self.refused(user, address, reason, protocol)
                 credential = 0
@@ -169,35 +175,53 @@ class Logins:
         """Like `_proven`, for an HTTPS client, which sends its password with every request. Needs a barrier first."""
         return await self._proven(user, password, address, HTTPS)
 
-    async def _proven(self, user: str, password: str, address: str, protocol: str = SFTP) -> int:
+    async def _proven(self, user: str, password: str, address: str, protocol: str = SFTP,
+                      other: OtherProtocol | None = None) -> int:
         """Returns the user's credential number. For a wrong password, records the refusal and returns 0."""
         await self._failed_logins.delay(user, address)
+        uses_cache = self._may_use_cache(user, address, protocol, other)
         if self.directories.is_responsible_for(user):
-            return await self._proven_to_directory(user, password, address, protocol)
-        host, waiting = address.rpartition(":")[0], self._waiting.total()
-        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
-            self.refused(user, address, "too many logins at once", protocol)
-            raise Rejected(Code.LIMIT, "too many logins at once; try again")
+            return await self._proven_to_directory(user, password, address, protocol, uses_cache)
         row = self._state.machine.users.get(user)
         known = row is not None and row.enabled
         stored = (row.password_hash if row is not None and known else None) or DUMMY_HASH
-        self._waiting[host] += 1
-        try:
-            hashing = partial(trio.to_thread.run_sync, verify, stored, password, limiter=self._threads)
-            right = await (hashing() if protocol != HTTPS
-                           else self._recent.result((user, host, stored, password), hashing))
-        finally:
-            self._waiting[host] -= 1
-            self._waiting += Counter()  # removes the hosts whose count is zero
+        hashing = partial(self._matches, user, stored, password, address, protocol)
+        right = await (self._verified.check(user, (stored, password), hashing) if uses_cache else hashing())
         if row is not None and known and row.password_hash and right:
             return row.credential
         reason = "unknown user" if row is None else "disabled" if not known else "wrong password"
         self.refused(user, address, reason, protocol)
         return 0
 
-    async def _proven_to_directory(self, user: str, password: str, address: str, protocol: str) -> int:
-        typed = password.encode("utf-8", "surrogatepass")
-        vouched = await self.directories.authenticate(user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address)
+    def _may_use_cache(self, user: str, address: str, protocol: str, other: OtherProtocol | None) -> bool:
+        """Whether the cache is on, and the correct password alone would log this client in (verified_passwords.py)."""
+        machine = self._state.machine
+        return bool(machine.options.get(PASSWORD_CACHE_KEY)) and not (
+            self.codes.is_needed(user) or machine.totp.is_outstanding(user)
+            or denial_reason(machine, user, address, protocol) or machine.bans.match(parse_host(address), now_ms())
+            or (other is not None and other.objection(user)))
+
+    async def _matches(self, user: str, stored: str, password: str, address: str, protocol: str) -> bool:
+        """Computes the slow hash, and returns whether it is the stored one."""
+        host, waiting = address.rpartition(":")[0], self._waiting.total()
+        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
+            self.refused(user, address, "too many logins at once", protocol)
+            raise Rejected(Code.LIMIT, "too many logins at once; try again")
+        self._waiting[host] += 1
+        try:
+            hashing = partial(trio.to_thread.run_sync, verify, stored, password, limiter=self._threads)
+            return await (hashing() if protocol != HTTPS
+                          else self._recent.result((user, host, stored, password), hashing))
+        finally:
+            self._waiting[host] -= 1
+            self._waiting += Counter()  # removes the hosts whose count is zero
+
+    async def _proven_to_directory(self, user: str, password: str, address: str, protocol: str,
+                                   uses_cache: bool) -> int:
+        typed, row = password.encode("utf-8", "surrogatepass"), self._state.machine.users.get(user)
+        cache = self._verified if uses_cache and row is not None and row.enabled else None
+        vouched = await self.directories.authenticate(
+            user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address, cache)
         credential = await self.directories.follow(user, vouched, may_add=vouched.entry.is_proven)
         row = self._state.machine.users.get(user)
         if vouched.entry.is_proven and row is not None and row.enabled:

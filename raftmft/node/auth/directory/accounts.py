@@ -32,6 +32,7 @@ from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
 from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, sealed_as
 from raftmft.node.auth.directory.servers import Health, Servers
 from raftmft.node.keys.vault import Vault
+from raftmft.node.keys.verified_passwords import VerifiedPasswords
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -93,14 +94,15 @@ class Directories:
         """Whether the account's directory was removed."""
         return bool(owner := self.owner(user)) and not self._state.machine.catalog.has(DIRECTORY, owner)
 
-    async def authenticate(self, user: str, password: bytes | None, address: str) -> Vouched:
+    async def authenticate(self, user: str, password: bytes | None, address: str,
+                           verified: VerifiedPasswords | None = None) -> Vouched:
         """Asks the responsible directories about a user, and changes nothing. Raises NotApplied if that fails."""
         if self.is_orphan(user):
             return Vouched(REMOVED)
         names = [owner] if (owner := self.owner(user)) else self._state.machine.catalog.names(DIRECTORY)
         with self._waiting_slot(address), trio.move_on_after(LOGIN_LIMIT_S):
             for name in names:
-                if (vouched := await self._ask(name, user, password)).entry != NOBODY:
+                if (vouched := await self._ask(name, user, password, verified)).entry != NOBODY:
                     return vouched
             return Vouched(NOBODY)
         raise NotApplied(f"no LDAP directory answered within {LOGIN_LIMIT_S:.0f} s")
@@ -179,7 +181,7 @@ class Directories:
             raise NotApplied(f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
                              f"raftmft directory set {name} --bind-password-stdin") from None
 
-    async def _ask(self, name: str, user: str, password: bytes | None) -> Vouched:
+    async def _ask(self, name: str, user: str, password: bytes | None, verified: VerifiedPasswords | None) -> Vouched:
         servers = self.servers(name)
         template = servers.directory.template
 
@@ -187,7 +189,7 @@ class Directories:
             return (bool(entry.problem) or self._state.machine.users.get(user) is None
                     or not self._changed_fields(user, Vouched(entry, name, template)))
 
-        entry = await servers.entry(account_name(user), password, agrees)
+        entry = await servers.entry(account_name(user), password, agrees, verified)
         if self.servers(name) is not servers:
             raise NotApplied(f"the LDAP directory {name} was changed during the login; try again")
         return Vouched(entry, name, template)

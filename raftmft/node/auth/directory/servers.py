@@ -3,7 +3,7 @@
 It has its own threads and queues, so that a slow directory does not delay local users. A cached answer is valid for
 `cache_seconds` from the time of the query, even if all servers are down by then.
 
-Only an argon2id digest of a password is cached, in memory. The first attempt with a different password removes it.
+That cache has an argon2id digest of a password, in memory. The first attempt with a different password removes it.
 Otherwise an attacker could try passwords during an outage without the directory counting the failures.
 """
 
@@ -25,6 +25,7 @@ from raftmft.errors import NotApplied
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.entries import NOBODY, BindRefused, Entry
 from raftmft.node.auth.directory.model import Directory
+from raftmft.node.keys.verified_passwords import VerifiedPasswords
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -91,12 +92,23 @@ class Servers:
             with suppress(NotApplied):
                 await self.of_one(url, "", None)
 
-    async def entry(self, name: str, password: bytes | None, may_be_cached: Callable[[Entry], bool]) -> Entry:
-        """Looks up an account name and verifies the password, if given. Raises NotApplied if no server answers."""
-        if password is None and not self.directory.can_look_up:
-            return NOBODY
-        digest = b"" if password is None else await trio.to_thread.run_sync(
-            self._digest, name, password, limiter=self._hashing)
+    async def entry(self, name: str, password: bytes | None, may_be_cached: Callable[[Entry], bool],
+                    verified: VerifiedPasswords | None = None) -> Entry:
+        """Looks up an account name and verifies the password, if given. Raises NotApplied if no server answers.
+
+        `verified` only saves computing the digest again. It does not change when the directory is asked.
+        """
+        if password is None:
+            return await self._entry(name, None, b"", may_be_cached) if self.directory.can_look_up else NOBODY
+        digest = b"" if verified is None else verified.take(name, (self._salt, password))
+        digest = digest or await trio.to_thread.run_sync(self._digest, name, password, limiter=self._hashing)
+        entry = await self._entry(name, password, digest, may_be_cached)
+        if verified is not None and entry.is_proven and self.directory.cache_seconds:
+            verified.remember(name, (self._salt, password), digest)
+        return entry
+
+    async def _entry(self, name: str, password: bytes | None, digest: bytes,
+                     may_be_cached: Callable[[Entry], bool]) -> Entry:
         if digest and not compare_digest(digest, self._digests.get(name) or b""):
             self._digests.drop(name)
         elif (cached := self._entries.get(name)) is not None and _is_current(cached) and may_be_cached(cached):

@@ -11,13 +11,14 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import SHARING
+from raftmft.core.command import RELEASE_0_5, SHARING
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.errors import NotApplied
 from raftmft.features.accounts.api.directories import DirectoriesApi
 from raftmft.node.auth.directory import accounts
 from raftmft.node.auth.directory.revocations import revoked_among
+from raftmft.node.auth.directory.servers import Servers
 from raftmft.node.auth.logins import Logins, hash_password
 from raftmft.node.runtime.errors import Rejected
 from tests.support.accounts.slapd import PEOPLE, SECRET, Slapd, public_key, stamp
@@ -235,3 +236,20 @@ async def test_the_api_hides_the_bind_password_and_takes_back_what_it_shows(site
         status, line = await site.api.refused("PATCH", CORP, wrong)
         assert status == 400 and word in line
     assert site.machine.catalog.show("directory", "corp") == stored
+
+
+async def test_a_cached_password_saves_the_digest_but_not_the_query(site, slapd, monkeypatch, mock_clock):
+    for member in MEMBERS:
+        site.ok(c.MemberBoot(member.id, b"upgraded", "1", RELEASE_0_5))
+    site.ok(c.FeatureRaise(RELEASE_0_5))
+    site.number += 1
+    anna, digests, digest = slapd.person("anna"), [], Servers._digest
+    await site.api.do("PATCH", CORP, {"cache_seconds": 60})
+    assert await site.by_password("anna")  # creates the account
+    monkeypatch.setattr(Servers, "_digest", lambda *given: digests.append(given[-1]) or digest(*given))
+    for _ in range(3):
+        assert await site.by_password("anna")
+        mock_clock.jump(300)
+    assert digests == [b"right"]
+    slapd.remove(anna)
+    assert not await site.by_password("anna")
