@@ -7,6 +7,9 @@ address changes.
 If a member did not answer the last ping, the next one is also sent over the control link and is answered the same way.
 When a firewall blocks UDP, no member is declared dead, load reports still arrive, and `without_udp` reports the
 problem.
+
+The pings also measure round trips. The kernel stamps each datagram when it arrives, and both members subtract the time
+that it then waited for them, so a busy event loop does not look like distance.
 """
 
 from __future__ import annotations
@@ -16,12 +19,15 @@ import ipaddress
 import logging
 import random
 import socket
+import struct
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 
 import trio
 
+from raftmft.coordination.round_trips import RoundTrips
 from raftmft.coordination.swim import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
 from raftmft.logs.lines import fields
 from raftmft.text.addresses import address_text
@@ -38,6 +44,10 @@ BURST = 64
 """The number of datagrams that are read before yielding to other tasks."""
 ERROR_PAUSE_S = 0.05
 BUFFER_BYTES = 1 << 20
+MAX_WAITED_S = 5.0
+"""A datagram that seems older is assumed to show a step of the clock."""
+_SO_TIMESTAMP, _TIMEVAL = 29, struct.Struct("ll")  # Python does not export Linux's constant
+_STAMP_BYTES = socket.CMSG_SPACE(_TIMEVAL.size)
 _CLOSED = {errno.EBADF, errno.ENOTSOCK, errno.EINVAL}
 
 Directory = Callable[[], Mapping[str, tuple[str, int]]]
@@ -63,6 +73,7 @@ class Gossip:
             me, incarnation=time.time_ns() // 1_000_000 if incarnation is None else incarnation,
             chance=chance or random.SystemRandom(), timing=timing)
         self._codec = GossipCodec(me, key)
+        self.round_trips = RoundTrips()
         self._addresses: dict[str, tuple[str, int]] = {}
         self._resolved: dict[tuple[str, int], tuple[str, int]] = {}
         self._unresolvable: set[str] = set()
@@ -146,6 +157,8 @@ class Gossip:
                 raw.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
                 raw.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
+            with suppress(OSError):
+                raw.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMP, 1)
             raw.bind(bind)
             self._socket = raw
             async with trio.open_nursery() as nursery:
@@ -160,7 +173,10 @@ class Gossip:
     async def _tick(self) -> None:
         while True:
             self._refresh_members()
-            self._send(self._membership.tick(trio.current_time()))
+            now = trio.current_time()
+            self._send(self._membership.tick(now))
+            for member in self.round_trips.due(now, lambda member: self.state_of(member) == "alive"):
+                self._send([(member, self._membership.ping(member))])
             self._publish()
             await beat(self.tick_s)
 
@@ -171,7 +187,7 @@ class Gossip:
             await trio.lowlevel.wait_readable(raw)
             for _ in range(BURST):
                 try:
-                    datagram = raw.recv(MAX_DATAGRAM + 1)
+                    datagram, stamps, _, _ = raw.recvmsg(MAX_DATAGRAM + 1, _STAMP_BYTES)
                 except BlockingIOError:
                     break
                 except OSError as error:  # an ICMP error of an earlier send, or no buffers: the socket still works
@@ -181,10 +197,10 @@ class Gossip:
                     await trio.sleep(ERROR_PAUSE_S)
                     break
                 if not self.is_cut_off:
-                    self._take(datagram)
+                    self._take(datagram, waited_s=_waited_s(stamps))
             await trio.lowlevel.checkpoint()
 
-    def _take(self, datagram: bytes, *, by_link: bool = False) -> None:
+    def _take(self, datagram: bytes, *, by_link: bool = False, waited_s: float = 0.0) -> None:
         now, send = trio.current_time(), self._by_link if by_link else self._send_datagram
         received = self._codec.decode(datagram, self._addresses, now)
         for to, reply in received.replies:
@@ -193,8 +209,11 @@ class Gossip:
             return
         if received.message.kind is Kind.ACK:
             self._answered(received.sender, by_link)
+            if received.message.subject == received.sender:
+                self.round_trips.answered(received.sender, received.message.number, now, waited_s + received.held_s)
         for to, message in self._membership.receive(received.sender, received.message, now):
-            send(to, self._codec.encode(to, message))
+            held_s = waited_s + trio.current_time() - now if received.message.kind is Kind.PING else 0.0
+            send(to, self._codec.encode(to, message, held_s))
         self._publish()
 
     def _answered(self, member: str, by_link: bool) -> None:
@@ -209,8 +228,10 @@ class Gossip:
 
     def _send(self, outgoing: Outgoing) -> None:
         for to, message in outgoing:
-            self._send_datagram(to, self._codec.encode(to, message))
+            datagram, now = self._codec.encode(to, message), trio.current_time()
+            self._send_datagram(to, datagram)
             if message.kind is Kind.PING:
+                self.round_trips.sent(to, message.number, now)
                 if to in self._unanswered:
                     self._by_link(to, self._codec.encode(to, message))
                 self._unanswered.add(to)
@@ -262,6 +283,7 @@ class Gossip:
         for gone in self._resolved.keys() - set(addresses.values()):
             del self._resolved[gone]
         self._membership.set_members(addresses)
+        self.round_trips.set_members(addresses)
 
     async def _resolve_names(self) -> None:
         """Resolves the members' host names periodically, one at a time."""
@@ -300,6 +322,15 @@ async def _resolve_bind(bind: tuple[str, int]) -> tuple[socket.AddressFamily, tu
     """Returns the address family and numeric address to bind to. Raises OSError."""
     found = await trio.socket.getaddrinfo(*bind, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
     return found[0][0], (str(found[0][4][0]), bind[1])
+
+
+def _waited_s(stamps: list[tuple[int, int, bytes]]) -> float:
+    """Returns how long ago the datagram with this ancillary data arrived, or 0.0 if that is unknown."""
+    if not stamps or len(stamps[0][2]) != _TIMEVAL.size:
+        return 0.0
+    seconds, microseconds = _TIMEVAL.unpack(stamps[0][2])
+    waited_s: float = time.time() - seconds - microseconds / 1e6
+    return waited_s if 0 < waited_s < MAX_WAITED_S else 0.0
 
 
 def _is_numeric(host: str) -> bool:

@@ -7,6 +7,9 @@ connections does not all go to a member whose report is outdated.
 The margin is small toward a member that has spare CPU and no clients of its own, so sessions through one address are
 spread evenly. It is large toward a member at which clients arrive as often as here. A difference between the two is
 then mostly chance or the delay of gossip, and passes by itself, while a relay costs CPU until its session ends.
+
+Distance (distance.py) comes before the scores. A member at which it delays each request is considered only while all
+nearer ones are so overloaded that a request would wait even longer there.
 """
 
 from __future__ import annotations
@@ -16,7 +19,8 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from raftmft.coordination.scores import BUSY_SESSIONS, STANDARD_WEIGHT, RecentCount, scores
+from raftmft.coordination.distance import is_farther
+from raftmft.coordination.scores import BUSY_SESSIONS, SATURATED, STANDARD_WEIGHT, RecentCount, scores
 from raftmft.coordination.swim import Disk, Load
 
 SERVING = ("active", "standby")
@@ -36,6 +40,10 @@ LOW_DISK_BYTES = 64 << 20
 RANKS = 4 * len(Disk)
 SETTLE_S = 1.5
 """How long a routed session may take to appear in the reports: relaying, the report interval and gossip."""
+TURN_S = 0.005
+"""How long each active session of a saturated member is assumed to delay a request of another session."""
+DISTANT_SCORE = 1e6
+"""Added to the score that a distant member offers to a gateway, so that it comes last within its rank."""
 
 
 class Standing(NamedTuple):
@@ -58,18 +66,21 @@ class Candidate(Protocol):
 
 
 def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since_report: Mapping[str, int],
-           self_id: str, leader: str | None = None, kept: float = 0.0) -> str | None:
+           self_id: str, leader: str | None = None, kept: float = 0.0,
+           delays_s: Mapping[str, float] | None = None) -> str | None:
     """Returns the id of the member for a new session, or None if no member can serve one.
 
     `loads` has the last load of each live member, including this one. Members that are not in it or have no quorum are
     not considered. An active member whose disk responds is preferred to any standby. Witnesses and draining members are
     never chosen. `kept` is the number of its own clients that this member began to serve within about SETTLE_S.
+    `delays_s` has the time that distance adds to a request, for each member in `loads`.
     """
     able = [member for member in members if member.id in loads and not hindrance(member, loads[member.id])]
     if not able:
         return None
     best_rank = min(rank(member, loads[member.id]) for member in able)
     weights = {member.id: max(1, member.weight) for member in able if rank(member, loads[member.id]) == best_rank}
+    weights = _near_enough(weights, loads, delays_s)
     evenness = {member: _evenness(loads.get(self_id), loads[member]) for member in weights}
     listeners = max(1.0, LIKE_MINDED_SHARE * sum(evenness[m] if loads[m].activity else 1 for m in weights))
     scored = scores(weights, loads, {member: count if member == self_id else listeners * count
@@ -92,7 +103,7 @@ def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since
 
 
 def standing(members: Sequence[Candidate], loads: Mapping[str, Load], self_id: str,
-             leader: str | None = None) -> Standing | None:
+             leader: str | None = None, delays_s: Mapping[str, float] | None = None) -> Standing | None:
     """Returns how a gateway should rate this member, or None if it cannot serve. The arguments are as for `choose`."""
     ranks = {member.id: rank(member, loads[member.id]) for member in members
              if member.id in loads and not hindrance(member, loads[member.id])}
@@ -100,8 +111,25 @@ def standing(members: Sequence[Candidate], loads: Mapping[str, Load], self_id: s
         return None
     weights = {member.id: max(1, member.weight) for member in members if ranks.get(member.id) == ranks[self_id]}
     is_stalled, is_standby, disk = ranks[self_id]
-    return Standing((2 * is_stalled + is_standby) * len(Disk) + disk, scores(weights, loads, {}, leader)[self_id].value,
-                    STANDARD_WEIGHT / weights[self_id])
+    score = scores(weights, loads, {}, leader)[self_id].value
+    if self_id not in _near_enough(weights, loads, delays_s):
+        score += DISTANT_SCORE
+    return Standing((2 * is_stalled + is_standby) * len(Disk) + disk, score, STANDARD_WEIGHT / weights[self_id])
+
+
+def _near_enough(weights: dict[str, int], loads: Mapping[str, Load],
+                 delays_s: Mapping[str, float] | None) -> dict[str, int]:
+    """Returns `weights` without the members whose distance costs more than the overload of the nearest ones."""
+    if not delays_s or not any(delays_s.values()):
+        return weights
+    least_s = min(delays_s[member] for member in weights)
+    nearest = {member for member in weights if not is_farther(delays_s[member], least_s)}
+    totals_s = {}
+    for member, score in scores(weights, loads, {}).items():
+        lag_s = activity.lag_ms / 1000 if (activity := loads[member].activity) else 0.0
+        totals_s[member] = delays_s[member] + (max(lag_s, TURN_S * score.sessions) if score.charge >= SATURATED else 0)
+    best_s = min(totals_s[member] for member in nearest)
+    return {member: weight for member, weight in weights.items() if member in nearest or totals_s[member] < best_s}
 
 
 def _evenness(here: Load | None, there: Load) -> float:
@@ -152,12 +180,12 @@ class Router:
         return round(self._arrivals.at(now)), round(self._burst.at(now))
 
     def route(self, members: Sequence[Candidate], loads: Mapping[str, Load], leader: str | None,
-              now: float) -> str | None:
+              now: float, delays_s: Mapping[str, float] | None = None) -> str | None:
         """Like `choose`, and counts the session as routed. `loads` has this member's current load."""
         routed, mine = self._routed.counts(loads, now), loads[self._me]
         if mine.activity is not None and mine.sessions <= mine.activity.idle_sessions:
             routed.pop(self._me, None)  # They have ended, and relaying one session after the other would gain nothing.
-        chosen = choose(members, loads, routed, self._me, leader, self._kept.at(now))
+        chosen = choose(members, loads, routed, self._me, leader, self._kept.at(now), delays_s)
         if chosen is None:
             return None
         self._routed.note(chosen, loads[chosen].sessions, now)

@@ -143,6 +143,14 @@ class Work(NamedTuple):
     """How often it has recently missed several heartbeats of the leader in a row."""
 
 
+class Position(NamedTuple):
+    """The part of a load report that shows how far a member is from the others (distance.py)."""
+
+    voters_us: int = 0
+    members_us: int = 0
+    """The round trips within which it reaches a majority of the voters, and of all members."""
+
+
 @dataclass(frozen=True, slots=True)
 class Load:
     """A member's report about itself.
@@ -190,6 +198,8 @@ class Load:
     """A value of shortage.Shortage."""
     has_broken_link: bool = False
     """Whether its link to some working member keeps failing."""
+    position: Position | None = None
+    """None before version 0.5.0, and until it has measured a majority."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,8 @@ from raftmft.raft.transport import Peer
 LOOK_AGAIN_S = 0.4
 HEAD_START_TIMEOUTS = 3
 """A member that is not working leaves an election to the others for this many times `election_max_s`."""
+DISTANT_TIMEOUTS = 1.1
+"""A distant member does so until the leader has been silent for this many. That does not add to the other waits."""
 
 
 @dataclass(slots=True)
@@ -51,6 +53,8 @@ class Elections(BaseEngine):
     """The term and the `heard_leader_at` after which this member's election first became due, and when that was."""
     stands_for_its_leader = False
     """Whether this member's latest candidacy was requested by the leader."""
+    distant: frozenset[str] = frozenset()
+    """The members that should lead only if no other can (coordination/distance.py). The node sets it."""
 
     # --- becoming a candidate ----------------------------------------------------------------------------------------
     def _onTick(self, timeToWait: float = 0.0) -> None:
@@ -83,6 +87,8 @@ class Elections(BaseEngine):
             return False
         now, leader = patches.monotonic(), self._SyncObj__raftLeader
         if leader is not None and self.connected_to(leader) and now - self.heard_leader_at < self._grace_s:
+            return True
+        if self.member in self.distant and now - self.heard_leader_at < DISTANT_TIMEOUTS * self.timing.election_max_s:
             return True
         if self._waiting[:2] != (self.term(), self.heard_leader_at):
             self._waiting = (self.term(), self.heard_leader_at, now)
@@ -198,6 +204,7 @@ class Elections(BaseEngine):
                  and m not in self.avoided]
         if not ready:
             return None
+        ready = [member for member in ready if member not in self.distant] or ready
         # Sent before the sync: it does not depend on this disk, and a stalled disk is one reason for a transfer.
         self.outbox.early(min(ready), TimeoutNow(self.term()))
         return min(ready)

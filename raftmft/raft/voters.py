@@ -45,6 +45,8 @@ class Candidate(NamedTuple):
     has_booted: bool = True
     is_avoided: bool = False
     """Whether it is behind, slow or stalled (coordination/health.py). It then never counts as caught up."""
+    is_outlying: bool = False
+    """Whether it is far from most members, or behind a slow line (coordination/distance.py)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +67,7 @@ class _Cost(NamedTuple):
     """By how many voters the fullest zone exceeds what the cluster can lose."""
     retiring: int
     concentration: int
+    outlying: int
     non_witnesses: int
     """Voting is a witness's only purpose."""
     in_small_zones: int
@@ -161,6 +164,7 @@ def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
         beyond_minority=max(0, max(votes.values()) - (len(voting) - 1) // 2),
         retiring=sum(member.is_retiring for member in voting),
         concentration=sum(count * count for count in votes.values()),
+        outlying=sum(member.is_outlying and not member.is_witness for member in voting),
         non_witnesses=sum(not member.is_witness for member in voting),
         in_small_zones=-sum(sizes[zone] * count for zone, count in votes.items()))
 

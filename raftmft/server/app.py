@@ -120,6 +120,7 @@ class Node(Components):
             Task("disk-reserve", self.reserve.run),
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
+            Task("distance", self.distance_monitor.run),
             Task("feature-callbacks", self.state.raise_feature_errors),
             *autoscaler_tasks(self),
         ]

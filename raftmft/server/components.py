@@ -96,6 +96,7 @@ from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.assurance import Assurance
 from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.copies import WITNESS
+from raftmft.node.members.distance_monitor import DistanceMonitor
 from raftmft.node.members.divergence import Divergence
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.health_monitor import HealthMonitor
@@ -292,6 +293,8 @@ class Components:
         self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
                                         lambda: self.workers)
         self.gossip.subscribe(self.worker_peers.gossiped)
+        self.distance_monitor = DistanceMonitor(self.replica, self.driver, self.links, self.gossip, self.view,
+                                                self.worker_peers.refresh)
         self.health_monitor = HealthMonitor(self.data_dir, self.replica, self.local_chunks, self.gossip, self.view,
                                             self.worker_peers.refresh)
         self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
@@ -386,10 +389,12 @@ class Components:
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
         self.duties: LeaderDuties = LeaderDuties(self.driver, self.state, bootstrap, self.view.lost, self.me,
-                                                 lambda: self.view.assessment.avoided)
+                                                 lambda: self.view.assessment.avoided,
+                                                 lambda: self.view.distances.outlying)
         self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer, self.view.states,
-                                 self.features.get(BackupFeature).lacks_share, self.duties.nominate)
+                                 self.features.get(BackupFeature).lacks_share, self.duties.nominate,
+                                 self.distance_monitor.keep_leader)
         self.confirmation = Confirmation(
             self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
             lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)
@@ -407,7 +412,7 @@ class Components:
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed, share=self.assurance.share,
-            has_broken_link=self.assurance.has_broken_link,
+            has_broken_link=self.assurance.has_broken_link, position=self.distance_monitor.position,
             activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,

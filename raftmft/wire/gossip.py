@@ -3,6 +3,9 @@
     datagram   "RMG" | u8 version | 16 B MAC of the rest | msgpack body, at most 1400 B in total
     body       [sender, to, boot, to_boot, seq, issued, echo, kind, number, subject, rumours]
 
+The first rumor of an ACK may have a sixth field: the microseconds since the ping reached the sender's host. It is there
+because earlier versions ignore additional fields of a rumor, but not of the body.
+
 Replay protection needs no clocks. Each process has a random *boot* id. A receiver issues a random *token* to each peer
 boot that it hears from, and the peer echoes that token in every message. A message is accepted only if it echoes the
 token issued to its boot and its `seq` has not been seen with that token. This proves that the peer's current process
@@ -40,6 +43,7 @@ from raftmft.coordination.swim import (
     Kind,
     Load,
     Message,
+    Position,
     Rumour,
     Share,
     State,
@@ -107,6 +111,8 @@ class Received:
     sender: str = ""
     message: Message | None = None
     replies: tuple[tuple[str, bytes], ...] = ()
+    held_s: float = 0.0
+    """How long the sender took to answer, or 0.0 if that is unknown."""
 
 
 NOTHING = Received()
@@ -132,9 +138,11 @@ class GossipCodec:
         """Switches to this cluster key. Datagrams that use any other key are dropped from then on."""
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
 
-    def encode(self, to: str, message: Message) -> bytes:
+    def encode(self, to: str, message: Message, held_s: float = 0.0) -> bytes:
         """Returns the datagram that carries `message` to a member. If it is too large, the last rumors are omitted."""
         rumours = [_rumour_out(rumour) for rumour in message.rumours[:MAX_RUMOURS]]
+        if held_s and rumours:
+            rumours[0].append(_clamp(1e6 * held_s))
         while True:
             datagram = self._seal(to, self._peer(to).theirs, message.kind, message.number, message.subject, rumours)
             if len(datagram) <= MAX_DATAGRAM or not rumours:
@@ -181,7 +189,7 @@ class GossipCodec:
             return Received(m.sender, None, ((m.sender, self._seal(m.sender, peer.theirs, _WELCOME, 0, "", [])),))
         if m.kind == _WELCOME:
             return Received(m.sender)
-        return Received(m.sender, Message(Kind(m.kind), m.number, m.subject, m.rumours))
+        return Received(m.sender, Message(Kind(m.kind), m.number, m.subject, m.rumours), held_s=m.held_us / 1e6)
 
     def _hello(self, m: _Parsed, peer: _Peer, now: float) -> Received:
         """Issues a token to a boot that did not echo a valid one, subject to the rate limit."""
@@ -236,6 +244,7 @@ class _Parsed:
     number: int
     subject: str
     rumours: tuple[Rumour, ...]
+    held_us: int
 
 
 def _parse(body: bytes) -> _Parsed:
@@ -251,7 +260,8 @@ def _parse(body: bytes) -> _Parsed:
             if kind not in (_HELLO, _WELCOME):
                 Kind(kind)
             return _Parsed(sender, to, boot, to_boot, seq, issued, echo, kind, number, subject,
-                           tuple([_rumour_in(rumour) for rumour in rumours]))
+                           tuple([_rumour_in(rumour) for rumour in rumours]),
+                           _number_in(rumours[0][5:]) if rumours else 0)
     raise FrameError("a malformed gossip body")
 
 
@@ -271,7 +281,8 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
         None if load.activity is None else _small(load.activity),
         None if (work := load.work) is None else _small((*work.log, *work.content, *work[2:])),
-        int(load.share), min(int(load.shortage), 127), int(load.has_broken_link))
+        int(load.share), min(int(load.shortage), 127), int(load.has_broken_link),
+        None if load.position is None else _small(load.position))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -298,7 +309,8 @@ def _load_in(value: Any) -> Load:
                 _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]),
                 _work_in(more[_SPACE_FIELDS + 6 :]),
                 Share(min(_number_in(more[_SPACE_FIELDS + 7 :]), Share.UNCHECKED)),
-                _number_in(more[_SPACE_FIELDS + 8 :]), bool(_number_in(more[_SPACE_FIELDS + 9 :])))
+                _number_in(more[_SPACE_FIELDS + 8 :]), bool(_number_in(more[_SPACE_FIELDS + 9 :])),
+                _position_in(more[_SPACE_FIELDS + 10 :]))
     raise FrameError("a malformed load report")
 
 
@@ -337,6 +349,14 @@ def _work_in(more: list[Any]) -> Work | None:
     match more:
         case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and all(map(_count, numbers[:_WORK_FIELDS])):
             return Work(SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7], numbers[8])
+    return None
+
+
+def _position_in(more: list[Any]) -> Position | None:
+    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
+    match more:
+        case [[voters_us, members_us, *_], *_] if _count(voters_us) and _count(members_us):
+            return Position(voters_us, members_us)
     return None
 
 

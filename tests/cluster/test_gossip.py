@@ -181,7 +181,7 @@ async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):
         with monkeypatch.context() as patch:
             def fail(self, size):
                 raise OSError(errno.ECONNREFUSED, "refused")
-            patch.setattr(socket.socket, "recv", fail)
+            patch.setattr(socket.socket, "recvmsg", fail)
             await until(lambda: cluster.nodes["a"].lost["ECONNREFUSED"] > 1)
         await until(lambda: all_alive(cluster))
 

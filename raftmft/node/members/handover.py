@@ -6,7 +6,7 @@ answers.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -46,14 +46,15 @@ class Handover:
 
     `states` returns each member's liveness by id: alive, suspect or dead. `is_restoring` returns whether this member
     still copies its share of a backup's content, which the repairer does not count. `nominate` makes this leader give
-    a member a vote. The constructor registers the request handlers.
+    a member a vote. `keep` informs a leader that it was chosen. The constructor registers the request handlers.
     """
 
     def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, roster: Roster, repairer: Repairer,
                  states: Callable[[], Mapping[str, str]], is_restoring: Callable[[], bool] = lambda: False,
-                 nominate: Callable[[str], None] = lambda _: None) -> None:
+                 nominate: Callable[[str], None] = lambda _: None,
+                 keep: Callable[[str], Awaitable[None]] | None = None) -> None:
         self._me, self._links, self._driver, self._roster, self._repairer = me, links, driver, roster, repairer
-        self.states, self._is_restoring, self._nominate = states, is_restoring, nominate
+        self.states, self._is_restoring, self._nominate, self._keep = states, is_restoring, nominate, keep
         links.handle(HAND_OVER, self._asked_to_hand_over)
         links.handle(STANDING, self._asked_for_standing)
 
@@ -81,6 +82,12 @@ class Handover:
             raise NoQuorum("no quorum: there is no leader, so leadership cannot be transferred")
         raise RaftmftError("the leadership transfer timed out: check with raftmft status that the other member is "
                            "alive and has caught up")
+
+    async def appoint(self, member: str) -> None:
+        """Like `lead`, for an administrator's choice, which prevails over the member's distance."""
+        await self.lead(member)
+        if self._keep:
+            await self._keep(member)
 
     async def lacking(self, placement: int, index: int) -> list[Lacking]:
         """Returns the storing members, sorted by name, that do not durably store their share yet.

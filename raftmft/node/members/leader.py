@@ -41,9 +41,10 @@ class LeaderDuties:
 
     def __init__(self, driver: RaftDriver, state: ReplicatedState, bootstrap: Bootstrap | None,
                  dead_members: Callable[[], Mapping[str, float]], me: str,
-                 avoided: Callable[[], Collection[str]] = frozenset) -> None:
+                 avoided: Callable[[], Collection[str]] = frozenset,
+                 outlying: Callable[[], Collection[str]] = frozenset) -> None:
         self._driver, self._state, self._bootstrap, self._dead = driver, state, bootstrap, dead_members
-        self._me, self._avoided = me, avoided
+        self._me, self._avoided, self._outlying = me, avoided, outlying
         self._voters = VoterPolicy()
 
     async def run(self) -> None:
@@ -109,7 +110,8 @@ class LeaderDuties:
             return
         candidates = [Candidate(row.id, row.zone, is_retiring=row.mode in ("draining", "leaving"),
                                 is_witness=row.mode == "witness", has_booted=row.epoch > 0,
-                                is_avoided=row.id in self._avoided()) for row in rows]
+                                is_avoided=row.id in self._avoided(), is_outlying=row.id in self._outlying())
+                      for row in rows]
         plan = self._voters.plan(status, candidates, self._state.machine.options.voter_limit, trio.current_time())
         if not status.is_settled:
             return

@@ -11,6 +11,7 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.coordination import routing
+from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Assessment, Condition, Health
 from raftmft.coordination.swim import Disk, Load, MemberView
 from raftmft.core.members import placement
@@ -45,6 +46,8 @@ class ClusterView:
         """Returns whether the cluster has been unable to commit for some seconds. assurance.py sets it."""
         self.assessment = Assessment()
         """The members' health, which health_monitor.py keeps current."""
+        self.distances = Distances(seed.me)
+        """The members' distances, which distance_monitor.py keeps current."""
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
@@ -188,6 +191,14 @@ class ClusterView:
         """Returns whether the member is alive and not avoided."""
         return member_id not in self.assessment.avoided and self.alive(member_id)
 
+    def round_trip_s(self, member_id: str) -> float | None:
+        """Returns the network's round trip from this member to another, or None if it has not been measured yet."""
+        return self.distances.round_trips_s.get(member_id)
+
+    def is_distant(self, member_id: str) -> bool:
+        """Returns whether a member, which may be this one, is far from the majority or behind a slow line."""
+        return member_id in self.distances.distant
+
     def reaches(self, member_id: str) -> bool:
         """Returns whether the member is worth contacting. Gossip alone may know of it only through other members."""
         return self.alive(member_id) and not self.is_link_broken(member_id)
@@ -240,13 +251,17 @@ class ClusterView:
         if ftps_audience:
             joined = [m for m in joined if m.id in loads and loads[m.id].ftps_audience == ftps_audience]
         leader = self._driver.status().leader
+        delays_s = self.distances.relay_delays_s(loads, leader)
+        reached = [member for member in joined if self.reaches(member.id)]
         # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
-        return (self._router.route([member for member in joined if self.reaches(member.id)], loads, leader, now)
-                or self._router.route(joined, loads, leader, now))
+        return (self._router.route(reached, loads, leader, now, delays_s)
+                or self._router.route(joined, loads, leader, now, delays_s))
 
     def standing(self) -> routing.Standing | None:
         """Returns how a gateway should rate this member, or None if it cannot serve a session."""
-        return routing.standing(self.members(), self._live_loads(), self._seed.me, self._driver.status().leader)
+        loads, leader = self._live_loads(), self._driver.status().leader
+        return routing.standing(self.members(), loads, self._seed.me, leader,
+                                self.distances.gateway_delays_s(loads, leader))
 
     def _live_loads(self) -> dict[str, Load]:
         loads = {member: view.load for member, view in self._seen().items()

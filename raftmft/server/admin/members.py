@@ -134,7 +134,7 @@ class MembersApi:
         member = await self.named(call)
         if why := self._redundancy.why_not_leader(member):
             raise Rejected(Code.CONFLICT, f"{why}; choose another leader, or wait until it has recovered")
-        await self._handover.lead(member.id)
+        await self._handover.appoint(member.id)
         return {}
 
     async def _remove(self, call: Call) -> Any:
