@@ -7,10 +7,11 @@ line. Members that are all equally far apart are therefore all near.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from raftmft.coordination.swim import Position
+from raftmft.coordination.swim import MAX_SLOW_LINES, Position
 
 MARGIN_S, MARGIN_SHARE = 0.005, 0.5
 """A round trip is clearly longer than another if it exceeds it by this time plus this share."""
@@ -74,16 +75,20 @@ class Distances:
         return self.to_majority_s.get(member, 0.0) + SLOW_LINE_S * (member in self.slow)
 
 
-def locate(round_trips_s: Mapping[str, float], members: Collection[str], voters: Collection[str]) -> Position | None:
+def locate(round_trips_s: Mapping[str, float], members: Collection[str], voters: Collection[str],
+           slow_lines: Collection[str] = ()) -> Position | None:
     """Returns this member's report, or None until it has measured a majority. `round_trips_s` includes itself."""
     voters_s, members_s = _to_majority_s(round_trips_s, voters), _to_majority_s(round_trips_s, members)
     if voters_s is None:
         return None
-    return Position(round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)))
+    # If most lines are slow, the cause is at this end.
+    slow = sorted(slow_lines)[:MAX_SLOW_LINES] if 2 * len(slow_lines) < len(members) else []
+    return Position(round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)),
+                    tuple(map(_tag, slow)))
 
 
-def assess(before: Distances, round_trips_s: Mapping[str, float], positions: Mapping[str, Position | None],
-           slow: frozenset[str] = frozenset()) -> Distances:
+def assess(before: Distances, round_trips_s: Mapping[str, float],
+           positions: Mapping[str, Position | None]) -> Distances:
     """Returns the current distances. `positions` has the report of each live member, including this one."""
     reported = {member: position for member, position in positions.items() if position is not None}
     voters_s = {member: position.voters_us / 1e6 for member, position in reported.items()}
@@ -93,6 +98,10 @@ def assess(before: Distances, round_trips_s: Mapping[str, float], positions: Map
         for member in (positions.keys() - reported.keys()) & round_trips_s.keys():  # as before version 0.5.0
             voters_s[member] = max(round_trips_s[member], voters_s[before.me])
             members_s[member] = max(round_trips_s[member], members_s[before.me])
+    tags = {tag for position in reported.values() for tag in position.slow_lines}
+    slow = frozenset(member for member in positions if tags and _tag(member) in tags)
+    if 2 * len(slow) > len(positions):
+        slow = frozenset()  # the reports contradict each other
     return Distances(before.me, round_trips_s, voters_s, base_s, slow, slow | _far(voters_s, before.distant),
                      slow | _far(members_s, before.outlying))
 
@@ -106,3 +115,7 @@ def _far(figures_s: Mapping[str, float], before: frozenset[str]) -> frozenset[st
 def _to_majority_s(round_trips_s: Mapping[str, float], group: Collection[str]) -> float | None:
     known_s = sorted(round_trips_s[member] for member in group if member in round_trips_s)
     return known_s[len(group) // 2] if len(known_s) > len(group) // 2 else None
+
+
+def _tag(member: str) -> int:
+    return zlib.crc32(member.encode())

@@ -44,6 +44,7 @@ MAX_RELAYS = 256
 STARTING_GRACE_S = 3.0
 """How long a member that has never been heard from stays suspect before it is declared dead."""
 MAX_INCARNATION = (1 << 62) - 1
+MAX_SLOW_LINES = 4
 
 
 class State(IntEnum):
@@ -149,6 +150,8 @@ class Position(NamedTuple):
     voters_us: int = 0
     members_us: int = 0
     """The round trips within which it reaches a majority of the voters, and of all members."""
+    slow_lines: tuple[int, ...] = ()
+    """The checksums of the ids of up to MAX_SLOW_LINES members to which its line is slow."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,6 +38,7 @@ from blake3 import blake3
 from raftmft.coordination.swim import (
     MAX_INCARNATION,
     MAX_RUMOURS,
+    MAX_SLOW_LINES,
     Activity,
     Disk,
     Kind,
@@ -282,7 +283,7 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         None if load.activity is None else _small(load.activity),
         None if (work := load.work) is None else _small((*work.log, *work.content, *work[2:])),
         int(load.share), min(int(load.shortage), 127), int(load.has_broken_link),
-        None if load.position is None else _small(load.position))
+        None if (position := load.position) is None else (*_small(position[:2]), position.slow_lines))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -355,8 +356,8 @@ def _work_in(more: list[Any]) -> Work | None:
 def _position_in(more: list[Any]) -> Position | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
-        case [[voters_us, members_us, *_], *_] if _count(voters_us) and _count(members_us):
-            return Position(voters_us, members_us)
+        case [[voters_us, members_us, list(slow), *_], *_] if all(map(_count, (voters_us, members_us, *slow))):
+            return Position(voters_us, members_us, tuple(slow[:MAX_SLOW_LINES]))
     return None
 
 

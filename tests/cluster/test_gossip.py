@@ -179,7 +179,7 @@ async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):
     async with cluster_of("a", "b") as cluster:
         await until(lambda: all_alive(cluster))
         with monkeypatch.context() as patch:
-            def fail(self, size):
+            def fail(self, *sizes):
                 raise OSError(errno.ECONNREFUSED, "refused")
             patch.setattr(socket.socket, "recvmsg", fail)
             await until(lambda: cluster.nodes["a"].lost["ECONNREFUSED"] > 1)

@@ -53,7 +53,7 @@ class DistanceMonitor:
             loads = {member: load for member in members
                      if gossip.state_of(member) != "dead" and (load := gossip.load_of(member))}
             round_trips_s = {**gossip.round_trips.known_s, self._me: 0.0}
-            self.position = locate(round_trips_s, members, self._replica.engine.configuration.voters)
+            self.position = locate(round_trips_s, members, self._replica.engine.configuration.voters, view.slow_lines())
             positions = {member: load.position for member, load in loads.items()} | {self._me: self.position}
             self._adopt(assess(view.distances, round_trips_s, positions))
             if self._replica.engine.state() == LEADER:

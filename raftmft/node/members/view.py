@@ -48,6 +48,8 @@ class ClusterView:
         """The members' health, which health_monitor.py keeps current."""
         self.distances = Distances(seed.me)
         """The members' distances, which distance_monitor.py keeps current."""
+        self.slow_lines: Callable[[], Collection[str]] = frozenset
+        """Returns the members to which this one has measured a much slower line than to the others."""
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
