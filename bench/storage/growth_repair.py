@@ -9,13 +9,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from bench.common.latency import NODE_HOST, distant_members
 from bench.common.servers import server_of
 from bench.common.sftp import MIB, Sftp, sessions, write_new
 from bench.storage.growth_site import Site, populated_site
 from raftmft.node.host.datadir import DataDir
 from raftmft.server.offline.disk_replacement import accept_disks
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.lines import Lines
 
 ROUND_TRIP_S, FILE_BYTES = 0.02, 4096
 BASELINE_S, LONGEST_REPAIR_S = 15.0, 120.0
@@ -71,13 +71,9 @@ def measure_repair(folder: Path, files: int, release: str) -> dict[str, dict[str
     write_new(folder / "small", FILE_BYTES)
     write_new(folder / "big", 128 * MIB)
     with (populated_site(folder / "c", 3, files, FILE_BYTES, release) as site,
-          distant_members(cluster := site.cluster, ROUND_TRIP_S)):
-        site.start(*cluster.names)
+          Lines(cluster := site.cluster, lambda: site.start(*cluster.names)) as lines):
         cluster.sftp("n1", f"put {folder}/big\n")
-        site.wait("the new addresses", lambda: NODE_HOST not in cluster.run("member", "list").stdout.decode())
         cluster.settle()
-        site.wait_quiet()
-        cluster.stop()
-        site.start(*cluster.names)
+        lines.set_round_trip(ROUND_TRIP_S)
         site.wait_quiet()
         return compare_clients(site, files, folder)
