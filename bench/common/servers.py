@@ -16,6 +16,7 @@ from unittest.mock import patch
 
 from tests.support.cluster import released
 from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.lines import Lines
 
 CHECKOUT = Path(__file__).parents[2]
 GLUSTER_HOST = "127.0.0.77"
@@ -88,6 +89,19 @@ def workers_per_node(nodes: int) -> int:
     return max(1, len(os.sched_getaffinity(0)) // nodes)
 
 
+def _program_of(folder: Path, release: str) -> Path:
+    return folder.with_name(f"{folder.name}-program") if release else CHECKOUT
+
+
+@contextmanager
+def _commands_of(folder: Path, release: str, search_path: Sequence[Path]) -> Iterator[None]:
+    """Within the block, `raftmft` is the program of the cluster in `folder`."""
+    program = _program_of(folder, release)
+    directories = [program, *search_path, *released.libraries_of(release)]
+    with chdir(program), patch.dict(os.environ, PYTHONPATH=os.pathsep.join(map(str, directories))):
+        yield
+
+
 @contextmanager
 def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
                 search_path: Sequence[Path] = (), workers: int = 0) -> Iterator[Cluster]:
@@ -96,16 +110,14 @@ def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequen
     `settings` are cluster options as KEY=VALUE. `search_path` is added to the PYTHONPATH of the cluster's processes.
     """
     cluster = Cluster(folder, nodes, "--workers", str(workers or workers_per_node(nodes)))
-    program = CHECKOUT
     if release:
         if not released.is_in_history(release):
             raise SystemExit(f"the commit {release} is not in this clone; fetch the full history")
-        (program := folder.with_name(f"{folder.name}-program")).mkdir()
+        (program := _program_of(folder, release)).mkdir()
         released.unpack(release, program)
         compileall.compile_dir(program, quiet=1)
-        search_path = [*search_path, *released.libraries_of(release)]
     try:
-        with chdir(program), patch.dict(os.environ, PYTHONPATH=os.pathsep.join(map(str, [program, *search_path]))):
+        with _commands_of(folder, release, search_path):
             cluster.start()
         for setting in settings:
             cluster.run("config", "set", *setting.split("=", 1))
@@ -113,6 +125,19 @@ def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequen
         yield cluster
     finally:
         cluster.stop()
+
+
+@contextmanager
+def distant_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
+                    search_path: Sequence[Path] = (), workers: int = 0) -> Iterator[tuple[Cluster, Lines]]:
+    """As `dev_cluster`, with lines between the members. They have no delay or rate limit at first."""
+    with ExitStack() as stack:
+        cluster = stack.enter_context(
+            dev_cluster(folder, nodes, release=release, settings=settings, search_path=search_path, workers=workers))
+        with _commands_of(folder, release, search_path):
+            lines = stack.enter_context(Lines(cluster))
+        stack.callback(cluster.stop)  # while the members can still reach each other
+        yield cluster, lines
 
 
 def server_of(cluster: Cluster) -> Server:
