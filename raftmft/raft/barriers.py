@@ -50,7 +50,7 @@ class Barriers:
         return waiter
 
     def begin(self) -> list[Waiter]:
-        """Starts a round and returns the reads that it serves, if any. Only one round may run at a time."""
+        """Starts a round and returns the reads that it serves, if any."""
         round_, self.waiting = [waiter for waiter in self.waiting if not waiter.gone], []
         return round_
 

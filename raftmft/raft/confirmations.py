@@ -2,74 +2,85 @@
 
 A round asks only as many voters as the majority needs: those that answered first when everybody was last asked.
 Everybody is asked if one of them is late, and once every REFRESH_S so that the choice follows changes in latency.
+
+Rounds may overlap. A reply also confirms the earlier rounds of its term, because it was sent after they began.
 """
 
 from __future__ import annotations
 
-from raftmft.raft import patches
 from raftmft.raft.engine import Engine
 from raftmft.raft.messages import Confirm, Confirmed
 
-LATE_S = 0.04
-"""A round that is not complete after this time is late."""
 REFRESH_S = 1.0
 
 
 class Confirmations:
-    """Runs one round at a time. `first` starts their numbering, and should differ from that of earlier runs."""
+    """This member's rounds. `first` starts their numbering, and should differ from that of earlier runs."""
 
     def __init__(self, engine: Engine, first: int) -> None:
         self._engine = engine
-        self._question = Confirm(0, first)
-        self._confirmed: set[str] = set()
+        self._latest = Confirm(0, first)
+        self._known: tuple[str, ...] = ()
+        self._confirmed: dict[str, int] = {}  # the latest round that each member has confirmed
         self._quickest: dict[str, None] = {}
+        self._ranked_from = first  # only replies from this round on show who is quickest
         self._refresh_at = 0.0
-        self.late_at = 0.0
-        """The time after which the round should be repeated or abandoned."""
 
-    def begin(self, known: set[str]) -> None:
-        """Starts a round for the current term. The members in `known` confirm it in another way, and are not asked."""
-        engine, now = self._engine, patches.monotonic()
-        self._question = Confirm(engine.term(), self._question.round + 1)
-        self._confirmed, self.late_at = known, now + LATE_S
-        voters = engine.configuration.voters
-        missing = self.missing(voters)
+    def begin(self, known: tuple[str, ...], now: float) -> Confirm:
+        """Starts a round for the current term, and returns it.
+
+        The members in `known` confirm it in another way, and are not asked. They must be the same throughout a term.
+        """
+        engine = self._engine
+        term, voters = engine.term(), engine.configuration.voters
+        if term != self._latest.term:
+            self._confirmed = {}
+        round_ = self._latest = Confirm(term, self._latest.round + 1)
+        self._known = known
+        missing = self.missing(round_, voters)
         if missing <= 0:
-            return
+            return round_
         chosen = [voter for voter in self._quickest if voter not in known and voter in voters][:missing]
-        if now >= self._refresh_at or len(chosen) < missing or not all(map(engine.connected_to, chosen)):
-            self._ask_everybody(now)
-            return
-        for voter in chosen:
-            engine.outbox.early(voter, self._question)
+        if now >= self._refresh_at or not all(map(engine.connected_to, chosen)):
+            self.repeat(now)
+        elif len(chosen) < missing:
+            self._ask_everybody()
+        else:
+            for voter in chosen:
+                engine.outbox.early(voter, round_)
+        return round_
 
-    def repeat(self) -> None:
-        """Asks all voters that have not answered."""
-        now = patches.monotonic()
-        self.late_at = now + self._engine.timing.heartbeat_s
-        self._ask_everybody(now)
+    def repeat(self, now: float) -> None:
+        """Asks all voters that have not confirmed the latest round, and finds the quickest ones again."""
+        self._quickest, self._ranked_from, self._refresh_at = {}, self._latest.round, now + REFRESH_S
+        self._ask_everybody()
 
     def abandon(self) -> None:
-        """Makes the next round ask everybody, because this one was late."""
-        self._quickest = {}
+        """Makes the next round ask everybody, because one was late."""
+        self._refresh_at = 0.0
 
-    def _ask_everybody(self, now: float) -> None:
-        engine = self._engine
-        self._quickest, self._refresh_at = {}, now + REFRESH_S
+    def _ask_everybody(self) -> None:
+        engine, latest = self._engine, self._latest
         # Each follower begins with another voter, so that they do not all come to rely on the same ones.
         start = "" if engine.leader() == engine.member else engine.member
         for voter in sorted(engine.configuration.voters, key=lambda voter: voter < start):
-            if voter not in self._confirmed and engine.connected_to(voter):
-                engine.outbox.early(voter, self._question)
+            if voter not in self._known and self._confirmed.get(voter) != latest.round and engine.connected_to(voter):
+                engine.outbox.early(voter, latest)
 
     def receive(self, member: str, message: Confirmed) -> bool:
-        """Counts a reply. Returns False if it does not confirm the latest round."""
-        if message.round != self._question.round or message.term != self._question.term:
+        """Counts a reply. Returns False if it confirms nothing new."""
+        latest = self._latest
+        if message.term != latest.term or not self._confirmed.get(member, -1) < message.round <= latest.round:
             return False
-        self._confirmed.add(member)
-        self._quickest[member] = None
+        self._confirmed[member] = message.round
+        if message.round >= self._ranked_from:
+            self._quickest[member] = None
         return True
 
-    def missing(self, voters: tuple[str, ...]) -> int:
-        """Returns how many more of `voters` must confirm the round. It is 0 or less once a majority has."""
-        return len(voters) // 2 + 1 - len(self._confirmed.intersection(voters))
+    def missing(self, round_: Confirm, voters: tuple[str, ...]) -> int:
+        """Returns how many more of `voters` must confirm a round. It is 0 or less once a majority has."""
+        missing, confirmed = len(voters) // 2 + 1, self._confirmed
+        if round_.term == self._latest.term:
+            for voter in voters:
+                missing -= voter in self._known or (voter in confirmed and confirmed[voter] >= round_.round)
+        return missing

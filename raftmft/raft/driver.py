@@ -81,7 +81,6 @@ class RaftDriver:
         self._callbacks = Callbacks()
         self._barriers, self._timed_barriers = Barriers(), Barriers()
         self._deadlines: dict[Waiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
-        self._asked_for: list[Waiter] = []
         self._ask_again_at = 0.0
         self._last_leader: str | None = None
         self.on_contradicted: Callable[[str], None] | None = None
@@ -302,7 +301,7 @@ class RaftDriver:
             lease.when_applied(leased_index, partial(self._barriers.passed, [waiter], leased_index))
         if timed:
             self._timed_wake.set()
-        elif not self._asked_for:
+        elif self._replica.reads.may_ask:
             self._is_flush_due = True
             if not self._poller.in_batch:
                 self.flush()
@@ -426,9 +425,7 @@ class RaftDriver:
         self._replica.table.expire(now)
         for waiter in [waiter for waiter, (deadline, _) in self._deadlines.items() if deadline <= now]:
             self._end_read(waiter)
-        if self._asked_for and now >= self._ask_again_at:
-            self._replica.reads.forget()
-            self._told(0)
+        self._replica.reads.expire(now - ROUND_S)
 
     def _guard(self, step: Callable[[], object]) -> None:
         if self._fatal is not None:
@@ -447,12 +444,11 @@ class RaftDriver:
 
     # --- read barriers -----------------------------------------------------------------------------------------------
     def _serve_reads(self) -> None:
-        """Starts a round for the waiting reads, unless one is in progress, and sends the messages that need no sync."""
-        if not self._asked_for and self._barriers.waiting and (now := patches.monotonic()) >= self._ask_again_at:
-            self._asked_for = self._barriers.begin()
-            if self._asked_for:
-                self._ask_again_at = now + ROUND_S
-                self._replica.reads.ask(self._told)
+        """Starts a round for the waiting reads if the window allows it, and sends the messages that need no sync."""
+        reads = self._replica.reads
+        if (self._barriers.waiting and reads.may_ask and patches.monotonic() >= self._ask_again_at
+                and (round_ := self._barriers.begin())):
+            reads.ask(partial(self._told, round_))
         if box := self._replica.hurry():
             self._release(box)
 
@@ -463,9 +459,8 @@ class RaftDriver:
             result = waiter.index or NoQuorum("no quorum: no majority confirmed the read in time")
             self._callbacks.due.append((waiting[1], result))
 
-    def _told(self, index: int) -> None:
+    def _told(self, round_: list[Waiter], index: int) -> None:
         """Receives the result of ReadIndex.ask."""
-        round_, self._asked_for = self._asked_for, []
         if index:
             self._barriers.passed(round_, index)
             self._ask_again_at = 0.0

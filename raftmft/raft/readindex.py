@@ -6,6 +6,9 @@ committed more when the request arrived. The member proceeds once it has applied
 serves all requests that arrived before it began, and later requests wait for the next round. Nothing is written, so
 clients that poll a directory cause no disk writes.
 
+Between distant members, rounds overlap (read_window.py). The answer to a member's request also serves its earlier ones,
+so a leader may keep only the latest request of each member.
+
 A request is itself a confirmation, because it carries the term that its sender had after the read arrived. If the
 sender and the leader form a majority, as in a cluster of three, the leader answers immediately.
 
@@ -24,25 +27,55 @@ If messages are lost, the leader repeats its request, and the member's driver ab
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import blake2b
+from operator import attrgetter
 
 from raftmft.raft import patches
 from raftmft.raft.base import LEADER
 from raftmft.raft.confirmations import Confirmations
 from raftmft.raft.engine import Engine
 from raftmft.raft.messages import CommitIndexRequest, Confirm, Confirmed, ReadIndexReply, ReadIndexRequest
+from raftmft.raft.read_window import ReadWindow
 
 ReadMessage = ReadIndexRequest | CommitIndexRequest | ReadIndexReply | Confirm | Confirmed
 DELEGATE_S = 1.0
 """After a late round of its own, a follower leaves the rounds to the leader for this time."""
+_INDEX = attrgetter("index")
 
 
 @lru_cache(maxsize=4)
 def digest_of(voters: tuple[str, ...]) -> int:
     """Returns a 48-bit hash of the voters' ids."""
     return int.from_bytes(blake2b("\0".join(voters).encode(), digest_size=6).digest())
+
+
+@dataclass(slots=True)
+class _Question:
+    """A request of this member for a read index."""
+
+    number: int
+    notify: Callable[[int], None]
+    asked_at: float
+    index: int = 0
+    round: Confirm | None = None
+    """This member's own round, until a majority of `voters` has confirmed it."""
+    voters: tuple[str, ...] = ()
+    late_at: float = math.inf
+
+
+@dataclass(slots=True)
+class _Round:
+    """A round of the leader, with the latest question of each member that arrived before it began."""
+
+    confirm: Confirm
+    questions: dict[str, int]
+    commit: int
+    began_at: float
+    late_at: float
 
 
 class ReadIndex:
@@ -53,100 +86,113 @@ class ReadIndex:
 
     def __init__(self, engine: Engine, first: int) -> None:
         self._engine = engine
-        self._confirmations = Confirmations(engine, first)
+        self._confirmations, self._window = Confirmations(engine, first), ReadWindow()
         self.may_confirm_itself: Callable[[], bool] = lambda: False
         """Whether every member understands a CommitIndexRequest."""
-        # This member's own question.
-        self._question = first
-        self._notify: Callable[[int], None] = _nobody
-        self._open = self._sent = False
-        self._index = 0
-        self._confirming: tuple[str, ...] = ()  # the voters, until a majority of them has confirmed this member's round
+        self.may_ask = True
+        """Whether the window has space for another question."""
+        # This member's own questions, oldest first.
+        self._open: list[_Question] = []
+        self._last_asked = self._last_sent = first
         self._delegates_until = 0.0
-        # The leader's state. Only the latest question of each member matters.
+        # The leader's state.
         self._waiting: dict[str, int] = {}
-        self._under_way: dict[str, int] = {}
-        self._term = self._commit = 0
+        self._rounds: list[_Round] = []
 
     # --- asking ------------------------------------------------------------------------------------------------------
     def ask(self, notify: Callable[[int], None]) -> None:
-        """Queues a question for the next tick, replacing any earlier one.
+        """Queues a question for the next tick.
 
         `notify(index)` is called once everything that was acknowledged anywhere before this call is applied locally.
-        `notify(0)` is called if the question fails. If neither happens, call `forget` and ask again.
+        `notify(0)` is called if the question fails or expires.
         """
-        self._question += 1
-        self._notify, self._open, self._sent, self._index = notify, True, False, 0
-        self._confirming = ()
+        self._last_asked += 1
+        self._open.append(_Question(self._last_asked, notify, patches.monotonic()))
+        self.may_ask = len(self._open) < self._window.rounds
 
-    def forget(self) -> None:
-        """Abandons the current question."""
-        self._notify, self._open, self._confirming = _nobody, False, ()
+    def expire(self, asked_by: float) -> None:
+        """Fails the questions that were asked at or before this time."""
+        while self._open and self._open[0].asked_at <= asked_by:
+            self._end(self._open[0].number, 0)
 
     def lost(self) -> None:
-        """Fails a question that is awaiting its reply, because the leader changed or the link to it was lost."""
-        if self._open and self._sent and (self._confirming or not self._index):
-            self._end(0)
+        """Fails the questions that await replies, because the leader changed or the link to it was lost."""
+        if any(one.number <= self._last_sent and (one.round is not None or not one.index) for one in self._open):
+            self._end(self._last_sent, 0)
 
     def applied(self) -> None:
-        """Completes the question if its index has been applied. Call it after applying entries."""
-        if self._open and self._index and not self._confirming and self._engine.applied() >= self._index:
-            self._end(self._index)
+        """Completes the questions whose index has been applied. Call it after applying entries."""
+        for question in self._open[::-1]:
+            if question.index and question.round is None and self._engine.applied() >= question.index:
+                self._end(question.number, question.index)
+                return
 
     @property
     def is_behind(self) -> bool:
-        """Whether the question has been answered with an index that is not applied yet."""
-        return self._open and self._index > 0
+        """Whether a question has been answered with an index that is not applied yet."""
+        return any(map(_INDEX, self._open)) if self._open else False
 
-    def _end(self, index: int) -> None:
-        notify = self._notify
-        self.forget()
-        notify(index)
+    def _end(self, number: int, index: int) -> None:
+        """Ends a question and all earlier ones, for which its index is just as valid."""
+        while self._open and self._open[0].number <= number:
+            question = self._open.pop(0)
+            self.may_ask = not self._open or len(self._open) < self._window.rounds
+            question.notify(index)
 
     # --- the rounds --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """Sends this member's question. On the leader, starts or repeats a round of confirmations."""
-        if not (self._open or self._waiting or self._under_way):
+        """Sends this member's latest question. On the leader, starts or repeats a round of confirmations."""
+        if not (self._open or self._waiting or self._rounds):
             return
         engine = self._engine
         leads = engine.state() == LEADER
-        if self._index:
-            self.applied()
-        if not leads and (self._waiting or self._under_way):
+        if not leads and (self._waiting or self._rounds):
             self._refuse_all()
-        elif leads and self._term != engine.term():  # leader again: confirmations of an earlier term do not count
-            self._term, self._waiting, self._under_way = engine.term(), self._under_way | self._waiting, {}
-        if self._confirming and patches.monotonic() >= self._confirmations.late_at:
-            self._confirmations.abandon()
-            self._delegates_until = patches.monotonic() + DELEGATE_S
-            self.ask(self._notify)
-        if self._open and not self._sent:
+        elif self._rounds and self._rounds[0].confirm.term != engine.term():  # it leads again, in a later term
+            self._restart_rounds()
+        for question in self._open:
+            if question.round is not None and patches.monotonic() >= question.late_at:
+                self._delegate()
+                break
+        if self._open and self._open[0].index:
+            self.applied()
+        if self._open and self._last_sent < self._last_asked:
             if leads:
-                self._sent, self._waiting[engine.member] = True, self._question
+                self._last_sent = self._waiting[engine.member] = self._last_asked
             elif (leader := engine.leader()) is not None and engine.connected_to(leader):
-                self._send_question(leader)
+                self._send_question(leader, self._open[-1])
         if leads:
             self._lead()
 
-    def _send_question(self, leader: str) -> None:
-        engine, self._sent = self._engine, True
+    def _send_question(self, leader: str, question: _Question) -> None:
+        engine, self._last_sent = self._engine, question.number
         voters = engine.configuration.voters
-        if (engine.followers_needed > 1 and engine.member in voters and patches.monotonic() >= self._delegates_until
-                and self.may_confirm_itself()):
-            self._confirming = voters
-            engine.outbox.early(leader, CommitIndexRequest(engine.term(), self._question, digest_of(voters)), self.lost)
-            self._confirmations.begin({engine.member, leader})  # the leader confirms with its reply
+        if (engine.followers_needed > 1 and engine.member in voters
+                and (now := patches.monotonic()) >= self._delegates_until and self.may_confirm_itself()):
+            request = CommitIndexRequest(engine.term(), question.number, digest_of(voters))
+            engine.outbox.early(leader, request, self.lost)
+            question.voters, question.late_at = voters, now + self._window.late_s
+            question.round = self._confirmations.begin((engine.member, leader), now)  # the leader's reply confirms
         else:
-            engine.outbox.early(leader, ReadIndexRequest(engine.term(), self._question), self.lost)
+            engine.outbox.early(leader, ReadIndexRequest(engine.term(), question.number), self.lost)
+
+    def _delegate(self) -> None:
+        """Leaves the rounds to the leader, beginning with a new question that covers all open ones."""
+        self._confirmations.abandon()
+        self._delegates_until = patches.monotonic() + DELEGATE_S
+        for question in self._open:
+            question.late_at = math.inf
+        self.ask(_nobody)
 
     def _lead(self) -> None:
-        if self._under_way:
-            if patches.monotonic() >= self._confirmations.late_at:
-                self._confirmations.repeat()
-        elif self._waiting and self._knows_commit():
-            self._under_way, self._waiting = self._waiting, {}
-            self._commit = self._engine.commit_index()
-            self._confirmations.begin({self._engine.member})
+        engine, rounds, now = self._engine, self._rounds, patches.monotonic()
+        if rounds and now >= rounds[0].late_at:
+            rounds[0].late_at = now + engine.timing.heartbeat_s
+            self._confirmations.repeat(now)
+        if self._waiting and len(rounds) < self._window.rounds and self._knows_commit():
+            confirm = self._confirmations.begin((engine.member,), now)
+            rounds.append(_Round(confirm, self._waiting, engine.commit_index(), now, now + self._window.late_s))
+            self._waiting = {}
             self._judge()
 
     def _take_question(self, member: str, message: ReadIndexRequest | CommitIndexRequest) -> None:
@@ -165,29 +211,42 @@ class ReadIndex:
         return engine.journal.term_at(engine.commit_index()) == engine.term()
 
     def _judge(self) -> None:
-        """Completes the round if a majority of the current voters has confirmed it."""
-        if self._confirmations.missing(self._engine.configuration.voters) > 0:
-            return
-        under_way, self._under_way = self._under_way, {}
-        for member, question in under_way.items():
-            self._answer(member, question, self._commit)
+        """Completes the rounds that a majority of the current voters has confirmed."""
+        voters = self._engine.configuration.voters
+        while self._rounds and self._confirmations.missing(self._rounds[0].confirm, voters) <= 0:
+            round_ = self._rounds.pop(0)
+            self._window.record(round_.began_at, patches.monotonic())
+            for member, question in round_.questions.items():
+                self._answer(member, question, round_.commit)
 
     def _answer(self, member: str, question: int, index: int) -> None:
-        if member != self._engine.member:
-            if index:
-                self._engine.expedite(member, index)
-            self._engine.outbox.early(member, ReadIndexReply(self._engine.term(), question, index))
-        elif self._open and question == self._question:
-            if not index:
-                self._end(0)
-            else:
-                self._index = index
+        if member == self._engine.member:
+            self._take_answer(question, index)
+            return
+        if index:
+            self._engine.expedite(member, index)
+        self._engine.outbox.early(member, ReadIndexReply(self._engine.term(), question, index))
+
+    def _take_answer(self, number: int, index: int) -> _Question | None:
+        """Handles the answer to one of this member's questions. Returns that question if it has got an index."""
+        if not index:
+            self._end(number, 0)
+            return None
+        for question in self._open:
+            if question.number == number:
+                question.index = index
                 self.applied()
+                return question
+        return None
+
+    def _restart_rounds(self) -> None:
+        while self._rounds:
+            self._waiting = self._rounds.pop().questions | self._waiting
 
     def _refuse_all(self) -> None:
-        refused = [*self._under_way.items(), *self._waiting.items()]
-        self._under_way, self._waiting = {}, {}
-        for member, question in refused:
+        self._restart_rounds()
+        refused, self._waiting = self._waiting, {}
+        for member, question in refused.items():
             self._answer(member, question, 0)
 
     # --- messages ----------------------------------------------------------------------------------------------------
@@ -212,16 +271,18 @@ class ReadIndex:
                 self._on_confirmed(leads)
         else:
             assert type(message) is ReadIndexReply
-            if self._sent and message.question == self._question:
-                self._answer(engine.member, message.question, message.index)
+            if message.question <= self._last_sent and (asked := self._take_answer(message.question, message.index)):
+                self._window.record(asked.asked_at, patches.monotonic())
         return True
 
     def _on_confirmed(self, leads: bool) -> None:
-        if leads and self._under_way:
+        if leads:
             self._judge()
-        elif self._confirming and self._confirmations.missing(self._confirming) <= 0:
-            self._confirming = ()
-            self.applied()
+            return
+        for question in self._open:
+            if question.round is not None and self._confirmations.missing(question.round, question.voters) <= 0:
+                question.round = None
+        self.applied()
 
 
 def _nobody(_: int) -> None:

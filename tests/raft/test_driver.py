@@ -232,7 +232,9 @@ async def test_a_barrier_outlives_the_leader_it_began_with(cluster: LiveCluster,
     cluster.drop = lambda source, target, body: isinstance(decode(body), Forward | ReadIndexReply)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(driver.barrier, timeout_s=8, timed=timed))
-        await until(lambda: bool(driver._replica.table._forwarded) if timed else driver._replica.reads._sent)
+        reads = driver._replica.reads
+        await until(lambda: bool(driver._replica.table._forwarded) if timed
+                    else bool(reads._open) and reads._last_sent == reads._last_asked)
         cluster.drop = lambda source, target, body: False
         await leader.stop()
 

@@ -256,14 +256,14 @@ def test_a_question_waits_for_a_leader(follower: Bench) -> None:
     assert len(of(ReadIndexRequest, follower.tick())) == 1 and not told
 
 
-def test_a_forgotten_question_notifies_nobody(follower: Bench) -> None:
+def test_an_expired_question_fails_once(follower: Bench) -> None:
     told = asked(follower)
     ((_, question),) = of(ReadIndexRequest, follower.tick())
     assert isinstance(question, ReadIndexRequest)
-    follower.replica.reads.forget()
+    follower.replica.reads.expire(follower.now)
     follower.tell("a", ReadIndexReply(3, question.question, 11))
     follower.replica.disconnected("a")
-    assert not told
+    assert told == [0]
 
 
 # --- a follower that has the term confirmed itself --------------------------------------------------------------------
@@ -327,3 +327,60 @@ def test_below_feature_level_8_a_follower_only_asks_the_leader(one_of_five: Benc
     one_of_five.replica.reads.may_confirm_itself = lambda: False
     asked(one_of_five)
     assert [(to, type(message)) for to, message in one_of_five.tick()] == [("a", ReadIndexRequest)]
+
+
+# --- overlapping rounds -----------------------------------------------------------------------------------------------
+def measured(bench, round_trip_s):
+    bench.replica.reads._window.record(bench.now - round_trip_s, bench.now)
+
+
+def test_a_follower_overlaps_its_questions_only_while_every_recent_answer_was_slow(follower):
+    reads = follower.replica.reads
+
+    def overlaps_after(round_trip_s):
+        asked(follower)
+        follower.replica.hurry()
+        follower.now += round_trip_s
+        follower.tell("a", AppendEntries(3, 11, 11, 1, []))
+        follower.tell("a", ReadIndexReply(3, reads._last_sent, 11))
+        asked(follower)
+        overlaps = reads.may_ask
+        reads.expire(follower.now)
+        return overlaps
+
+    assert [overlaps_after(0.02), overlaps_after(0.001), overlaps_after(0.3)] == [True, False, False]
+    assert [overlaps_after(0.1) for _ in range(25)][-1]
+
+
+def test_an_answer_serves_earlier_questions_but_no_later_one(follower):
+    told, numbers = [], []
+    for _ in range(3):
+        told.append(asked(follower))
+        numbers += [request.question for _, request in of(ReadIndexRequest, follower.tick())]
+    follower.tell("a", ReadIndexReply(3, numbers[1], 11))
+    assert told == [[11], [11], []]
+    follower.replica.disconnected("a")
+    assert told == [[11], [11], [0]]
+
+
+def test_a_distant_leader_begins_a_round_while_earlier_ones_are_in_progress(leader):
+    measured(leader, 0.1)
+    term, rounds = leader.engine.term(), []
+    for member in "cde":
+        leader.tell(member, ReadIndexRequest(term, 7))
+        rounds.append(confirm(leader.tick()).round)
+    assert not leader.tell("a", Confirmed(term, rounds[2])) and not leader.tell("c", Confirmed(term, rounds[2] + 1))
+    assert [to for to, _ in leader.tell("c", Confirmed(term, rounds[1]))] == ["c", "d"]
+    assert [to for to, _ in leader.tell("d", Confirmed(term, rounds[2]))] == ["e"]
+
+
+def test_a_distant_follower_keeps_confirming_its_own_overlapping_rounds(one_of_five):
+    measured(one_of_five, 0.1)
+    first, (first_reply, first_confirmed) = asked(one_of_five), own_round(one_of_five, to="cde")
+    second, (second_reply, second_confirmed) = asked(one_of_five), own_round(one_of_five, to="cde")
+    assert not of(ReadIndexRequest, [sent for _ in range(4) for sent in one_of_five.tick()])
+    for member, message in (("a", first_reply), ("a", second_reply), ("c", first_confirmed)):
+        one_of_five.tell(member, message)
+    assert (first, second) == ([11], [])
+    one_of_five.tell("d", second_confirmed)
+    assert second == [11]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from raftmft.core.commands import Command, CommandId, Envelope, MemberBoot, NoOp
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NotApplied, RaftmftError
+from raftmft.raft import patches
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers
 from raftmft.raft.proposals import Proposal
 from raftmft.raft.proposer import ATTEMPT_S, Attempts, EpochOver, Numbers
@@ -165,13 +166,14 @@ class Frontend:
 
     def _begin_round(self, barriers: Barriers) -> None:
         """As RaftDriver: a question to the leader, or a no-op in the log."""
-        if barriers in self._under_way:
+        assert self.member.replica is not None
+        if barriers in self._under_way if barriers is self._timed_barriers else not self.member.replica.reads.may_ask:
             return
         if round_ := barriers.begin():
             self._under_way.add(barriers)
 
             def ended(index: int) -> None:
-                self._under_way.remove(barriers)
+                self._under_way.discard(barriers)
                 if index:
                     barriers.passed(round_, index)
                     self._begin_round(barriers)
@@ -187,19 +189,7 @@ class Frontend:
 
     def _ask_leader(self, ended: Callable[[int], None]) -> None:
         assert self.member.replica is not None
-        reads, is_open = self.member.replica.reads, True
-
-        def told(index: int) -> None:
-            nonlocal is_open
-            if is_open:
-                is_open = False
-                ended(index)
-
-        def too_late() -> None:
-            if is_open:
-                reads.forget()
-                told(0)
-
-        reads.ask(told)
-        self.member.later(ROUND_S, too_late)
+        reads, asked_at = self.member.replica.reads, patches.monotonic()
+        reads.ask(ended)
+        self.member.later(ROUND_S, lambda: reads.expire(asked_at))
         self.member.wake()
