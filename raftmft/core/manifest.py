@@ -9,6 +9,10 @@ A *checkpoint* of a growing file uses depth 2. Its index chunks cover a multiple
 the remaining 1 to TAIL_IDS data chunks are in the manifest itself. The last index chunk is thus rewritten once for
 every TAIL_IDS MiB of data instead of at every checkpoint, which is an overhead of less than 2%. In exchange, such a
 manifest contains up to 4 KiB of ids.
+
+From feature level 14, the checkpoint of a slow upload uses depth 3 (IN_PIECES). Its last chunk is stored as 1 to
+MAX_PIECES *pieces* (files/write/pieces.py), whose ids take the place of that chunk's id. Such checkpoints are frequent,
+so the index chunks cover a multiple of SLOW_TAIL_IDS chunks, which keeps the manifest short.
 """
 
 from __future__ import annotations
@@ -24,6 +28,9 @@ MAX_STORED = CHUNK_SIZE + ENCRYPTION_BYTES
 ID_SIZE = 32
 INLINE_IDS = 64
 TAIL_IDS = 64
+IN_PIECES = 3
+SLOW_TAIL_IDS = 4
+MAX_PIECES = 32
 IDS_PER_INDEX = CHUNK_SIZE // ID_SIZE
 MAX_FILE_SIZE = INLINE_IDS * IDS_PER_INDEX * CHUNK_SIZE
 
@@ -32,8 +39,8 @@ MAX_FILE_SIZE = INLINE_IDS * IDS_PER_INDEX * CHUNK_SIZE
 class Manifest:
     """A file's size in bytes and its concatenated chunk ids.
 
-    At depth 0, `ids` identifies data chunks, and at depth 1, index chunks. At depth 2, which only checkpoints use, the
-    ids of the index chunks are followed by those of the last data chunks.
+    At depth 0, `ids` identifies data chunks, and at depth 1, index chunks. At depths 2 and 3, which only checkpoints
+    use, the ids of the index chunks are followed by those of the last data chunks.
     """
 
     size: int
@@ -54,8 +61,12 @@ class Manifest:
         return split_ids(self.ids[: index_count(self.indexed) * ID_SIZE])
 
     def data_ids(self) -> list[bytes]:
-        """Returns the ids of the data chunks that follow the first `indexed` ones."""
+        """Returns the ids of the data chunks that follow the first `indexed` ones, including all pieces."""
         return split_ids(self.ids[index_count(self.indexed) * ID_SIZE :])
+
+    def later_piece_ids(self) -> list[bytes]:
+        """Returns the ids of the last chunk's pieces, except for the first."""
+        return self.data_ids()[self.chunk_count - self.indexed :]
 
     @property
     def chunk_count(self) -> int:
@@ -76,6 +87,16 @@ class Manifest:
             return f"{len(self.ids)} bytes of ids do not fit size {self.size} at depth {self.depth}"
         return None
 
+    def checkpoint_problem(self) -> str | None:
+        """Like `problem`, but also accepts depth 3."""
+        if self.depth != IN_PIECES or not 0 < self.size <= MAX_FILE_SIZE:
+            return self.problem()
+        count, rest = divmod(len(self.ids), ID_SIZE)
+        later = count - index_count(self.indexed) - (self.chunk_count - self.indexed)
+        if rest or not 0 <= later < min(MAX_PIECES, self.size % CHUNK_SIZE or 1):
+            return f"{len(self.ids)} bytes of ids do not fit size {self.size} at depth {self.depth}"
+        return None
+
 
 EMPTY = Manifest(0)
 
@@ -87,7 +108,9 @@ def chunk_count(size: int) -> int:
 
 def indexed(chunks: int, depth: int) -> int:
     """Returns how many of `chunks` data chunks are listed in index chunks, in a manifest of this depth."""
-    return (0, chunks, chunks - 1 - (chunks - 1) % TAIL_IDS if chunks else 0)[depth]
+    if depth < 2 or not chunks:
+        return chunks if depth else 0
+    return chunks - 1 - (chunks - 1) % (SLOW_TAIL_IDS if depth == IN_PIECES else TAIL_IDS)
 
 
 def index_count(data_chunks: int) -> int:

@@ -186,7 +186,7 @@ class ResumableUploads:
             return inner(command)
         principal = writer(self._state, command.session, self._check_visitor)
         self._uploads.live(upload.id, principal.session)
-        self._uploads.check_content(command.manifest, command.placement)
+        self._uploads.check_content(command.manifest, command.placement, is_checkpoint=True)
         row, size = self._row_of(upload), command.manifest.size
         if size < row.size or (row.length is not None and size > row.length):
             raise Refuse(Code.INVALID, "a resumable upload only grows, and only up to its length")

@@ -31,7 +31,7 @@ from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
-from raftmft.core.levels import AUTOMATION, ENCRYPTION, RELEASE_0_4, WEB_ACCESS
+from raftmft.core.levels import AUTOMATION, ENCRYPTION, RELEASE_0_4, RELEASE_0_5, WEB_ACCESS
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
@@ -109,13 +109,14 @@ class Uploads:
             raise Refuse(Code.STALE_UPLOAD, "the upload has ended or was taken over by another session")
         return row
 
-    def check_content(self, manifest: Manifest, placement: int) -> None:
+    def check_content(self, manifest: Manifest, placement: int, *, is_checkpoint: bool = False) -> None:
         """Raises Refuse(STALE_PLACEMENT) if the copies were acknowledged in another placement epoch, or Refuse(INVALID)
         if the manifest is malformed.
         """
         if placement != self._settings.placement:
             raise Refuse(Code.STALE_PLACEMENT, "the member list changed; have the chunks acknowledged again")
-        problem = manifest.problem()
+        may_have_pieces = is_checkpoint and self._settings.level >= RELEASE_0_5
+        problem = manifest.checkpoint_problem() if may_have_pieces else manifest.problem()
         if problem is not None:
             raise Refuse(Code.INVALID, problem)
 
@@ -244,7 +245,7 @@ class Uploads:
         """
         principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self.live(command.upload, principal.session)
-        self.check_content(command.manifest, command.placement)
+        self.check_content(command.manifest, command.placement, is_checkpoint=True)
         if principal.is_visitor:  # the owner of a link must not resume from a visitor's bytes
             return {}
         if not (self._is_latest_overwrite(upload) if upload.file else self.find(upload.parent, upload.name) is None):

@@ -98,6 +98,14 @@ class ChunkReader:
             await self._link.request(AwaitSettings())
             return await self._load(chunk_id, None, length)
 
+    async def decrypt(self, stored: bytes, length: int) -> Bytes:
+        """Like `content`, for a chunk that `load` has returned."""
+        try:
+            return self._keys.decrypt(stored, length)
+        except KeyUnknown:
+            await self._link.request(AwaitSettings())
+            return self._keys.decrypt(stored, length)
+
     def try_content(self, chunk_id: bytes, length: int, place: Location) -> Bytes | None:
         """Like `content` for a small chunk in the page cache. Returns None if that would need waiting, or fails."""
         stored = self.segments.read_cached(place, chunk_id) if length <= MAX_ONE_READ else None

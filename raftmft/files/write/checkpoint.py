@@ -1,8 +1,9 @@
 """Checkpoints commit the durable prefix of an upload, so that any node can resume it (docs/contract.md, promise 3).
 
 A checkpoint is due when enough further bytes are stored and acknowledged, or EVERY_S after a byte was written. In the
-second case, copies of unfinished slots are stored too, unless their bytes have only just arrived. An overwrite
-has checkpoints only if its client can resume it. A failed checkpoint poisons the upload.
+second case, copies of unfinished slots are stored too, unless their bytes have only just arrived. If a slot has
+only grown since its last copy, the copy is a piece with the new bytes (pieces.py). An overwrite has checkpoints only if
+its client can resume it. A failed checkpoint poisons the upload.
 
 No write is acknowledged while a checkpoint is late, or if the prefix is more than MAX_BEHIND_BYTES ahead of the last
 checkpoint. For most protocols, accepting a write acknowledges it, so the write itself waits. A protocol that replies to
@@ -180,16 +181,30 @@ class Checkpoints:
         await self._idle()
         self._upload.saves.check()
 
-    async def store_copies(self) -> None:
-        """Starts saving a copy of each dirty slot. Writes may continue meanwhile. Raises the upload's failure."""
+    async def store_copies(self, *, only_prefix: bool = False) -> None:
+        """Starts saving a copy of each dirty slot. Writes may continue meanwhile. Raises the upload's failure.
+
+        After `stop`, the copies are for publishing, so slots in pieces are saved again as one chunk.
+        """
         upload = self._upload
-        for number in sorted(n for n, slot in upload.slots.items() if slot.is_dirty):
+        for number in sorted(filter(self._needs_copy, upload.slots)):
             await upload.saves.turn(number)
-            slot = upload.slots.get(number)
-            if slot is not None and slot.is_dirty:
-                data = bytes(slot.buffer)
-                slot.is_dirty, slot.stable = False, len(data)
-                upload.saves.begin(number, data, None)
+            if not self._needs_copy(number):
+                continue
+            slot = upload.slots[number]
+            length = len(slot.buffer)
+            if only_prefix and (covered := upload.prefix.end - number * CHUNK_SIZE) < length:
+                if covered <= 0 or covered == slot.stable:
+                    continue
+                length = covered
+            may_be_piece = upload.writer.stores_pieces and self.are_made
+            start = upload.table.next_piece_start(number, slot.stable, length) if may_be_piece else 0
+            slot.is_dirty, slot.stable = length < len(slot.buffer), length
+            upload.saves.begin(number, bytes(slot.buffer[:length]), None, start)
+
+    def _needs_copy(self, number: int) -> bool:
+        slot = self._upload.slots.get(number)
+        return slot is not None and (slot.is_dirty or (self._is_stopped and self._upload.saves.is_in_pieces(number)))
 
     async def _idle(self) -> None:
         while self._running is not None:
@@ -225,7 +240,7 @@ class Checkpoints:
                 if not is_asked and self._may_omit_tail(began):
                     end, self._written_at = self._slots_end - CHUNK_SIZE, self._last_slot_at
                 else:
-                    await self.store_copies()
+                    await self.store_copies(only_prefix=upload.writer.stores_pieces)
                 await self._saved_up_to(end)
             await self._commit(with_tail and self._stored_prefix() < end, is_asked)
             if self._written_at is not None:
@@ -273,7 +288,7 @@ class Checkpoints:
             if end == self._done and min(changed_before, table.lowest_change) >= chunk_count(end) and not (
                     is_asked and end):
                 return
-            manifest = await table.checkpoint(end, upload.store_index, tail_id)
+            manifest = await table.checkpoint(end, upload.store_index, tail_id, is_slow=end - self._done < EVERY_BYTES)
             if table.lowest_change < chunk_count(end):
                 return
             is_done = True

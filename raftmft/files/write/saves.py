@@ -16,11 +16,14 @@ from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
+from raftmft.files.read.content import ChunkReader
+from raftmft.files.write import pieces
 from raftmft.files.write.buffers import Budget, ChangeSignal
 from raftmft.files.write.chunk_writer import Appended, Buffer, ChunkWriter
 from raftmft.files.write.dedup import DuplicateChunks
 from raftmft.files.write.slots import SlotTable
 from raftmft.logs.lines import fields
+from raftmft.store.contentkeys import Bytes
 from raftmft.store.errors import StoreFull
 from raftmft.store.segments import Location
 
@@ -71,6 +74,7 @@ class Saves:
         self._upload, self._window, self._on_done = upload, max(1, window), on_done
         self._bytes: dict[int, Buffer | None] = {}
         self._places: dict[int, Location | int] = {}
+        self._piece_numbers: set[int] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._repeats = DuplicateChunks()
         self.changed = ChangeSignal()
@@ -91,9 +95,20 @@ class Saves:
         """The slots that are being saved."""
         return list(self._bytes)
 
+    def is_in_pieces(self, number: int) -> bool:
+        """Returns whether the slot is stored in several pieces, or will be after its save in progress."""
+        return number in (self._piece_numbers if number in self._bytes else self._table.pieces)
+
     def bytes_of(self, number: int) -> Buffer | None:
         """Returns the bytes that a save has yet to append, or None if they are appended or there is no such save."""
         return self._bytes.get(number)
+
+    async def read_back(self, number: int, reader: ChunkReader) -> Bytes:
+        """Returns a slot's bytes from the store. Raises RaftmftError."""
+        chunk_id, length = await self._table.stored(number)
+        if (later := self._table.pieces.get(number)) is not None:
+            return await pieces.read(reader, chunk_id, later, length, await self.place_of(number))
+        return await reader.content(chunk_id, length, await self.place_of(number)) if length else b""
 
     async def place_of(self, number: int) -> Location | None:
         """Returns where a save in progress has appended its chunk. The node may not have indexed that chunk yet.
@@ -108,12 +123,17 @@ class Saves:
         self.check()
         return None
 
-    def begin(self, number: int, data: Buffer, digest: blake3 | None) -> None:
-        """Starts a save. `data` must not change afterwards, and the slot must not have a save in progress."""
+    def begin(self, number: int, data: Buffer, digest: blake3 | None, start: int = 0) -> None:
+        """Starts a save. `data` must not change afterwards, and the slot must not have a save in progress.
+
+        With a `start`, only the bytes from there on are stored, as a piece.
+        """
         assert number not in self._bytes and data
         self._bytes[number] = data
+        if start:
+            self._piece_numbers.add(number)
         self._budget.leaves()
-        task = asyncio.get_running_loop().create_task(self._save(number, data, digest))
+        task = asyncio.get_running_loop().create_task(self._save(number, data, digest, start))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -154,12 +174,15 @@ class Saves:
             await self.changed.wait()
             self.check()
 
-    async def _save(self, number: int, data: Buffer, digest: blake3 | None) -> None:
+    async def _save(self, number: int, data: Buffer, digest: blake3 | None, start: int) -> None:
         is_held = True
         try:
             async with self._writer.in_flight:
-                chunk_id, place = await self._stored(data, digest)
-                self._table.set(number, chunk_id, len(data))
+                chunk_id, place = await self._stored(pieces.encode(data, start) if start else data, digest)
+                if start:
+                    self._table.add_piece(number, chunk_id, start, len(data))
+                else:
+                    self._table.set(number, chunk_id, len(data))
                 self._bytes[number] = None
                 del data  # otherwise each put in progress would keep a megabyte in memory
                 self._budget.left()
@@ -180,6 +203,8 @@ class Saves:
                 self._budget.left()
                 self.is_lossy = True
             del self._bytes[number]
+            if start:
+                self._piece_numbers.remove(number)
             if isinstance(self._places.pop(number, None), int) and self.failure is not None:
                 self.is_lossy = True
             self._on_done(number)

@@ -2,7 +2,8 @@
 
 Ids are kept in pages, so that the memory for a sparse file depends on what was written and not on its length (32 KiB
 for each GiB touched). A slot without a chunk is a hole and reads as zeros. Only the last slot of a manifest may be
-short, so a slot that was stored short is listed in `short` until it is stored in full.
+short, so a slot that was stored short is listed in `short` until it is stored in full. If further pieces
+(pieces.py) follow its chunk, it is also listed in `pieces`, and must be stored again before it can be published.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from raftmft.core.manifest import (
     CHUNK_SIZE,
     ID_SIZE,
     IDS_PER_INDEX,
+    IN_PIECES,
     INLINE_IDS,
     MAX_FILE_SIZE,
     Manifest,
@@ -22,6 +24,7 @@ from raftmft.core.manifest import (
 )
 from raftmft.errors import RaftmftError
 from raftmft.files.read.content import Content
+from raftmft.files.write.pieces import Pieces, next_start
 
 PAGE_SLOTS = 1024
 NO_CHUNK = bytes(ID_SIZE)
@@ -50,6 +53,10 @@ class SlotTable:
         tail = base.manifest.size % CHUNK_SIZE
         if tail:
             self.short[self._base_slots - 1] = tail
+        self.pieces: dict[int, Pieces] = {}
+        self._had_pieces = base.manifest.depth == IN_PIECES
+        if self._had_pieces and (later := base.manifest.later_piece_ids()):
+            self.pieces[self._base_slots - 1] = Pieces(later, [])
 
     def set(self, slot: int, chunk_id: bytes, length: int) -> None:
         """Sets the slot's content to this chunk of `length` bytes."""
@@ -62,6 +69,20 @@ class SlotTable:
             self.short.pop(slot, None)
         else:
             self.short[slot] = length
+        if slot in self.pieces:
+            del self.pieces[slot]
+        self._touched(slot)
+
+    def next_piece_start(self, slot: int, unchanged: int, length: int) -> int:
+        """Returns from where to store a slot of `length` bytes, of which the first `unchanged` are stored already."""
+        if unchanged != self.length_of(slot):
+            return 0
+        return next_start(self.pieces[slot].starts if slot in self.pieces else (), unchanged, length)
+
+    def add_piece(self, slot: int, chunk_id: bytes, start: int, length: int) -> None:
+        """Sets the slot's bytes from `start`, a result of `next_piece_start`, up to `length` to this piece."""
+        self.pieces[slot] = self.pieces.get(slot, Pieces([], [])).followed_by(chunk_id, start)
+        self.short[slot], self._had_pieces = length, True
         self._touched(slot)
 
     def forget_index_but(self, kept: list[bytes]) -> None:
@@ -77,7 +98,7 @@ class SlotTable:
         return self.short.get(slot, CHUNK_SIZE) if self.is_stored(slot) else 0
 
     async def stored(self, slot: int) -> tuple[bytes, int]:
-        """Returns the id of the slot's chunk and its content length, or (b"", 0) for a hole.
+        """Returns the id of the slot's chunk or first piece and the slot's length, or (b"", 0) for a hole.
 
         Raises RaftmftError if the base cannot be read.
         """
@@ -98,6 +119,7 @@ class SlotTable:
             else:
                 del self._pages[page]
         self.short = {slot: length for slot, length in self.short.items() if slot < slots}
+        self.pieces = {slot: pieces for slot, pieces in self.pieces.items() if slot < slots}
         self._group_ids = {group: known for group, known in self._group_ids.items() if known[0] <= slots}
         self.lowest_change = min(self.lowest_change, slots)
 
@@ -135,23 +157,28 @@ class SlotTable:
         New index chunks are passed to `store_index`, which returns their ids. Index chunks of the base and of earlier
         calls are reused. Raises the errors of the base and of `store_index`.
         """
+        assert not self.pieces
         count = chunk_count(size)
         if count <= INLINE_IDS:
             return Manifest(size, 0, await self._ids(0, count, zero_id))
         return Manifest(size, 1, await self._index_ids(count, zero_id, store_index))
 
-    async def checkpoint(self, size: int, store_index: Store, tail_id: bytes) -> Manifest:
+    async def checkpoint(self, size: int, store_index: Store, tail_id: bytes, *, is_slow: bool = False) -> Manifest:
         """Like `manifest`, for the checkpoint of a prefix without holes. It usually needs no new index chunk.
 
-        `tail_id`, if given, replaces the table's last chunk.
+        `tail_id`, if given, replaces the table's last chunk. An upload that has had pieces keeps their depth while it
+        `is_slow`, because each change of depth needs a new index chunk.
         """
         count = chunk_count(size)
         if not self._pages and not tail_id and size == self._base.manifest.size and count == self._base_slots:
             return self._base.manifest  # an unchanged copy can keep its last index chunk
+        ending = tail_id or (b"".join(self.pieces[count - 1].ids) if count - 1 in self.pieces else b"")
         depth = 0 if count <= INLINE_IDS else 2
+        if ending != tail_id or (is_slow and self._had_pieces and size):
+            depth = IN_PIECES
         first = indexed(count, depth)
         index = await self._index_ids(first, b"", store_index)
-        return Manifest(size, depth, index + await self._ids(first, count - bool(tail_id), b"") + tail_id)
+        return Manifest(size, depth, index + await self._ids(first, count - bool(tail_id), b"") + ending)
 
     async def _index_ids(self, slots: int, zero_id: bytes, store_index: Store) -> bytes:
         """Returns the ids of the index chunks for the first `slots` slots."""

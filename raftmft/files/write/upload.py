@@ -39,7 +39,6 @@ from raftmft.files.write.resume_guard import DELIVERED, Intent, OverwriteRecord,
 from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
-from raftmft.store.contentkeys import Bytes
 from raftmft.wire.worker.names import TAKEN
 from raftmft.wire.worker.uploads import Base, Begun, EndUpload, Publish, ReleaseUpload
 
@@ -511,7 +510,7 @@ class Upload:
 
     async def _load(self, number: int) -> Slot:
         """Loads a stored slot into memory so that it can be changed."""
-        data = await self._stored(number)
+        data = await self.saves.read_back(number, self._reader)
         return self.slots.get(number) or self._take_in(number, Slot(bytearray(data), is_dirty=False))
 
     async def _cut_slot(self, number: int, length: int) -> None:
@@ -530,16 +529,12 @@ class Upload:
             await self._budget.evict_oldest()
         return await self._load(number)
 
-    async def _stored(self, number: int) -> Bytes:
-        chunk_id, length = await self.table.stored(number)
-        return await self._reader.content(chunk_id, length, await self.saves.place_of(number)) if length else b""
-
     async def bytes_of(self, number: int) -> Buffer | memoryview:
         """Returns a slot's current bytes, from memory or from the store."""
         slot = self.slots.get(number)
         if slot is not None:
             return slot.buffer
-        return self.saves.bytes_of(number) or await self._stored(number)
+        return self.saves.bytes_of(number) or await self.saves.read_back(number, self._reader)
 
     async def _store_all(self, *, goes_on: bool) -> StreamDigest:
         """Stores every slot at its final length, without waiting for acknowledgments. Returns the file's digest.
@@ -552,7 +547,7 @@ class Upload:
             length = min(CHUNK_SIZE, self.size - number * CHUNK_SIZE)
             slot, data = self.slots.get(number), self.saves.bytes_of(number)
             have = self.table.length_of(number) if data is None else len(data)
-            if have == length and (slot is None or not slot.is_dirty):
+            if have == length and (slot is None or not slot.is_dirty) and not self.saves.is_in_pieces(number):
                 if slot is not None and number == last:
                     tail = slot.buffer  # a checkpoint stored it without hashing it
                 continue

@@ -197,7 +197,8 @@ class Files:
 
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:
-        upload, manifest, session = request.upload, _valid(request.content), own_session(worker, request.session)
+        manifest = _valid(request.content, is_checkpoint=True)
+        upload, session = request.upload, own_session(worker, request.session)
         await self._under_one_placement(
             upload, manifest, lambda placement: c.Checkpoint(session, upload, manifest, placement), is_prefix=True)
 
@@ -408,8 +409,8 @@ def _user(worker: Worker, session: int) -> str:
     return worker.sessions[own_session(worker, session)]
 
 
-def _valid(manifest: Manifest) -> Manifest:
-    problem = manifest.problem()
+def _valid(manifest: Manifest, *, is_checkpoint: bool = False) -> Manifest:
+    problem = manifest.checkpoint_problem() if is_checkpoint else manifest.problem()
     if problem:
         raise RaftmftError(f"the worker sent a malformed manifest: {problem}")
     return manifest

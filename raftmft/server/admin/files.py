@@ -194,7 +194,11 @@ class FilesApi:
             found += data(range(at, indexed), ids)
             at += len(ids)
         own = manifest.data_ids()
-        return found + data(range(at, wanted.stop), own[at - manifest.indexed :] if at < wanted.stop else [])
+        found += data(range(at, wanted.stop), own[at - manifest.indexed :] if at < wanted.stop else [])
+        if (last := manifest.chunk_count - 1) in wanted and (later := manifest.later_piece_ids()):
+            # The pieces of a partial upload's last chunk share its number. The manifest does not have their sizes.
+            found[-1:] = [_Chunk(piece, last, None, placing.owners(piece)) for piece in (found[-1].id, *later)]
+        return found
 
 
 def _about(row: FileRow) -> dict[str, Any]:

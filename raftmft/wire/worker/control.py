@@ -37,6 +37,8 @@ class Settings(Request[None]):
     https_proxies: list[str] = field(default_factory=list)
     """The networks of `https.trusted_proxies`. They also apply to the next request of an existing connection."""
     allows_old_tls_ciphers: bool = False
+    stores_pieces: bool = False
+    """Whether the feature level allows checkpoints in pieces."""
 
 
 @message("tls.rsa_certificate", LOGINS)

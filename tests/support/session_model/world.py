@@ -15,6 +15,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from raftmft.core import commands as c
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
@@ -121,6 +122,7 @@ class Node:
         keys = ContentKeys()
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
         self.writer = ChunkWriter(link, str(self.store), "w0", SEGMENT_BYTES, _broken, keys)
+        self.writer.stores_pieces = cluster.world.machine.settings.level >= RELEASE_0_5
         self.reader = ChunkReader(link, str(self.store), keys)
         self.connections = Connections(link, self.writer, self.reader, 8, cluster.timings)
         self.connections.inline.is_on = cluster.is_inline
@@ -360,12 +362,15 @@ class _Chunks:
         return 1 << 30, 1 << 29
 
     async def covered(self, upload: int, manifest: Manifest, is_prefix: bool) -> int:
-        assert manifest.problem() is None, manifest.problem()
+        assert (manifest.checkpoint_problem() if is_prefix else manifest.problem()) is None
         ids = [i for index in manifest.index_ids() for i in split_ids(self._read(index))]
         assert len(ids) == manifest.indexed
         lengths = [self._length(i) for i in ids + manifest.data_ids()]
         full, tail = divmod(manifest.size, CHUNK_SIZE)
         wanted = full * [CHUNK_SIZE] + [tail] * bool(tail)
+        if manifest.later_piece_ids():
+            assert sum(lengths[full:]) > tail
+            del lengths[full:], wanted[full:]
         assert len(lengths) == len(wanted) and all(
             length - size in (0, ENCRYPTION_BYTES) for length, size in zip(lengths, wanted, strict=True)), "not whole"
         return self._node.cluster.world.placement
