@@ -20,6 +20,7 @@ BENCHMARKS = {
         "memory": "Peak memory of a node and its workers during large transfers",
         "huge-file": "Time and memory of each operation on a sparse 1 TiB file",
         "checkpoints": "Index data that the checkpoints of a very large upload write",
+        "slow-uploads": "Bytes that each member writes for uploads over slow lines",
         "bandwidth": "Accuracy of bandwidth limits across three nodes, also during faults",
     },
     "raft": {
