@@ -311,6 +311,14 @@ def test_bandwidth(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_distance(tmp_path: Path) -> None:
+    """Ignores the exit code, which depends on the machine's other work."""
+    words = "distance", "--only", "far-leader", "--no-release", "--seconds", "1", "--dir", tmp_path
+    printed = subprocess.run([sys.executable, "-m", "bench", *words], cwd=CHECKOUT, stdout=subprocess.PIPE).stdout
+    assert [row["per_s"] > 0 for row in json.loads(printed)["rows"]] == [True] * 4
+
+
+@pytest.mark.soak
 def test_slow_disk(tmp_path: Path) -> None:
     """Ignores the exit code, which depends on the machine's other work."""
     words = "slow-disk", "--only", "hung-follower", "--seconds", "3", "--dir", tmp_path
