@@ -50,6 +50,14 @@ class Distances:
     outlying: frozenset[str] = frozenset()
     """Like `distant`, for a majority of all members. It does not depend on who votes, so it can decide that."""
 
+    def reason(self, member: str) -> str:
+        """Returns a clause that says why the member is distant, or "" if it is not."""
+        if member in self.slow:
+            return "its line is much slower than those between the other members"
+        if member in self.distant:
+            return f"its round trip to a majority takes {1000 * self.to_majority_s[member]:.0f} ms"
+        return ""
+
     def extra_s(self, member: str) -> float:
         """Returns what the line from this member to another counts as, or 0.0 if the other is near."""
         round_trip_s = self.round_trips_s.get(member, 0.0)

@@ -119,6 +119,7 @@ const COMMON = {
     `A quorum needs ${quorum} of the voters ${listed(voters)}. Not voting: ${listed(non_voters)}.`,
   zone: ({ name, can_lose, reason }) =>
     (can_lose ? `Tolerates the loss of zone ${name}.` : `Does not tolerate the loss of zone ${name}: ${reason}.`),
+  distant: ({ name, distance_reason }) => `${name} is distant, so other members are preferred: ${distance_reason}.`,
   serving: (members) => `New sessions are routed to ${
     members.filter(({ serves }) => serves).map(({ name, why }) => `${name} (${why})`).join(", ") || "no member"}.`,
   advice: {
@@ -250,6 +251,7 @@ const COMMON = {
     feature_level: "Feature level", here: "Reported by", host: "Host", lag: "Lag", live_bytes: "Used (all copies)",
     load: "Load", member: "Member", mode: "Mode", reclaimable_bytes: "Reclaimable", role: "Role",
     room_bytes: "Available for files", sftp_port: "SFTP port", to_copy: "Copies pending", version: "Version",
+    round_trip_s: "Round trip from this node", majority_round_trip_s: "Round trip to a majority",
     score: "Routing score", weight: "Weight", zone: "Zone",
     // users, sessions and bans
     client_ca: "CA certificate", ca_subject: "Subject",

@@ -125,7 +125,7 @@ def set_zone(client: Client, output: str, name: str, zone: str) -> None:
 def transfer_leader(client: Client, output: str, name: str) -> None:
     """Transfer Raft leadership to a member.
 
-    NAME is the member that becomes the leader.
+    NAME is the member that becomes the leader. It stays the leader even if it is distant.
     """
     say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} is the leader")
 

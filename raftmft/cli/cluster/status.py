@@ -152,7 +152,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
         *([f"failure tolerance is reduced: {note}"] if (note := document.get("can_lose_note")) else []),
-        *_voting(document), *_serving(members), *_scores(members),
+        *_voting(document), *_serving(members), *_scores(members), *_distances(members),
         *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
         *map(_gateway, document.get("gateways", [])), *restore_lines(document), *backup_lines(document)]
@@ -189,6 +189,15 @@ def _gateway(gateway: dict[str, Any]) -> str:
 def _scores(members: list[dict[str, Any]]) -> list[str]:
     scores = [f"{m['name']} {m['score']:.1f} ({m['score_cause']})" for m in members if m.get("score") is not None]
     return [f"routing scores (lower is better): {', '.join(scores)}"] if scores else []
+
+
+def _distances(members: list[dict[str, Any]]) -> list[str]:
+    """Returns a line with the round trips, and one for each distant member. Earlier versions report neither."""
+    times = [f"{m['name']} {1000 * m['majority_round_trip_s']:.1f} ms" for m in members
+             if m.get("majority_round_trip_s") is not None]
+    return [*([f"round trips to a majority: {', '.join(times)}"] if len(times) > 1 else []),
+            *(f"{m['name']} is distant, so other members are preferred: {m['distance_reason']}"
+              for m in members if m.get("is_distant"))]
 
 
 def _disk(member: dict[str, Any]) -> str:

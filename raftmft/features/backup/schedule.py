@@ -63,7 +63,7 @@ class BackupScheduler:
         """Chooses the member for a job: preferably the previous one, whose cache is current. Raises RaftmftError."""
         able = available_members(self._view, self._driver, omits_draining=False)
         recent = [job.member for job in self._machine.backups.jobs(target) if job.member in able]
-        return recent[-1] if recent else able[0]
+        return recent[-1] if recent else min(able, key=self._view.is_distant)
 
     async def begin_due(self, now: int) -> None:
         """Starts the jobs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""

@@ -47,11 +47,12 @@ class PullScheduler:
             await self.begin_due(self._driver.cluster_time_ms())
 
     def choose_member(self) -> str:
-        """Returns the available member with the fewest runs. Raises RaftmftError."""
+        """Returns the available member with the fewest runs, preferably a near one. Raises RaftmftError."""
         available = available_members(self._view, self._driver, omits_draining=True)
         runs, loads = Counter(one.member for one in self._machine.pulls.assignments()), self._view.loads()
         # A member that is still starting, or has lost its quorum, comes last.
-        return min(available, key=lambda member: (not loads.get(member, {}).get("has_quorum"), runs[member]))
+        return min(available, key=lambda member: (not loads.get(member, {}).get("has_quorum"),
+                                                  self._view.is_distant(member), runs[member]))
 
     async def begin_due(self, now: int) -> None:
         """Starts the runs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Condition, Health
 from raftmft.coordination.swim import Load, Share
 from raftmft.core.levels import BASELINE
@@ -60,6 +61,7 @@ class Facts:
     health: Mapping[str, Health] = field(default_factory=dict)
     is_blocked: bool = False
     """Whether nothing could be committed for some seconds (commit_watch.py)."""
+    distances: Distances = field(default_factory=Distances)
 
     @property
     def can_commit(self) -> bool:

@@ -105,7 +105,7 @@ def describe(facts: Facts) -> dict[str, Any]:
         "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
         "to_copy": to_copy,
-        "members": [_member(facts, m) | _health(facts, m) | serving[m.id] | scored[m.id]
+        "members": [_member(facts, m) | _health(facts, m) | _distance(facts, m) | serving[m.id] | scored[m.id]
                     for m in sorted(facts.members, key=lambda m: m.name)],
     }
 
@@ -181,6 +181,15 @@ def _health(facts: Facts, member: MemberRow) -> dict[str, Any]:
     return {"health": health.condition.value, "health_reason": health.reason,
             "has_share": facts.is_reporting(member) and (not member.stores or facts.has_share(member)),
             **{key: None if seconds is None else round(float(seconds), 3) for key, seconds in times.items()}}
+
+
+def _distance(facts: Facts, member: MemberRow) -> dict[str, Any]:
+    distances, is_known = facts.distances, facts.is_reporting(member)
+    times = {"round_trip_s": distances.round_trips_s, "majority_round_trip_s": distances.to_majority_s}
+    return {"is_distant": is_known and member.id in distances.distant,
+            "distance_reason": distances.reason(member.id) if is_known else "",
+            **{key: round(known_s[member.id], 6) if is_known and member.id in known_s else None
+               for key, known_s in times.items()}}
 
 
 def _load(facts: Facts, member: MemberRow, what: str) -> int:

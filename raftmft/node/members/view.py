@@ -310,7 +310,7 @@ class ClusterView:
             term=status.term, commit_index=status.commit_index, has_quorum=status.has_quorum,
             replicas=self._wanted_replicas(), voters=status.configuration.voters,
             health={m.id: self.health(m.id) for m in self.members()}, is_blocked=self.is_blocked(),
-            voter_limit=machine.options.voter_limit,
+            voter_limit=machine.options.voter_limit, distances=self.distances,
             history_problems=self.history_problems(),
             level=machine.settings.level, chunk_count=chunks, content_bytes=size,
             without_udp=self._gossip.without_udp() if self._gossip else (),

@@ -90,6 +90,9 @@ class MemberView(Protocol):
     def is_here(self, member_id: str) -> bool:
         """Returns whether the member is alive."""
 
+    def is_distant(self, member_id: str) -> bool:
+        """Returns whether the member is far from the majority, or behind a slow line."""
+
     def loads(self) -> Mapping[str, Mapping[str, Any]]:
         """Returns each member's last reported load."""
 

@@ -47,6 +47,8 @@ STATUS = {
                  "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool,
                  "health": str, "health_reason": str, "has_share": bool, "log_sync_s": (float, None),
                  "content_sync_s": (float, None), "lag_s": (float, None),
+                 "round_trip_s": (float, None), "majority_round_trip_s": (float, None), "is_distant": bool,
+                 "distance_reason": str,
                  "score": (float, None), "score_cause": str}]}
 
 

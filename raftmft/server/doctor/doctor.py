@@ -86,7 +86,7 @@ class Doctor:
                    "look for the cause in the log from before this start", warning=self._had_crashed),
             judged("versions", "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
                    "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
-            self._copies(), self._health(),
+            self._copies(), self._health(), *self._distance(),
             *([host.expiry("admin port", datetime.fromtimestamp(end_s, UTC),
                            "renew the certificate that admin_certificate names")] if end_s else []),
             *self._https()]
@@ -103,6 +103,19 @@ class Doctor:
                     for member in facts.members if facts.is_reporting(member) and not facts.is_working(member)]
         return judged("health", "; ".join(problems) or "no member is slow, stalled or behind",
                       "check that host's disks and log (docs/operations/runbook.md)", problem=bool(problems))
+
+    def _distance(self) -> list[Finding]:
+        """Reports the round trips. A distant member may be intended, but a distant leader delays every client."""
+        facts = self._view.facts()
+        distances = facts.distances
+        times = [f"{member.name} {1000 * distances.round_trips_s[member.id]:.1f} ms"
+                 for member in facts.members
+                 if member.id != self._me and member.id in distances.round_trips_s and facts.is_reporting(member)]
+        distant = [f"{'the leader ' * (member.id == facts.leader)}{member.name} is distant: {reason}"
+                   for member in facts.members if (reason := distances.reason(member.id))]
+        return [judged("round trips", "; ".join([", ".join(sorted(times)), *distant]),
+                       "choose a near leader with raftmft member transfer-leader",
+                       warning=facts.leader in distances.distant)] if times else []
 
     async def _host(self) -> list[Finding]:
         with trio.move_on_after(self.host_limit_s):

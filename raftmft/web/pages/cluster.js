@@ -40,6 +40,7 @@ export function Cluster() {
         <p>${T.canLose(status.can_lose, hasNonVoters, status.can_lose_note)}</p>
         ${status.can_lose_note && html`<p>${text(sentence(status.can_lose_note))}</p>`}
         <p>${text(T.serving(status.members))}</p>
+        ${status.members.filter((one) => one.is_distant).map((one) => html`<p>${text(T.distant(one))}</p>`)}
         ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
       ${!live.blindSince && hasNonVoters && html`<p>${text(T.voting(status.voting))}</p>`}
     </section>
@@ -75,6 +76,10 @@ function scoreOf({ score, score_cause }) {
   return score_cause ? `${score.toFixed(1)} (${score_cause})` : T.none;
 }
 
+function roundTrip(seconds) {
+  return typeof seconds === "number" ? `${(1000 * seconds).toFixed(1)} ms` : T.unknown;
+}
+
 function advice(live) {
   const { status } = live;
   const members = membersOf(live);
@@ -108,10 +113,12 @@ export function Member({ query: { name = "" } }) {
     const { id, mode, weight, zone, host, version, feature_level } = member;
     const now = live.status?.members.find((one) => one.name === name) ?? { ...member, is_reporting: false };
     const figures = isKnown(live, now) && { role: word(now.role), sessions: now.sessions, load: T.percent(now.load),
-      score: scoreOf(now), disk: html`${diskOf(now)} ${T.room(size(now.room_bytes))}` };
+      score: scoreOf(now), disk: html`${diskOf(now)} ${T.room(size(now.room_bytes))}`,
+      round_trip_s: roundTrip(now.round_trip_s), majority_round_trip_s: roundTrip(now.majority_round_trip_s) };
     return html`
       ${live.status && !figures && html`<p class="notice warn">${T.notReporting}</p>`}
       ${figures && isImpaired(now) && html`<p class="notice warn">${text(T.advice.impaired(now))}</p>`}
+      ${figures && now.is_distant && html`<p class="notice">${text(T.distant(now))}</p>`}
       ${facts({ state: stateOf(live, now), ...figures, mode: word(mode), weight, zone: zone || T.none, host,
         sftp_port: String(member.sftp_port), version, feature_level, id,
         certificate_end: when(live.members?.[name]?.certificate_end, T.unknown) })}

@@ -53,7 +53,8 @@ class Site(Cluster):
 
     def elect(self) -> None:
         leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
-        view = SimpleNamespace(lost=dict, loads=dict, is_here=lambda _: True, members=self.machine.members.list)
+        view = SimpleNamespace(lost=dict, loads=dict, is_here=lambda _: True, members=self.machine.members.list,
+                               is_distant=lambda _: False)
         self._rules = RuleScheduler(self.machine, self, leader, dict, dict)
         self._jobs = PullScheduler(self.machine, self, leader, view)
         self._backups = BackupScheduler(self.machine, self, leader, view)
