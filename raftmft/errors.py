@@ -18,6 +18,15 @@ class NoQuorum(NotApplied):
     """The command was not applied because no majority answered in time. SFTP and API errors contain "no quorum"."""
 
 
+class Overloaded(NotApplied):
+    """A login got no place in the login queue. This says nothing about its credentials, and a retry is safe."""
+
+    TEXT = "too many clients are logging in: try again in a moment"
+
+    def __init__(self, text: str = TEXT) -> None:
+        super().__init__(text)
+
+
 class OutcomeUnknown(RaftmftError):
     """The command may or may not have been applied. Retry only with the same id, or report "outcome unknown"."""
 

@@ -8,6 +8,7 @@ the last kind is raised to the caller. The others are followed by a pause, becau
 from __future__ import annotations
 
 import errno
+import select
 import socket
 from typing import Any
 
@@ -30,6 +31,13 @@ def keep_alive(sock: socket.socket) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in VANISHED:
         sock.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+def has_left(connection: socket.socket) -> bool:
+    """Whether the peer has closed the connection, even if some of its data is unread."""
+    poll = select.poll()
+    poll.register(connection, select.POLLRDHUP)
+    return bool(poll.poll(0))
 
 
 async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str) -> tuple[socket.socket, Any]:

@@ -31,7 +31,8 @@ MAX_HANDSHAKES = 128
 HANDSHAKES_LEAST = 8
 """Replaces MAX_HANDSHAKES while this process is nearly out of file descriptors."""
 CONNECTIONS_PER_MEMBER = 32
-BACKLOG = 256
+BACKLOG = 4096
+"""The default of net.core.somaxconn. A client beyond the backlog may consider itself connected, and wait forever."""
 LOG_PERIOD_S = 10.0
 _TLS_RECORD = b"\x16"
 

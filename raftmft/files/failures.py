@@ -16,7 +16,7 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
-from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.errors import NotApplied, OutcomeUnknown, Overloaded, RaftmftError
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe, is_forbidden_name
 from raftmft.files.handles import Handle, InlineHandle, WriteHandle
 from raftmft.files.node_link import NodeLink
@@ -50,7 +50,7 @@ _BY_CODE: dict[Code | str, str] = {code: reason for reason, codes in {
 }.items() for code in codes}
 _BY_REASON = {Reason.NOT_FOUND: "not found", Reason.PERMISSION_DENIED: "permission"}
 _UNAVAILABLE = ("no quorum", "other members stored the chunk", "this member is stopping", "has not joined its cluster",
-                "too many files are waiting for inspection", "could not be fetched within")
+                "too many files are waiting for inspection", "could not be fetched within", Overloaded.TEXT)
 """Parts of the node's messages for a temporary outage. The link does not carry the class of such an error."""
 
 

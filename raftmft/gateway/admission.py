@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import math
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from raftmft.coordination.fair_queue import FairQueue
 from raftmft.core.identity.credentials.bans import Address, Network, covers
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
+from raftmft.errors import Overloaded
 from raftmft.node.listener.throttle import HTTPS_RATE_FACTOR, AddressRates, address_key
+from raftmft.protocols.login_queue import turn
 from raftmft.wire.gateway import Rules
 
-MAX_DELAYED = 1000
-"""The most connections that wait for their address's rate. Further ones are refused."""
+MAX_ROUTING = 64
+"""The most connections that await a member's answer. It is below the limits of a control link and the member port."""
 ADDRESS_SHARE = 4
 """One address may have this fraction of all connections."""
 
@@ -28,9 +32,11 @@ class Admission:
 
     def __init__(self, max_connections: int) -> None:
         self.max_connections = max_connections
-        self.connections = self._delayed = 0
+        self.connections = 0
         self._of_address: Counter[int | Address] = Counter()
         self._rates = {protocol: AddressRates() for protocol in (SFTP, HTTPS, FTPS)}
+        self.delayed = {protocol: FairQueue(math.inf, 1) for protocol in self._rates}
+        self.routing = FairQueue(MAX_ROUTING)
         self.rules = Rules()
         self.trusted_proxies: tuple[Network, ...] = ()
         self._reverse_proxies: tuple[Network, ...] = ()
@@ -67,20 +73,20 @@ class Admission:
             if not self._of_address[key]:
                 del self._of_address[key]
 
-    async def pace(self, address: Address, protocol: str) -> None:
+    async def pace(self, address: Address, protocol: str, has_left: Callable[[], bool] = lambda: False) -> None:
         """Delays a connection that exceeds the rate of its address, as a member would. Raises Refused."""
         if self._is_reverse_proxy(address, protocol):
             return
         rate = self.rules.rate_per_address * (HTTPS_RATE_FACTOR if protocol == HTTPS else 1)
-        wait_s = self._rates[protocol].take(address, rate, asyncio.get_running_loop().time())
-        if wait_s is None or (wait_s and self._delayed >= MAX_DELAYED):
-            raise Refused("the address exceeds login.rate_per_address")
-        if wait_s:
-            self._delayed += 1
-            try:
-                await asyncio.sleep(wait_s)
-            finally:
-                self._delayed -= 1
+        queue = self.delayed[protocol]
+        try:
+            async with turn(queue, str(address)):
+                if queue.waiting and has_left():
+                    raise Overloaded
+                if wait_s := self._rates[protocol].take(address, rate, asyncio.get_running_loop().time()):
+                    await asyncio.sleep(wait_s)
+        except Overloaded:
+            raise Refused("the address exceeds login.rate_per_address") from None
 
     def _is_reverse_proxy(self, address: Address, protocol: str) -> bool:
         return protocol == HTTPS and any(covers(network, address) for network in self._reverse_proxies)

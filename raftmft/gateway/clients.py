@@ -10,8 +10,10 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import NamedTuple
 
+from raftmft.cluster.accepting import has_left
 from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
+from raftmft.errors import Overloaded
 from raftmft.gateway.admission import Admission, Refused
 from raftmft.gateway.members import Banned, Carried, Declined, Member, Members
 from raftmft.gateway.settings import GatewaySettings
@@ -22,6 +24,7 @@ from raftmft.protocols.ftp.control import keep_alive
 from raftmft.protocols.ftp.entry import Entry
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
+from raftmft.protocols.login_queue import turn
 from raftmft.protocols.pump import Policy, Pump, Pumps
 from raftmft.store import descriptors
 from raftmft.text.addresses import address_text
@@ -98,15 +101,20 @@ class Clients:
                     address = parse_host(client[0])
                     assert address is not None
                     counted.enter_context(admission.share(address, service.protocol))
-                    await admission.pace(address, service.protocol)
+                    left_s = (limit.when() or 0.0) - self._loop.time()
+                    limit.reschedule(None)  # waiting does not count toward the time to log in
+                    await admission.pace(address, service.protocol, lambda: has_left(connection))
                     session = secrets.token_bytes(TICKET_SIZE) if service.protocol == FTPS else b""
                     request = Open(bytes(TICKET_SIZE), service.protocol, str(address), client[1], 0, session,
                                    service.is_implicit, header is not None)
-                    route = await self._route(request, limit.when() or 0.0)
+                    gives_up_s = self._loop.time() + PATIENCE_S
+                    async with turn(admission.routing, str(address)):
+                        limit.reschedule(deadline_s := self._loop.time() + left_s)
+                        route = await self._route(request, deadline_s, gives_up_s)
             except Banned:
                 self.refused += 1
                 return
-            except Refused as error:
+            except (Refused, Overloaded) as error:
                 self._refusals.say("refused a connection from %s: %s", client[0], error,
                                    extra=fields(address=client[0]))
                 counted.close()
@@ -133,10 +141,9 @@ class Clients:
                           ) from None
         return reader.header
 
-    async def _route(self, request: Open, deadline_s: float) -> Route | None:
-        """Tries the members, the least loaded one first. Raises Banned."""
+    async def _route(self, request: Open, deadline_s: float, gives_up_s: float) -> Route | None:
+        """Tries the members, the least loaded one first. Waits for one until `gives_up_s`. Raises Banned."""
         tried: set[Member] = set()
-        gives_up_s = self._loop.time() + PATIENCE_S
         while True:
             if not (candidates := self._members.candidates(request.protocol, tried)):
                 if self._loop.time() >= gives_up_s:

@@ -45,6 +45,8 @@ class Client(NamedTuple):
     software: str = ""
     server_host: str = ""
     is_proxied: bool = False
+    identification: bytes = b""
+    """The SSH identification line, if the node has already sent it."""
 
 
 class ClientConnection(Protocol):
@@ -88,6 +90,9 @@ class Host(Protocol):
 
     def ended_without_login(self, client: Client) -> None:
         """Reports to the node that a connection has ended before it had a session."""
+
+    def left_during_login(self, client: Client) -> None:
+        """Takes the requests of a client that has disconnected out of the node's login queue."""
 
     def file_session(self, session: UserSession) -> FileSession:
         """Returns the file operations for a new channel."""

@@ -22,6 +22,7 @@ from contextlib import suppress
 from typing import cast
 
 from raftmft.protocols import tls_tickets
+from raftmft.protocols.login_queue import handshake_steps
 from raftmft.protocols.tls_records import RecordBoundaries
 
 RECORD_BYTES = 16 << 10
@@ -93,6 +94,9 @@ class TlsStream(asyncio.BufferedProtocol):
         """Whether the peer's FIN arrived while content was unacknowledged or still unwritten."""
         self.is_bulk = self.is_lost = False
         self.on_lost: Callable[[], None] = lambda: None
+        self.on_fin: Callable[[], None] = lambda: None
+        self.is_new_client = False
+        """Whether its handshake yields to running transfers, unlike that of an FTP data connection."""
         if context is not None:
             self.start_tls(context)
 
@@ -160,6 +164,7 @@ class TlsStream(asyncio.BufferedProtocol):
             self.has_closed_early = self.unacknowledged_bytes() > _CLOSING_BYTES
         self._has_fin = True
         self._wake()
+        self.on_fin()
         return True  # the client may still be reading
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -190,6 +195,8 @@ class TlsStream(asyncio.BufferedProtocol):
             await self._await_input(deadline)
         if self.first_byte != TLS_HANDSHAKE:
             raise NotTls("the client does not speak TLS")
+        if self.is_new_client:
+            await handshake_steps(asyncio.get_running_loop()).wait()
         hello = bytearray()
         try:
             try:

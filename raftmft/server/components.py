@@ -410,7 +410,7 @@ class Components:
     def _load(self) -> Load:
         """Returns this node's load, combining the periodic measurements with current values."""
         return replace(
-            self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
+            self.measured, sessions=self.workers.load, applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed, share=self.assurance.share,
             has_broken_link=self.assurance.has_broken_link, position=self.distance_monitor.position,
             activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,

@@ -13,6 +13,7 @@ SERVICE_NOT_AVAILABLE = 7
 NO_QUORUM = "no quorum: this cluster cannot serve now, try again later"
 TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
 """A record with the fatal alert internal_error, which is the one for an overloaded server (RFC 8446, 6.2)."""
+SSH_IDENTIFICATION = f"SSH-2.0-raftmft_{__version__}\r\n".encode()
 _MSG_DISCONNECT = 1
 
 
@@ -23,7 +24,7 @@ def refusal(text: str = NO_QUORUM) -> bytes:
     padding = 8 - (5 + len(payload)) % 8
     padding += 8 if padding < 4 else 0
     packet = struct.pack(">IB", 1 + len(payload) + padding, padding) + payload + bytes(padding)
-    return f"SSH-2.0-raftmft_{__version__}\r\n".encode() + packet
+    return SSH_IDENTIFICATION + packet
 
 
 def ftp_refusal(text: str) -> bytes:

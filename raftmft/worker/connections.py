@@ -29,14 +29,14 @@ from raftmft.files.write.checkpoint import TICK_S, CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
 from raftmft.protocols.host import Client, ClientConnection, Pooled, ProtocolTimings
-from raftmft.wire.worker.logins import ConnectionEnded, EndSession
+from raftmft.wire.worker.logins import ClientLeft, ConnectionEnded, EndSession
 from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.uploads import PING_LIMIT_S
 from raftmft.worker.pressure import WorkerPressure
 
 log = logging.getLogger(__name__)
 
-MAX_LOGGING_IN = 1024
+MAX_LOGGING_IN = 4096
 """Limits the connections that have not logged in. Further ones are closed, but the listener normally prevents that."""
 
 _Result = TypeVar("_Result")
@@ -95,6 +95,10 @@ class Connections:
     def ended_without_login(self, client: Client) -> None:
         """Reports to the node that a connection has ended before it had a session."""
         self.link.notify(ConnectionEnded(client.number))
+
+    def left_during_login(self, client: Client) -> None:
+        """Takes the requests of a client that has disconnected out of the node's login queue."""
+        self.link.notify(ClientLeft(client.address))
 
     def end_orphan(self, number: int) -> None:
         """Ends a session that has no connection."""

@@ -275,7 +275,7 @@ class Worker:
         if isinstance(message, handover.NewPull):
             self._arrived_from_job(connection, message)
             return
-        client = Client(message.address, message.connection, message.limit_s)
+        client = Client(message.address, message.connection, message.limit_s, identification=message.identification)
         if self._is_full(connection, client, message.protocol):
             self._connections.ended_without_login(client)
         elif message.protocol == HTTPS:
@@ -284,7 +284,7 @@ class Worker:
         elif self._connections.has_capacity():
             self._connections.spawn(self._serve(connection, client))
         else:
-            connection.close()
+            self._connections.spawn(self._turn_away(connection, client))
             self._connections.ended_without_login(client)
 
     def _use_places(self, fd: int) -> None:
@@ -330,10 +330,10 @@ class Worker:
         if protocol != SFTP:
             connection.close()
         else:
-            self._connections.spawn(self._turn_away(connection))
+            self._connections.spawn(self._turn_away(connection, client))
         return True
 
-    async def _turn_away(self, connection: socket.socket) -> None:
+    async def _turn_away(self, connection: socket.socket, client: Client) -> None:
         """Sends the reason and reads until the client disconnects, because a TCP reset could discard the message."""
         connection.setblocking(False)
         loop = asyncio.get_running_loop()
@@ -341,7 +341,8 @@ class Worker:
             async with asyncio.timeout(TURNED_AWAY_S if self._turning < MAX_TURNING else 0):
                 self._turning += 1
                 try:
-                    connection.send(refusal("too many connections: try again in a moment"))
+                    reason = refusal("too many connections: try again in a moment")
+                    connection.send(reason.removeprefix(client.identification))
                     connection.shutdown(socket.SHUT_WR)
                     while await loop.sock_recv(connection, 4096):
                         pass

@@ -20,6 +20,7 @@ from raftmft.core.commands import Envelope
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import RaftmftError
+from raftmft.node.auth.login_queue import LoginQueue
 from raftmft.node.chunks.chunks import _id, _location
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import value_of
@@ -126,6 +127,7 @@ class Node:
         self.session = self.world.login("anna")
         assert (self.session, self.world.begin(self.session, "up")["upload"]) == (SESSION, UPLOAD), "as the seeds say"
         self.commands = 0
+        self.queue = LoginQueue()
         self.in_use = InUse(lambda upload: True, lambda file, version: True, None)  # type: ignore[arg-type]
         state: Any = SimpleNamespace(machine=self.world.machine, subscribe=lambda *_: None)
         me: Any = self

@@ -37,6 +37,7 @@ def test_a_flood_is_delayed_and_then_refused_without_affecting_another_address_o
         asyncio.get_running_loop().time = lambda: 100.0
         admission = Admission(1000)
         admission.set_rules(Rules(rate_per_address=1))
+        admission.delayed["sftp"].max_waiting = 3
         arrivals = [("192.0.2.1", "sftp")] * 8 + [("192.0.2.2", "sftp"), ("192.0.2.1", "ftps")]
         tasks = [asyncio.create_task(admission.pace(ip_address(host), protocol)) for host, protocol in arrivals]
         await asyncio.sleep(0)

@@ -189,7 +189,7 @@ def test_a_cancelled_request_keeps_its_slot_until_the_node_has_answered() -> Non
 def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
         logins, others = [CheckKey("ann", b"", "")] * LOGINS.slots, [OfferChunk(1, bytes(32)), ASK]
-        asked = [asyncio.create_task(link.request(message)) for message in (*logins, *logins, *others)]
+        asked = [asyncio.create_task(link.request(message)) for message in (*logins, *logins[:100], *others)]
         await asyncio.sleep(0)
         link.notify(LOAD)
         for expected in (*logins, *others, LOAD):

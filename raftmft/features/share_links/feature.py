@@ -30,7 +30,7 @@ class ShareLinksFeature(Feature):
         hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
         self._mailer = mailer = node.features.get(MailFeature).mailer
         self._visitors = LinkVisitors(self._machine, node.epoch, node.me, Proofs(node.keys.present), node.vault,
-                                      mailer, hashing)
+                                      mailer, hashing, node.logins.queue.link)
         node.https_services.logins.verifiers[LINK] = self._visitors.verify
         node.https_services.handlers += [
             self._visitors, LinkOwners(self._machine, node.epoch, node.settings, node.vault, mailer, hashing)]

@@ -26,6 +26,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links.codes import CodeIssuer, CodeRequest
 from raftmft.features.share_links.proofs import Proofs, code_hash, email_of, identity_of, token_hash
+from raftmft.node.auth.login_queue import Stage
 from raftmft.node.auth.logins import verify
 from raftmft.node.auth.recent_passwords import RecentPasswords
 from raftmft.node.auth.session_policy import denial_reason
@@ -41,8 +42,6 @@ from raftmft.text.mail_addresses import MAX_ADDRESS_CHARS
 from raftmft.wire.worker import share_links as m
 from raftmft.wire.worker.routing import handles
 
-MAX_WAITING, MAX_WAITING_OF_LINK = 96, 32
-"""Limit the passwords that wait to be checked. Each occupies a request on a worker's link to the node."""
 REFUSAL_DELAY_S = 1.0
 MAX_REFUSALS = 20
 """Limits the records of refusals in each REFUSAL_DELAY_S."""
@@ -62,9 +61,9 @@ class LinkVisitors:
     """Finds and unlocks links, and counts their downloads. Keep `run` running."""
 
     def __init__(self, machine: Machine, epoch: Epoch, member: str, proofs: Proofs, vault: Vault, mailer: Mailer,
-                 threads: trio.CapacityLimiter) -> None:
+                 threads: trio.CapacityLimiter, queue: Stage) -> None:
         self._machine, self._epoch, self._member, self._proofs, self._threads = machine, epoch, member, proofs, threads
-        self._links = machine.share_links
+        self._links, self._queue = machine.share_links, queue
         self._codes = CodeIssuer(epoch, member, vault, mailer, self._refused)
         self._recent = RecentPasswords()
         self._waiting: Counter[int] = Counter()
@@ -210,18 +209,16 @@ class LinkVisitors:
         """
         if not link.password_hash:
             return
-        if self._waiting.total() >= MAX_WAITING or self._waiting[link.id] >= MAX_WAITING_OF_LINK:
-            raise Rejected(Code.LIMIT, "too many passwords are being checked; try again")
         self._waiting[link.id] += 1
         try:
-            async with self._turns.setdefault(link.id, trio.Lock()):
+            async with self._queue.turn(address), self._turns.setdefault(link.id, trio.Lock()):
                 is_correct = await self._recent.result(
                     (link.password_hash, str(parse_host(address)), password),
                     lambda: self._attempt(link, password, address))
         finally:
             self._waiting -= Counter([link.id])
             if not self._waiting[link.id]:
-                del self._turns[link.id]
+                self._turns.pop(link.id, None)
         if not is_correct:
             raise Rejected(m.WRONG_GUESS, "the password is wrong")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from contextlib import suppress
 
 import trio
@@ -11,12 +10,11 @@ from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
 from raftmft.core.identity.ftp_logins import FOREIGN_CERTIFICATE, NO_CERTIFICATE, NO_TLS
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
+from raftmft.node.auth.login_queue import Stage
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import Rejected
 
 NO_SECOND_FACTOR, MALFORMED_CODE = "password without second factor", "no one-time code"
 UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
@@ -30,16 +28,14 @@ WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
 REPORT_DELAY_S, MAX_UNREPORTED = 0.1, 1000
-MAX_DELAYED, MAX_DELAYED_OF_ONE = 96, 16
-"""Each delayed login occupies a request slot on a worker's link, which other logins need too."""
 
 
 class FailedLogins:
     """Reports failed logins to the cluster while `run` is running."""
 
-    def __init__(self, machine: Machine, epoch: Epoch) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, penalty: Stage) -> None:
         self._brute_force, self._epoch = machine.brute_force, epoch
-        self._delayed: Counter[str] = Counter()
+        self._penalty = penalty
         self._unreported: Batcher[tuple[str, str]] = Batcher(
             self._report, delay_s=REPORT_DELAY_S, most_at_once=MAX_UNREPORTED, most_waiting=MAX_UNREPORTED)
         self.run = self._unreported.run
@@ -51,20 +47,10 @@ class FailedLogins:
             self._unreported.add((address, user[:64]))
 
     async def delay(self, user: str, address: str) -> None:
-        """Waits before a password is checked, so that disconnecting early reveals nothing.
-
-        Raises Rejected if too many logins are already waiting.
-        """
-        if not (delay_ms := self._brute_force.delay_ms(address, user[:64], now_ms())):
-            return
-        network = self._brute_force.network_of(address)
-        if self._delayed.total() >= MAX_DELAYED or self._delayed[network] >= MAX_DELAYED_OF_ONE:
-            raise Rejected(Code.LIMIT, "too many logins at once; try again")
-        self._delayed[network] += 1
-        try:
-            await trio.sleep(delay_ms / 1000)
-        finally:
-            self._delayed -= Counter([network])
+        """Waits before a password is checked, so that disconnecting early reveals nothing. Raises Overloaded."""
+        if self._brute_force.delay_ms(address, user[:64], now_ms()):
+            async with self._penalty.turn(address):
+                await trio.sleep(self._brute_force.delay_ms(address, user[:64], now_ms()) / 1000)
 
     async def _report(self, attempts: list[tuple[str, str]]) -> None:
         with suppress(RaftmftError):  # without a quorum, no password is checked either

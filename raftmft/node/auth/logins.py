@@ -1,4 +1,4 @@
-"""Authenticates users. This module checks passwords (argon2id, in up to two threads); workers verify signatures.
+"""Authenticates users. This module checks passwords (argon2id, through login_queue.py); workers verify signatures.
 
 Credentials are checked against the local state after a read barrier, so that a new user can log in on any node
 immediately. The Login command carries the credential number that was checked, and is rejected if that has changed
@@ -14,8 +14,8 @@ called before the client signs.
 from __future__ import annotations
 
 import logging
-from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -37,10 +37,11 @@ from raftmft.core.options import PASSWORD_CACHE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.core.web_accounts.sign_ins import OIDC
-from raftmft.errors import OutcomeUnknown
+from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.accounts import REMOVED, Directories, Vouched
 from raftmft.node.auth.failed_logins import BY_DIRECTORY, FailedLogins
+from raftmft.node.auth.login_queue import LoginQueue
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, chosen_password_problem, password_requirements
 from raftmft.node.auth.recent_passwords import RecentPasswords
 from raftmft.node.auth.session_policy import denial_reason
@@ -63,11 +64,6 @@ log = logging.getLogger(__name__)
 HASHER = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1, type=Type.ID)
 DUMMY_HASH = "$argon2id$v=19$m=19456,t=2,p=1$6dAS9VB111E44utxL0c+aw$ZkWvbdm7VNyaKCq8V7hMzGfS9CKu5VQgXxZOMuGPeSI"
 """The hash of a random, discarded password, which is checked for users without one. Computing it would delay startup.
-"""
-MAX_VERIFYING = 2
-MAX_WAITING, MAX_ADDRESSES_WAITING = 64, 192
-"""Limits the passwords that wait to be checked. Between the two numbers, only addresses with none waiting may add one,
-so that a brute-force attack from one address does not lock others out.
 """
 MAX_REFUSALS_A_SECOND = 100
 REFUSALS_DELAY_S, SPARING_DELAY_S = 1.0, 60.0
@@ -98,13 +94,12 @@ class Logins:
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
                  limit_waiter: Callable[[str, Login | None], Awaitable[None]] | None = None) -> None:
-        self._limit_waiter, self._failed_logins = limit_waiter, FailedLogins(state.machine, epoch)
+        self.queue = LoginQueue()
+        self._limit_waiter, self._failed_logins = limit_waiter, FailedLogins(state.machine, epoch, self.queue.penalty)
         self._state, self._epoch, self._member = state, epoch, member
         vault = Vault(state, epoch, cluster_key)
         self.codes = Codes(state, epoch, vault, member)
-        self.directories = Directories(state, vault, partial(arrange, epoch))
-        self._threads = trio.CapacityLimiter(MAX_VERIFYING)
-        self._waiting: Counter[str] = Counter()  # by the client's host
+        self.directories = Directories(state, vault, partial(arrange, epoch), self.queue.directory)
         self._recent = RecentPasswords()
         self._verified = VerifiedPasswords(lambda: state.machine.options.get(PASSWORD_CACHE_KEY))
         self._refused: dict[tuple[str, str, str, str], int] = {}  # by protocol, host, user and reason
@@ -158,7 +153,7 @@ class Logins:
             except Rejected as refusal:
                 if refusal.code != Code.STALE_CREDENTIAL:
                     raise
-        raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
+        raise NotApplied("the user is being changed; try again")
 
     async def check(self, user: str, password: str, address: str, protocol: str = SFTP) -> Verdict:
         """Returns the user's credential number, or 0 for a wrong password, and whether `login` also needs a code.
@@ -186,7 +181,8 @@ class Logins:
         known = row is not None and row.enabled
         stored = (row.password_hash if row is not None and known else None) or DUMMY_HASH
         hashing = partial(self._matches, user, stored, password, address, protocol)
-        right = await (self._verified.check(user, (stored, password), hashing) if uses_cache else hashing())
+        with self.queue.pending.parked(address):  # also while it shares the hash of another login
+            right = await (self._verified.check(user, (stored, password), hashing) if uses_cache else hashing())
         if row is not None and known and row.password_hash and right:
             return row.credential
         reason = "unknown user" if row is None else "disabled" if not known else "wrong password"
@@ -203,18 +199,9 @@ class Logins:
 
     async def _matches(self, user: str, stored: str, password: str, address: str, protocol: str) -> bool:
         """Computes the slow hash, and returns whether it is the stored one."""
-        host, waiting = address.rpartition(":")[0], self._waiting.total()
-        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
-            self.refused(user, address, "too many logins at once", protocol)
-            raise Rejected(Code.LIMIT, "too many logins at once; try again")
-        self._waiting[host] += 1
-        try:
-            hashing = partial(trio.to_thread.run_sync, verify, stored, password, limiter=self._threads)
-            return await (hashing() if protocol != HTTPS
-                          else self._recent.result((user, host, stored, password), hashing))
-        finally:
-            self._waiting[host] -= 1
-            self._waiting += Counter()  # removes the hosts whose count is zero
+        hashing = partial(self.queue.hash, address, verify, stored, password)
+        return await (hashing() if protocol != HTTPS
+                      else self._recent.result((user, address.rpartition(":")[0], stored, password), hashing))
 
     async def _proven_to_directory(self, user: str, password: str, address: str, protocol: str,
                                    uses_cache: bool) -> int:
@@ -296,9 +283,11 @@ class Logins:
             if credential and protocol != HTTPS:
                 self._check_enrolled(user)
             if credential and self._limit_waiter is not None:
-                await self._limit_waiter(user, None)
+                with self.queue.pending.parked(address):
+                    await self._limit_waiter(user, None)
             if code is not None:
-                step = await self.codes.check(user, address, credential, code, protocol)
+                with stale_epoch_as_outage():
+                    step = await self.codes.check(user, address, credential, code, protocol)
                 method += "+recovery-code" if step < 0 else "+totp"
             if credential:
                 if why := denial_reason(self._state.machine, user, address, protocol):
@@ -310,7 +299,7 @@ class Logins:
                     command: Login = ClientLogin(*login, clipped(client, MAX_CLIENT_CHARS))
                 else:
                     command = Login(*login)
-                return {"user": user} | await self._epoch.value(command if sign_in is None else sign_in(command))
+                return {"user": user} | await self._commit(address, command if sign_in is None else sign_in(command))
         except Rejected as refusal:
             if credential:
                 if refusal.code != Code.STALE_CREDENTIAL:
@@ -338,7 +327,13 @@ class Logins:
             await self._renewed(user, address, command.credential, None)
         if self._limit_waiter is not None:
             await self._limit_waiter(user, command)
-        return await self._epoch.value(command)
+        return await self._commit(address, command)
+
+    async def _commit(self, address: str, command: Command) -> dict[str, Any]:
+        """The command's deadline begins at its turn."""
+        async with self.queue.commit.turn(address):
+            with stale_epoch_as_outage():
+                return await self._epoch.value(command)
 
     def _check_enrolled(self, user: str) -> None:
         """Anticipates the refusal in `apply`, so that a user who must enroll is not asked for a new password first."""
@@ -363,10 +358,10 @@ class Logins:
             raise Rejected(MUST_CHANGE, f"You must choose a new password. {requirements}".rstrip())
         if problem := chosen_password_problem(machine.options, user, new):
             raise Rejected(MUST_CHANGE, f"Choose another: {problem}.")
-        if await trio.to_thread.run_sync(verify, row.password_hash or "", new, limiter=self._threads):
+        if await self.queue.hash(address, verify, row.password_hash or "", new):
             raise Rejected(MUST_CHANGE, "Choose another: this is the old password.")
-        hashed = await trio.to_thread.run_sync(hash_password, new, limiter=self._threads)
-        return int((await self._epoch.value(PasswordChange(user, credential, hashed, address)))["credential"])
+        hashed = await self.queue.hash(address, hash_password, new)
+        return int((await self._commit(address, PasswordChange(user, credential, hashed, address)))["credential"])
 
     def refused(self, user: str, address: str, reason: str, protocol: str = SFTP) -> None:
         """Counts a refused login of a user, and records it."""
@@ -405,6 +400,17 @@ class Logins:
             for key, count in taken.items():
                 self._refused[key] = self._refused.get(key, 0) + count
             raise
+
+
+@contextmanager
+def stale_epoch_as_outage() -> Iterator[None]:
+    """Raises NotApplied if a login is rejected because this node was declared dead, which is no fault of the client."""
+    try:
+        yield
+    except Rejected as refusal:
+        if refusal.code == Code.STALE_EPOCH:
+            raise NotApplied("this node has just lost contact with its cluster; try again") from None
+        raise
 
 
 def _problem(vouched: Vouched) -> str:

@@ -1,12 +1,12 @@
 """Accepts SFTP connections, decides whether each may attempt a login, and picks the member that serves it.
 
-The steps are bounded, run in this order, and all count toward the client's time limit for logging in:
+The steps are bounded and run in this order. Waits in the login queue do not count toward the time limit for logging in.
 
 1. The PROXY header, which trusted load balancers must send. It is never read from other peers.
 2. Bans. The connection is closed without a response.
-3. The connection rate of the client's address. Connections are delayed before they are refused.
-4. The early drop while many clients have not logged in (sshd's MaxStartups).
-5. The choice of a member. The socket is passed to a local worker, or the stream is relayed.
+3. The connection rate of the client's address. Connections above it wait in the login queue.
+4. The choice of a member. The stream is relayed unless that is this node.
+5. A place for the handshake (admission.py), on the member that serves it. The socket is then passed to a worker.
 
 If this node has no quorum or no valid boot epoch, the connection is relayed to a member that has both. If there is none
 within PATIENCE_S, it is refused before authentication with SSH_MSG_DISCONNECT, SERVICE_NOT_AVAILABLE (docs/contract.md,
@@ -16,12 +16,13 @@ promise 7). https_listener.py and ftp_listener.py adapt these steps to their por
 from __future__ import annotations
 
 import logging
-import random
 import select
 import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import NamedTuple
 
 import trio
 
@@ -29,25 +30,23 @@ from raftmft.cluster.accepting import accept
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
 from raftmft.core.protocols import SFTP
+from raftmft.errors import Overloaded
 from raftmft.logs.lines import fields
 from raftmft.node.host import filters
-from raftmft.node.listener import early_drop
-from raftmft.node.listener.early_drop import FRESH_S
+from raftmft.node.listener.admission import PortAdmission
+from raftmft.node.listener.handshakes import FRESH_S
 from raftmft.node.listener.origins import Origins
 from raftmft.node.listener.policy import ListenerPolicy
-from raftmft.node.listener.throttle import AddressRates, drop_chance
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
 from raftmft.wire.frames import FrameError
 from raftmft.wire.proxy_header import MAX_BYTES, HeaderReader, ProxyHeader
-from raftmft.wire.refusal import NO_QUORUM, refusal
+from raftmft.wire.refusal import NO_QUORUM, SSH_IDENTIFICATION, refusal
 
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 4000
 """The most connections that are handed over, refused or relayed concurrently. Others wait in the kernel's backlog."""
-MAX_DELAYED = 1000
-"""The most connections that are delayed at the same time. Further ones are refused."""
 PROXY_LIMIT_S = 5.0
 """The time in which a trusted load balancer must send its header."""
 PATIENCE_S = 3.0
@@ -62,15 +61,20 @@ MAX_LINGERING = 16
 
 The others are closed immediately, and a TCP reset may discard their message.
 """
-TOO_MANY = "too many clients are logging in: try again in a moment"
 _CLOSE_MESSAGES = {
     "banned": "closing connections from banned addresses, most recently from %s",
     "proxy": "the trusted load balancer at %s sent no valid PROXY header: %s",
-    "rate": "refusing connections that exceed login.rate_per_address, most recently from %s",
-    "dropped": "too many clients have not logged in yet (login.max_startups); dropped a connection from %s",
+    "dropped": "too many clients have not logged in yet (login.max_startups); dropped a stalled one from %s",
     "files": "this process is running out of file descriptors (raise ulimit -n or LimitNOFILE=); refused %s",
     "slow": "the connection from %s timed out before a worker accepted it",
 }
+
+
+class Greeted(NamedTuple):
+    """How a waiting connection continues: with `hand_over(worker, connection, deadline)`, or with the refusal."""
+
+    hand_over: Callable[[Worker, socket.socket, float], Awaitable[None]]
+    refusal: bytes
 
 
 class ClientListener:
@@ -91,21 +95,22 @@ class ClientListener:
     def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
                  choose: Callable[[Collection[str]], str | None],
                  relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
-                 draw: Callable[[], float] = random.random, can_serve: Callable[[], bool] = lambda: True, *,
+                 can_serve: Callable[[], bool] = lambda: True, *,
                  proxy_limit_s: float = PROXY_LIMIT_S, patience_s: float = PATIENCE_S,
                  refusal_limit_s: float = REFUSAL_LIMIT_S, closing_s: float = CLOSING_S,
                  fresh_s: float = FRESH_S) -> None:
         self._me, self._workers, self._rules, self._choose, self._relay = me, workers, rules, choose, relay
-        self.fresh_s = fresh_s
+        self.admission = PortAdmission(workers, rules, self._half_open_of, partial(self._record_close, "dropped"),
+                                       fresh_s)
+        self._nursery: trio.Nursery | None = None
         self.proxy_limit_s, self.patience_s = proxy_limit_s, patience_s
         self.refusal_limit_s, self.closing_s = refusal_limit_s, closing_s
-        self._draw, self._can_serve = draw, can_serve
+        self._can_serve = can_serve
         self._open = True
         self._listener: trio.socket.SocketType | None = None
         self._accepting = trio.CancelScope()
         self._relayed_at: dict[trio.CancelScope, float] = {}
-        self._rates = AddressRates()
-        self._delayed = self._deciding = self._lingering = 0
+        self._lingering = 0
         self.origins = Origins(workers)
         self._connections: dict[trio.CancelScope, Address | None] = {}
         self._headers: dict[socket.socket, ProxyHeader] = {}
@@ -114,15 +119,7 @@ class ClientListener:
         self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
         self.accepted = 0
         self.counts: Counter[str] = Counter()
-        """The number of closed connections by reason. The reasons are the keys of _CLOSE_MESSAGES."""
-
-    @property
-    def half_open(self) -> int:
-        """The number of connections that have not logged in yet, in this listener and in this node's workers.
-
-        A relayed connection counts on the node that serves it.
-        """
-        return self._deciding + sum(worker.waiting for worker in self._workers.live.values())
+        """The number of closed connections by reason: "rate", or a key of _CLOSE_MESSAGES."""
 
     def lasting_relays(self) -> int:
         """Returns the number of connections that have been relayed to other members for longer than LASTING_S."""
@@ -160,13 +157,19 @@ class ClientListener:
     async def run(self, listener: trio.socket.SocketType) -> None:
         """Accepts connections until `close` is called, and returns when the last one has ended."""
         self._listener = listener
-        async with trio.open_nursery() as nursery:
-            with self._accepting:
-                await self._accept(listener, nursery)
-            listener.close()
+        async with trio.open_nursery() as background:
+            background.start_soon(self.admission.run)
+            try:
+                async with trio.open_nursery() as self._nursery:
+                    with self._accepting:
+                        await self._accept(listener, self._nursery)
+                    listener.close()
+            finally:
+                self._nursery = None
+            background.cancel_scope.cancel()
 
     async def _accept(self, listener: trio.socket.SocketType, nursery: trio.Nursery) -> None:
-        slots = trio.Semaphore(self._max_connections())
+        slots = trio.Semaphore(self._max_connections() + self.admission.rate.queue.max_waiting)
         while True:
             await slots.acquire()
             connection, address = await accept(listener, self._unaccepted, f"the {self.PROTOCOL.upper()} port")
@@ -187,11 +190,9 @@ class ClientListener:
         """
         try:
             client = format_address(address)
-            if not await self._admit(connection, client) or self._worker() is None or not self._can_serve():
+            if self._is_banned(client) or self._worker() is None or not self._can_serve():
                 return
-            with self._decide():
-                await self._serve_locally(connection, client, trio.current_time() + min(left_s, self._rules.limit_s()),
-                                          by)
+            await self._serve_locally(connection, client, trio.current_time() + min(left_s, self._rules.limit_s()), by)
         finally:
             connection.close()
 
@@ -206,8 +207,10 @@ class ClientListener:
                     return
                 client = format_address(given)
                 self._connections[scope] = parse_host(client)
-                if not await self._apply_rate_limit(client) or not await self._admit(connection, client):
+                left_s, scope.deadline = scope.deadline - trio.current_time(), float("inf")
+                if self._is_banned(client) or not await self._apply_rate_limit(connection, client):
                     return
+                scope.deadline = trio.current_time() + left_s
                 await self._pick(connection, client, scope)
             if scope.cancelled_caught and trio.current_time() >= scope.deadline:
                 self._record_close("slow", client)
@@ -226,8 +229,7 @@ class ClientListener:
 
         tried: set[str] = set()
         while True:
-            with self._decide():
-                target = await self._target(tried, client)
+            target = await self._target(tried, client)
             if target is None or target == self._me:
                 break
             tried.add(target)
@@ -241,11 +243,10 @@ class ClientListener:
                                   extra=fields(member=target, address=client))
             finally:
                 del self._relayed_at[scope]
-        with self._decide():
-            if target is None:
-                await self._serve_without_member(connection, client, deadline)
-            else:
-                await self._serve_locally(connection, client, deadline)
+        if target is None:
+            await self._serve_without_member(connection, client, deadline)
+        else:
+            await self._serve_locally(connection, client, deadline)
 
     # --- admission --------------------------------------------------------------------------------
     async def _client(self, connection: socket.socket, peer: tuple[str, int]) -> tuple[str, int] | None:
@@ -263,74 +264,51 @@ class ClientListener:
             self._record_close("proxy", format_address(peer), error)
         return None
 
-    async def _apply_rate_limit(self, client: str) -> bool:
-        """Applies the rate limit, and returns False if the connection is refused. Banned addresses are not counted."""
-        address = parse_host(client)
-        if address is None or self._rules.is_banned(address):
+    async def _apply_rate_limit(self, connection: socket.socket, client: str) -> bool:
+        """Waits for the rate limit, and returns False if the client was told to try again."""
+        if (address := parse_host(client)) is None:
             return True
-        wait_s = self._rates.take(address, self.RATE_FACTOR * self._rules.rate_per_address(), trio.current_time())
-        if wait_s == 0:
-            return True
-        if wait_s is None or self._delayed >= MAX_DELAYED:
-            self._record_close("rate", client)
+        try:
+            await self.admission.pace(connection, client, address, self.RATE_FACTOR * self._rules.rate_per_address())
+        except Overloaded as error:
+            self.counts["rate"] += 1
+            _refuse_without_waiting(connection, self._refusal(str(error)))
             return False
-        with self._delay():
-            await trio.sleep(wait_s)
         return True
 
-    async def _admit(self, connection: socket.socket, client: str) -> bool:
-        """Returns False if the client is banned (it gets no response) or dropped (it gets the reason)."""
-        if self._rules.is_banned(parse_host(client)):
+    def _is_banned(self, client: str) -> bool:
+        if is_banned := self._rules.is_banned(parse_host(client)):
             self._record_close("banned", client)
-            return False
-        if await self._has_capacity() or await self._has_capacity(self.fresh_s):
-            return True
-        self._record_close("dropped", client)
-        _refuse_without_waiting(connection, self._refusal(TOO_MANY))
-        return False
+        return is_banned
 
-    async def _has_capacity(self, wait_s: float = 0) -> bool:
-        """Whether another client may attempt a login. An older connection may be dropped in its favor."""
-        if wait_s:
-            if self._delayed >= MAX_DELAYED:
-                return False
-            with self._delay():
-                await trio.sleep(wait_s)
-        chance = drop_chance(self.half_open, self._rules.startups())
-        if chance == 0 or self._draw() >= chance:
-            return True
-        found = early_drop.longest(self._workers.live.values(), self._rules.limit_s(), trio.current_time(),
-                                   self._half_open_of, fresh_s=self.fresh_s)
-        if found is None:
-            return False
-        worker, number = found
-        address, _ = self._half_open_of(worker).pop(number)
-        self._record_close("dropped", address)
-        await worker.kill_half_open([number], TOO_MANY)
-        return True
+    async def _queue(self, worker: Worker, arrived: socket.socket, client: str, left_s: float, by: str,
+                     task_status: trio.TaskStatus[None]) -> None:
+        """Takes over a connection until it has a place, which may outlast the time limits of relays and gateways."""
+        with (self._greeted(worker, arrived, client, by) as greeted,
+              socket.socket(fileno=arrived.detach()) as connection, trio.CancelScope() as scope):
+            task_status.started()
+            self._connections[scope] = parse_host(client)
+            self._workers.queued += 1
+            try:
+                async with self.admission.place(connection, client):
+                    if (chosen := self._worker()) is None:
+                        raise Overloaded
+                    await greeted.hand_over(chosen, connection, trio.current_time() + left_s)
+            except Overloaded:
+                self.counts["dropped"] += 1
+                _refuse_without_waiting(connection, greeted.refusal)
+            except OSError as error:
+                self._untaken.say("a worker did not accept a connection: %s", error, extra=fields(address=client))
+            finally:
+                self._workers.queued -= 1
+                del self._connections[scope]
 
     def _record_close(self, why: str, address: str, *values: object) -> None:
         self.counts[why] += 1
         port = "" if self.PROTOCOL == SFTP else f"{self.PROTOCOL.upper()} port: "
         self._logs[why].say(port + _CLOSE_MESSAGES[why], address, *values, extra=fields(address=address, reason=why))
 
-    @contextmanager
-    def _delay(self) -> Iterator[None]:
-        self._delayed += 1
-        try:
-            yield
-        finally:
-            self._delayed -= 1
-
     # --- choosing a member ------------------------------------------------------------------------
-    @contextmanager
-    def _decide(self) -> Iterator[None]:
-        self._deciding += 1
-        try:
-            yield
-        finally:
-            self._deciding -= 1
-
     async def _target(self, tried: Collection[str], client: str) -> str | None:
         """Returns the member for the next session. Returns None only after PATIENCE_S, to ride out an election."""
         with trio.move_on_after(self.patience_s):
@@ -349,7 +327,10 @@ class ClientListener:
             return
         try:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await self._hand_over(worker, connection, client, deadline, by)
+            if self.admission.has_place():
+                await self._hand_over(worker, connection, client, deadline, by)
+            elif self._nursery is not None:
+                await self._nursery.start(self._queue, worker, connection, client, deadline - trio.current_time(), by)
         except OSError as error:
             log.warning("worker %d did not accept a connection: %s", worker.number, error,
                         extra=fields(worker=worker.number, address=client))
@@ -398,6 +379,16 @@ class ClientListener:
         self.origins.note(client, by)
         await worker.hand_over(connection, client, deadline)
 
+    @contextmanager
+    def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
+        """Sends what the client, or the member that relays it, expects promptly, and lasts while the client waits."""
+        async def hand_over(chosen: Worker, connection: socket.socket, deadline: float) -> None:
+            self.origins.note(client, by)
+            await chosen.hand_over(connection, client, deadline, identification=SSH_IDENTIFICATION)
+
+        send_greeting(arrived, SSH_IDENTIFICATION)
+        yield Greeted(hand_over, refusal(Overloaded.TEXT).removeprefix(SSH_IDENTIFICATION))
+
     async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
         await self.refuse(connection)
 
@@ -426,12 +417,18 @@ async def read_proxy_header(connection: socket.socket) -> ProxyHeader:
     return reader.header
 
 
+def send_greeting(connection: socket.socket, greeting: bytes) -> None:
+    """Sends the first bytes, for which there is always buffer space. A lost connection is noticed at its turn."""
+    with suppress(OSError):
+        connection.send(greeting, socket.MSG_DONTWAIT)
+
+
 def _refuse_without_waiting(connection: socket.socket, reason: bytes) -> None:
     """Sends the reason if that is possible without blocking, because there may be very many such connections."""
     try:
         connection.send(reason, socket.MSG_DONTWAIT)
         connection.shutdown(socket.SHUT_WR)
         # Discard the client's banner. If it stayed unread, a reset would discard the message.
-        connection.recv(4096, socket.MSG_DONTWAIT)
+        connection.recv(1 << 16, socket.MSG_DONTWAIT)
     except OSError:
         pass

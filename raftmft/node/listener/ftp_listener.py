@@ -10,11 +10,13 @@ from __future__ import annotations
 
 import secrets
 import socket
-from collections.abc import Callable, Collection
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.protocols import FTPS
+from raftmft.errors import Overloaded
+from raftmft.node.listener.client_listener import Greeted, send_greeting
 from raftmft.node.listener.ftp_routing import FtpRouting
 from raftmft.node.listener.origins import Origins
 from raftmft.node.listener.policy import ListenerPolicy
@@ -37,18 +39,19 @@ class FtpListener(TlsListener):
         self._routing, self._relays, self._is_implicit = routing, relays, is_implicit
         self.origins = origins
         self._prefaces: dict[socket.socket, FtpPreface] = {}
-
-    @property
-    def half_open(self) -> int:
-        """The number of FTP connections that have not logged in, in this listener and in this node's workers."""
-        return self._deciding + sum(worker.ftp_waiting for worker in self._workers.live.values())
+        self._early_links: dict[bytes, socket.socket | None] = {}
+        """The first data link of each relayed session that waits for its handshake."""
 
     async def take_relayed(self, connection: socket.socket, preface: Preface) -> None:
         """Takes ownership of a control connection or a data link from another member."""
         ftp = preface.ftp
         assert ftp is not None
         with connection:
-            if ftp.worker is not None:  # also while this node drains or stops, because the session continues
+            if ftp.worker is not None and ftp.session in self._early_links:
+                if (earlier := self._early_links[ftp.session]) is not None:
+                    earlier.close()
+                self._early_links[ftp.session] = socket.socket(fileno=connection.detach())
+            elif ftp.worker is not None:  # also while this node drains or stops, because the session continues
                 if (worker := self._workers.live.get(ftp.worker)) is not None:
                     with suppress(OSError):  # the other member dials again
                         await worker.pass_file(NewFtpLink(ftp.session), connection.fileno())
@@ -91,6 +94,28 @@ class FtpListener(TlsListener):
         self.origins.note(client, by)
         await worker.hand_over_ftp(connection, client, deadline, is_implicit=ftp.is_implicit, is_proxied=ftp.is_proxied,
                                    server_host=self._dialed_host(connection), session=ftp.session)
+
+    @contextmanager
+    def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
+        async def hand_over(chosen: Worker, connection: socket.socket, deadline: float) -> None:
+            self.origins.note(client, by)
+            await (worker if ftp.session else chosen).hand_over_ftp(  # the acknowledgment has named the worker
+                connection, client, deadline, is_implicit=ftp.is_implicit, is_proxied=ftp.is_proxied,
+                server_host=server_host, session=ftp.session, is_acknowledged=True)
+            if (link := self._early_links.pop(ftp.session, None)) is not None:
+                with link:
+                    await worker.pass_file(NewFtpLink(ftp.session), link.fileno())
+
+        ftp = self._prefaces.get(arrived) or FtpPreface(b"", self._is_implicit, arrived in self._headers)
+        server_host = self._dialed_host(arrived)
+        if ftp.session:
+            self._early_links.setdefault(ftp.session)
+            send_greeting(arrived, worker.ftp_acknowledgment)
+        try:
+            yield Greeted(hand_over, TLS_ALERT if ftp.is_implicit else ftp_refusal(Overloaded.TEXT))
+        finally:
+            if (unused := self._early_links.pop(ftp.session, None)) is not None:
+                unused.close()
 
     async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
         self.unserved += 1

@@ -10,10 +10,12 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager
 
 from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import HTTPS
+from raftmft.node.listener.client_listener import Greeted, send_greeting
 from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.throttle import HTTPS_RATE_FACTOR
 from raftmft.node.listener.tls_listener import TlsListener
@@ -38,15 +40,10 @@ class HttpsListener(TlsListener):
         super().__init__(me, workers, rules, choose, relay, can_serve)
         self._is_last_resort = is_last_resort
 
-    @property
-    def half_open(self) -> int:
-        """The number of connections whose first request has not arrived, in this listener and this node's workers."""
-        return self._deciding + sum(worker.https_waiting for worker in self._workers.live.values())
-
-    async def _apply_rate_limit(self, client: str) -> bool:
+    async def _apply_rate_limit(self, connection: socket.socket, client: str) -> bool:
         host = parse_host(client)
         is_proxy = any(covers(network, host) for network in self._rules.reverse_proxies())
-        return is_proxy or await super()._apply_rate_limit(client)
+        return is_proxy or await super()._apply_rate_limit(connection, client)
 
     def _refusal(self, text: str) -> bytes:
         return TLS_ALERT
@@ -62,6 +59,13 @@ class HttpsListener(TlsListener):
             except OSError:  # The relaying member has given up.
                 return
         await worker.hand_over(connection, client, deadline, HTTPS)
+
+    @contextmanager
+    def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
+        if by:
+            send_greeting(arrived, ACCEPTED)
+        yield Greeted(lambda chosen, connection, deadline: chosen.hand_over(connection, client, deadline, HTTPS),
+                      TLS_ALERT)
 
     async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
         if self._is_last_resort():

@@ -21,6 +21,7 @@ from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import RaftmftError
+from raftmft.node.auth.logins import Logins
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.keys.authority import Authority
@@ -56,6 +57,7 @@ class Parts(RoutingParts, Protocol):
     authority: Authority
     vault: Vault
     relays: Relays
+    logins: Logins
     worker_settings: WorkerSettings
 
 
@@ -75,6 +77,8 @@ class ClientPorts:
                     for port in (node.listeners.ftp, node.listeners.ftp_implicit) if port is not None}
         self.ftp_members = FtpMembers(node.me, node.settings, node.links, node.view, self.ftp_routing.refusal)
         self._listeners = [self.sftp, self.https, *self.ftp.values()]
+        for listener in self._listeners:
+            listener.admission.pending = node.logins.queue.pending
         if self.ftp:
             node.worker_settings.ftp_config = partial(ftp_config, node.settings, node.state.machine.options,
                                                       next(iter(self.ftp)).getsockname()[0])

@@ -1,8 +1,4 @@
-"""Limits login attempts: the early drop of sshd's MaxStartups, and a connection rate per address.
-
-Both limits protect this node's own CPU time and memory, so each node counts separately. Callers supply the time and the
-random numbers.
-"""
+"""Limits the connection rate of each address. Each node counts separately, and callers supply the time."""
 
 from __future__ import annotations
 
@@ -10,32 +6,20 @@ import ipaddress
 from collections import OrderedDict
 
 from raftmft.core.identity.credentials.bans import Address
-from raftmft.core.options import Startups
 
 BURST_S = 2.0
 """An idle address may open a burst of as many connections as its rate allows in this time."""
 MAX_DELAY_S = 4.0
-"""The longest delay for a connection above the rate. If it would have to wait longer, it is refused."""
+"""The longest delay for a connection above the rate. If it would have to wait longer, it is refused.
+
+Ports never reach it, because their connections wait in the login queue and take their tokens one at a time.
+"""
 MAX_ADDRESSES = 16_384
 """Beyond this many addresses, the least recently active one is forgotten, which can only work in its favor."""
 HTTPS_RATE_FACTOR = 4
 """Browsers open several connections at once, and scripts open one for each request."""
 IPV6_PREFIX = 64
 """An IPv6 customer has at least a /64, so that prefix counts as one address."""
-
-
-def drop_chance(half_open: int, startups: Startups) -> float:
-    """Returns the probability of dropping a connection while `half_open` connections have not logged in.
-
-    As with MaxStartups in sshd_config(5), it is 0 below `start`, `rate` percent at `start`, and rises linearly to 1 at
-    `full`.
-    """
-    if half_open < startups.start:
-        return 0.0
-    if half_open >= startups.full:
-        return 1.0
-    rate = startups.rate / 100
-    return rate + (1 - rate) * (half_open - startups.start) / (startups.full - startups.start)
 
 
 class AddressRates:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from prometheus_client import CollectorRegistry, Counter, Histogram, disable_created_metrics
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, disable_created_metrics
 
 from raftmft.core.audit.kinds import FAILURE_KINDS, REASONS
 from raftmft.wire.link import RESULTS
@@ -34,8 +34,23 @@ _LOGINS = Counter("raftmft_logins", "SFTP logins on this node, by result. The au
                   ["result"], registry=REGISTRY)
 _FAILURES = Counter("raftmft_client_failures", "Client operations that were refused or have failed on this node, by "
                     "the kind and reason of their audit records", ["kind", "reason"], registry=REGISTRY)
+LOGIN_STAGES = {"rate": "login.rate_per_address", "handshake": "a handshake (login.max_startups)",
+                "penalty": "the delay after failed logins", "password": "a password check",
+                "directory": "an LDAP directory", "link": "the check of a link's password", "commit": "a commit"}
+"""What a login waits for at each stage of the login queue."""
+_QUEUED = Gauge("raftmft_queued_logins", f"Logins in this node's login queue, by stage: {', '.join(LOGIN_STAGES)}",
+                ["stage"], registry=REGISTRY)
+_TURNED_AWAY = Counter("raftmft_turned_away_logins", "Logins that were told to try again because the login queue was "
+                       "full or their wait was too long, by stage", ["stage"], registry=REGISTRY)
+_ABANDONED = Counter("raftmft_abandoned_logins", "Logins whose clients disconnected in the login queue, by stage",
+                     ["stage"], registry=REGISTRY)
+LOGIN_WAITS = Histogram("raftmft_login_wait_seconds", "Duration of the waits in the login queue. Many clients give up "
+                        "after 15 seconds", buckets=(0.1, 1, 5, 10, 15, 30, 60), registry=REGISTRY)
 # All series are created at the start, because Prometheus sees no increase in the first sample of a series.
 LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")
+LOGINS_QUEUED = {stage: _QUEUED.labels(stage) for stage in LOGIN_STAGES}
+LOGINS_TURNED_AWAY = {stage: _TURNED_AWAY.labels(stage) for stage in LOGIN_STAGES}
+LOGINS_ABANDONED = {stage: _ABANDONED.labels(stage) for stage in LOGIN_STAGES}
 FAILURES = {(kind, reason): _FAILURES.labels(kind, reason.replace(" ", "_"))  # scripts split a sample at its space
             for kind in FAILURE_KINDS for reason in REASONS}
 _TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)

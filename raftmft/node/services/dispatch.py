@@ -29,9 +29,11 @@ from raftmft.node.services.logouts import Logouts
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker.control import AwaitSettings, Greeting, Hello, Load
+from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.logins import (
     CheckKey,
     CheckPassword,
+    ClientLeft,
     ConnectionEnded,
     EndSession,
     LoggedIn,
@@ -84,6 +86,8 @@ class Dispatch:
             session = getattr(message, "session", 0)
             who = worker.sessions.get(session, ""), worker.addresses.get(session, "")
             reply.on_end(partial(oplog.write, reply, call.operation_id, who, time.monotonic()))
+        if message.LANE is LOGINS and (address := getattr(message, "address", "")):
+            reply.on_end(self._logins.queue.pending.begin(address))
         reply.serve(route, worker)
 
     async def worker_gone(self, worker: Worker) -> None:
@@ -125,6 +129,10 @@ class Dispatch:
         worker.half_open.pop(ended.connection, None)
         worker.https_half_open.pop(ended.connection, None)
         worker.ftp_half_open.pop(ended.connection, None)
+
+    @handles
+    def _client_left(self, _: Worker, left: ClientLeft) -> None:
+        self._logins.queue.pending.left(left.address)
 
     @handles
     async def _password(self, worker: Worker, request: LogInByPassword) -> LoggedIn:

@@ -64,7 +64,7 @@ class FtpLogins:
             if refusal.code == MUST_CHANGE:
                 raise Rejected(MUST_CHANGE, CHANGE_PASSWORD) from None
             # A session limit is checked before the one-time code, and would confirm the password.
-            if refusal.code in (Code.LIMIT, Code.STALE_EPOCH) and not code_is_pending:
+            if refusal.code == Code.LIMIT and not code_is_pending:
                 raise
             raise Rejected(Code.PERMISSION, INCORRECT) from None
         worker.ftp_half_open.pop(request.connection, None)

@@ -40,7 +40,8 @@ RESTART_PAUSE_MOST_S = 5.0
 STEADY_AFTER_S = 10.0
 LEAST_LIMIT_S = 1.0
 """The minimum time to log in that a connection has left when it reaches a worker."""
-FORGOTTEN_AFTER_S = 10.0
+FORGOTTEN_AFTER_S = 300.0
+"""Counts from the deadline at the hand-over, which the worker extends by the waits in the login queue."""
 HANDOVER_LIMIT_S = 5.0
 UNMEASURED_S = 3.0
 """About how long a relay or a data connection counts as a session. After that, its cost shows in the CPU use."""
@@ -159,7 +160,8 @@ class Worker:
         if self._has_served_https:
             self._extra_connections = max(0, connections - self._known_connections)
 
-    async def hand_over(self, connection: socket.socket, address: str, deadline: float, protocol: str = SFTP) -> None:
+    async def hand_over(self, connection: socket.socket, address: str, deadline: float, protocol: str = SFTP,
+                        identification: bytes = b"") -> None:
         """Passes an accepted connection to the worker, and closes this process's copy.
 
         The worker ends the connection if it has not logged in by `deadline`. Raises OSError if the worker is gone.
@@ -167,14 +169,20 @@ class Worker:
         self._has_served_https |= protocol != SFTP
         await self._pass_connection(connection, address, deadline,
                                     self.half_open if protocol == SFTP else self.https_half_open,
-                                    partial(handover.NewConnection, protocol=protocol))
+                                    partial(handover.NewConnection, protocol=protocol, identification=identification))
 
     async def hand_over_ftp(self, connection: socket.socket, address: str, deadline: float, *, is_implicit: bool,
-                            server_host: str, is_proxied: bool, session: bytes = b"") -> None:
+                            server_host: str, is_proxied: bool, session: bytes = b"",
+                            is_acknowledged: bool = False) -> None:
         """Like `hand_over`, for an FTP control connection. A relayed one has the `session` of its preface."""
         await self._pass_connection(connection, address, deadline, self.ftp_half_open, partial(
             handover.NewFtpConnection, is_implicit=is_implicit, server_host=server_host, is_proxied=is_proxied,
-            session=session, acknowledgment=ACCEPTED + self.number.to_bytes(WORKER_SIZE) if session else b""))
+            session=session, acknowledgment=self.ftp_acknowledgment if session and not is_acknowledged else b""))
+
+    @property
+    def ftp_acknowledgment(self) -> bytes:
+        """What a member or gateway is sent if this worker will serve the FTP session that it relays."""
+        return ACCEPTED + self.number.to_bytes(WORKER_SIZE)
 
     async def _pass_connection(self, connection: socket.socket, address: str, deadline: float,
                                half_open: dict[int, tuple[str, float]],
@@ -236,6 +244,8 @@ class Workers:
         self._stopping = False
         self._starts = 0
         self.live: dict[int, Worker] = {}
+        self.queued = 0
+        """The number of connections that wait in the listeners for a handshake."""
         self.first_hello = trio.Event()
         self._moved_before = (0, 0)
 
@@ -259,6 +269,11 @@ class Workers:
     def sessions(self) -> int:
         """The number of sessions on this node."""
         return sum(len(worker.sessions) for worker in self.live.values())
+
+    @property
+    def load(self) -> int:
+        """The load of all workers, plus the connections that wait for one."""
+        return self.queued + sum(worker.load for worker in self.live.values())
 
     @property
     def moved(self) -> tuple[int, int]:

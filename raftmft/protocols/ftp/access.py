@@ -83,8 +83,9 @@ async def password(session: Session, argument: bytes) -> Reply:
     stream = session.control.stream
     session.passwords += 1
     try:
-        session.user = await log_in(session.authenticator, session.client, _text(name), _text(argument),
-                                    is_tls=stream.is_tls, certificate=stream.peer_certificate)
+        with session.control.awaiting_node(lambda: session.host.left_during_login(session.client)):
+            session.user = await log_in(session.authenticator, session.client, _text(name), _text(argument),
+                                        is_tls=stream.is_tls, certificate=stream.peer_certificate)
     except LoginFailed as failure:
         if failure.is_temporary:
             raise CommandFailed(421, str(failure)) from None

@@ -8,8 +8,8 @@ import socket
 import ssl
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
 from raftmft.protocols.ftp import limits
 from raftmft.protocols.ftp.contexts import SessionTls
@@ -59,6 +59,7 @@ class Control:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
         keep_alive(connection, keepalive_s)
         stream = TlsStream(context, max_unsent_bytes=0)
+        stream.is_new_client = True
         control = cls(connection, stream, login_limit_s, timings)
         await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, connection)
         return control
@@ -72,6 +73,17 @@ class Control:
     def has_quit(self) -> bool:
         """Whether a QUIT waits for the end of the transfer."""
         return bool(self._queued) and self._queued[-1].verb == "QUIT"
+
+    @contextmanager
+    def awaiting_node(self, on_leaving: Callable[[], None]) -> Iterator[None]:
+        """Extends the time to log in by that of the block. Calls `on_leaving` if the client disconnects during it."""
+        began_s = time.monotonic()
+        self.stream.on_lost = self.stream.on_fin = on_leaving
+        try:
+            yield
+        finally:
+            self.stream.on_lost = self.stream.on_fin = lambda: None
+            self.deadline += time.monotonic() - began_s
 
     async def start_tls(self, tls: SessionTls) -> None:
         """Continues with TLS. It must be called before the client can have begun its handshake."""

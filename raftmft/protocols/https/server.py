@@ -69,7 +69,7 @@ class HttpsServer:
             return
         connection = Connection(stream, client, self._handle, self.timings,
                                 partial(self._host.ended_without_login, client),
-                                self._report_discard_limit)
+                                self._report_discard_limit, self._host.left_during_login)
         if self._is_draining:
             connection.close_when_idle()
         self._connections.add(connection)

@@ -27,6 +27,7 @@ from asyncssh.constants import MSG_CHANNEL_OPEN, MSG_KEXINIT, OPEN_RESOURCE_SHOR
 from asyncssh.packet import SSHPacket
 
 from raftmft.files.write.buffers import WorkerBudget
+from raftmft.protocols.login_queue import STEPS_PER_TICKET, handshake_steps
 from raftmft.protocols.ssh.encryption import EncryptedConnection
 from raftmft.protocols.ssh.options import ServerOptions
 
@@ -76,6 +77,7 @@ class HardenedConnection(EncryptedConnection):
         self._turn_left_s = TURN_S
         self._arrived_s = self._turn_ends_s = self._timer_restart_due_s = 0.0
         self._login_requests = self._taken_before = 0
+        self._handshake_steps, self._step_count, self._ticket, self._has_step = handshake_steps(loop), 0, 0, False
         super().__init__(loop, options)
 
     # --- reading ---------------------------------------------------------------------------------
@@ -102,7 +104,29 @@ class HardenedConnection(EncryptedConnection):
         if self._transport is not None and self._inpbuf:  # _recv_data counts as input and restarts the keepalive timer
             self._recv_data()
 
+    def _take_step(self) -> bool:
+        """Returns whether input may be processed now, before the login. If not, reading pauses until it may."""
+        if self._has_step or "step" in self._pause_reasons:
+            return self._has_step
+        if self._step_count % STEPS_PER_TICKET == 0:
+            self._ticket = next(self._handshake_steps.tickets)
+        self._step_count += 1
+        if self._handshake_steps.take(self._ticket, self._run_step):
+            return True
+        self.pause_for("step")
+        return False
+
+    def _run_step(self) -> None:
+        self.resume_for("step")
+        if self._transport is not None:
+            self._has_step = True
+            self._recv_data()
+            self._has_step = False
+
     def _recv_data(self) -> None:
+        if not self._auth_complete and self._inpbuf and not self._take_step():
+            self._inpbuf = bytes(self._inpbuf)  # other connections read into the same buffer
+            return
         self._keepalive_count = 0
         # Unused time is carried over, so that a connection that sends little needs no callback to begin its next turn.
         self._arrived_s = time.monotonic()

@@ -13,14 +13,15 @@ import functools
 import inspect
 import logging
 import time
-from collections.abc import Awaitable, Sequence
-from typing import cast
+from collections.abc import Awaitable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import TypeVar, cast
 
 import asyncssh
 
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
-from raftmft.errors import RaftmftError
+from raftmft.errors import Overloaded, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
@@ -41,6 +42,7 @@ from raftmft.text.wording import reworded
 from raftmft.wire.worker.logins import Proof, Verdict
 
 log = logging.getLogger(__name__)
+_Result = TypeVar("_Result")
 
 IDLE_S = 5.0
 """A draining worker ends sessions that have no open file and were silent this long. A reply takes less time."""
@@ -69,7 +71,7 @@ def assert_patched_names() -> None:
         assert inspect.iscoroutinefunction(getattr(connection, name, None)), f"asyncssh has no async {name}"
     for name in ("send_userauth_failure", "_send_deferred_packets", "_send_kexinit", "pause_writing",
                  "resume_writing", "connection_made", "get_owner", "disconnect", "_cancel_login_timer",
-                 "_login_timer_callback", "create_server_channel", "_update_recv_pktlen"):
+                 "_login_timer_callback", "create_server_channel", "_update_recv_pktlen", "_send_version"):
         assert callable(getattr(connection, name, None)), f"asyncssh has no {name}"
     names = set(inspect.getsource(asyncssh.connection.SSHConnection.__init__).split())
     assert {"self._kex_complete", "self._auth:", "self._transport:", "self._login_timer:",
@@ -88,6 +90,31 @@ class Connection(GcmPreferringConnection):
         # Each connection has its own remaining login time. asyncssh cancels this timer when the login is complete.
         self._cancel_login_timer()
         self._login_timer = loop.call_later(client.limit_s, self._login_timer_callback)
+        self._login_deadline_s = loop.time() + client.limit_s
+        self._paused_s = 0.0
+        self.node_requests = 0
+        """The number of login requests for which the client awaits the node."""
+
+    @contextmanager
+    def awaiting_node(self) -> Iterator[None]:
+        """Stops the login timer during the block, whose duration the node limits."""
+        if not self.node_requests:
+            self._paused_s = self._loop.time()
+            self._cancel_login_timer()
+        self.node_requests += 1
+        try:
+            yield
+        finally:
+            self.node_requests -= 1
+            if not self.node_requests and self._transport is not None and not self._auth_complete:
+                self._login_deadline_s += self._loop.time() - self._paused_s
+                self._login_timer = self._loop.call_at(self._login_deadline_s, self._login_timer_callback)
+
+    def _send_version(self) -> None:
+        if self.client.identification:
+            self._server_version = self.client.identification.rstrip()
+        else:
+            super()._send_version()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Limits the send buffer. While it is full the peer is not read, so that replies cannot accumulate."""
@@ -178,6 +205,9 @@ class Server(asyncssh.SSHServer):
         if self._connection is not None:
             self._connection.is_clear.set()
             if self.session is None:
+                if self._connection.node_requests:
+                    self._host.left_during_login(self.client)
+                    self._excuse_refused_keys()
                 self._host.ended_without_login(self.client)
                 if self.key_verifier.refused is not None:
                     self._authenticator.report_refusal(self.client, *self.key_verifier.refused)
@@ -241,7 +271,7 @@ class Server(asyncssh.SSHServer):
     async def check_key(self, user: str, key: bytes, signed: bytes, signature: bytes) -> bool:
         """Works like `KeyVerifier.check`, but disconnects the client if the node cannot decide."""
         try:
-            return await self.key_verifier.check(user, key, signed, signature)
+            return await self._from_node(self.key_verifier.check(user, key, signed, signature))
         except RaftmftError as error:
             self._check_failed(user, error)
             return False
@@ -290,6 +320,8 @@ class Server(asyncssh.SSHServer):
     def disconnect(self, reason: str) -> None:
         """Ends the connection; `connection_lost` follows."""
         if self._connection is not None:
+            if reason == Overloaded.TEXT:
+                self._excuse_refused_keys()
             self._connection.disconnect(asyncssh.DISC_BY_APPLICATION, reason)
 
     def _check_failed(self, user: str, error: RaftmftError) -> None:
@@ -298,10 +330,23 @@ class Server(asyncssh.SSHServer):
         The client would not try again after "permission denied". Does nothing if the node refused the credentials.
         """
         if self._connection is not None and (not isinstance(error, Refused) or error.code == Code.STALE_EPOCH):
-            log.info("a login could not be checked: %s", error, extra=fields(user=user, address=self.client.address))
-            if self.key_verifier.refused is not None:
-                self.key_verifier.refused = user, "no answer"  # keys refused earlier must not count as a failed login
-            self._connection.disconnect(asyncssh.DISC_SERVICE_NOT_AVAILABLE, "cannot serve now, try again later")
+            reason = Overloaded.TEXT
+            if str(error) != reason:  # the node logs overload, at a limited rate
+                log.info("a login could not be checked: %s", error,
+                         extra=fields(user=user, address=self.client.address))
+                reason = "cannot serve now, try again later"
+            self._excuse_refused_keys()
+            self._connection.disconnect(asyncssh.DISC_SERVICE_NOT_AVAILABLE, reason)
+
+    def _excuse_refused_keys(self) -> None:
+        """Keeps earlier keys from counting as a failed login, because the next credential might have been accepted."""
+        if self.key_verifier.refused is not None:
+            self.key_verifier.refused = self.key_verifier.refused[0], "no answer"
+
+    async def _from_node(self, answer: Awaitable[_Result]) -> _Result:
+        assert self._connection is not None
+        with self._connection.awaiting_node():
+            return await answer
 
     def _count_password_attempt(self) -> bool:
         """Counts a password attempt before it is checked, so that a client cannot avoid the count by abandoning it."""
@@ -310,7 +355,7 @@ class Server(asyncssh.SSHServer):
 
     async def _check_password(self, user: str, password: str) -> Verdict | None:
         try:
-            return await self._authenticator.check_password(self.client, user, password)
+            return await self._from_node(self._authenticator.check_password(self.client, user, password))
         except RaftmftError as error:
             self._check_failed(user, error)
             return None
@@ -321,7 +366,7 @@ class Server(asyncssh.SSHServer):
     async def _begin_session(self, user: str, login: Awaitable[UserSession]) -> bool:
         """Waits for the node to commit a login. If the call is cancelled, the session is ended as soon as it exists."""
         try:
-            self.session = await login
+            self.session = await self._from_node(login)
         except RaftmftError as error:
             if isinstance(error, Refused) and error.code == MUST_CHANGE:
                 raise asyncssh.PasswordChangeRequired(reworded(str(error))) from None

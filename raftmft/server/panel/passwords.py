@@ -23,7 +23,7 @@ from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ANYBODY, TOO_OFTEN, Call, Operation
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth import totp
-from raftmft.node.auth.logins import DUMMY_HASH, hash_password, verify
+from raftmft.node.auth.logins import DUMMY_HASH, hash_password, stale_epoch_as_outage, verify
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES
 from raftmft.node.auth.sign_in_attempts import Attempts
 from raftmft.node.host.clock import now_ms
@@ -60,7 +60,7 @@ class Passwords:
     async def _sign_in(self, call: Call) -> Any:
         name = composed(call.body["name"].strip())
         try:
-            with self._attempts.one(call, name) as address:
+            with self._attempts.one(call, name) as address, stale_epoch_as_outage():
                 row = await self._proven(name, call.body["password"])
                 step = await self._step(row, self._seed(row), call.body["code"])
                 return await self._tickets.begin(

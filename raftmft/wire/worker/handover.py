@@ -23,6 +23,8 @@ class NewConnection(Notification):
     connection: int
     limit_s: float
     protocol: str = SFTP
+    identification: bytes = b""
+    """The SSH identification line, if the node has already sent it."""
 
 
 @message("handover.ftp")

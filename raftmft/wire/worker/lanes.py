@@ -38,8 +38,8 @@ UPLOADS = Lane(256, None)
 LOGOUTS = Lane(128, None)
 SESSIONS = Lane(384)
 """The other requests of clients that have logged in."""
-LOGINS = Lane(384, 4096)
-"""The requests of clients that have not. With fewer slots, the logins that node/auth/ delays would block all others."""
+LOGINS = Lane(4608, 4096)
+"""The requests of clients that have not. With fewer slots, those in the login queue could block all others."""
 REVOCATIONS = Lane(64, outlives_caller=True)
 """The node's orders that a worker carries out immediately."""
 KILLS = Lane(64, outlives_caller=True)

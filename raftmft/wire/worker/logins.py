@@ -95,6 +95,13 @@ class LoginRefused(Notification):
     reason: str
 
 
+@message("auth.left")
+class ClientLeft(Notification):
+    """Reports that a client no longer awaits the result of its login, which therefore leaves the login queue."""
+
+    address: str
+
+
 @message("conn.end")
 class ConnectionEnded(Notification):
     """Reports that a connection ended without a login."""

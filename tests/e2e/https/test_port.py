@@ -22,7 +22,7 @@ from tests.support.readiness import readable
 
 pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2,
                                   "node.listener.client_listener.PATIENCE_S": 0.5,
-                                  "node.listener.early_drop.FRESH_S": 0.05})
+                                  "node.listener.handshakes.FRESH_S": 0.05})
 
 
 def about(cluster: Cluster, node: str) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from raftmft.core.commands import Login, LoginRefused
 from raftmft.core.identity.credentials.key_authorization import KeyDecision
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Outcome
-from raftmft.errors import NoQuorum, OutcomeUnknown
+from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, Overloaded
 from raftmft.node.auth import logins
 from raftmft.node.auth.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify
 from raftmft.node.runtime.errors import Rejected
@@ -101,7 +101,7 @@ async def test_a_password_changed_meanwhile_is_checked_again() -> None:
     epoch.answers = [Rejected(Code.STALE_CREDENTIAL, "changed"), {"session": 8, "read_only": False, "uid": 1}]
     assert (await service.password("anna", "right", "a:1"))["session"] == 8
     epoch.answers = [Rejected(Code.STALE_CREDENTIAL, "changed")] * 9
-    with pytest.raises(Rejected):
+    with pytest.raises(NotApplied):
         await service.password("anna", "right", "a:1")
     assert len(epoch.answers) == 9 - logins.CREDENTIAL_ATTEMPTS, "not for ever"
 
@@ -122,37 +122,53 @@ async def test_refusals_are_folded_and_bounded_and_survive_a_lost_quorum() -> No
     assert len(counts) == logins.MAX_REFUSALS_A_SECOND + 1 and sum(counts.values()) == 1500
 
 
-async def test_too_many_at_once_are_refused_and_not_queued(monkeypatch: pytest.MonkeyPatch) -> None:
-    release = trio.Event()
-
-    async def slow(*_: Any, **__: Any) -> bool:
+async def test_a_flood_of_wrong_passwords_delays_another_address_by_one_hash(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def slow(_: Any, stored: str, password: str, **__: Any) -> bool:
+        hashed.append(password)
         await release.wait()
-        return False
+        return password == "right"
 
-    monkeypatch.setattr(logins.trio.to_thread, "run_sync", slow)
-    service, _ = make({"anna": user()})
+    async def attempt(name: str, password: str, address: str) -> None:
+        end = service.queue.pending.begin(address)
+        try:
+            await service.password(name, password, address)
+            results[address] = None
+        except (Rejected, Overloaded) as error:
+            results[address] = type(error)
+        end()
 
-    codes: list[Any] = []
-
-    async def attempt(address: str) -> None:
-        with pytest.raises(Rejected) as refusal:
-            await service.password("anna", "x", address)
-        codes.append(refusal.value.code)
-
+    release, hashed, results = trio.Event(), [], {}
+    monkeypatch.setattr(trio.to_thread, "run_sync", slow)
+    service, _ = make({"anna": user(), "bert": user()})
+    service.queue.password.queue.places, service.queue.password.queue.max_waiting = 1, 10
+    flood = [("anna", f"guess {number}", f"[2001:db8::{number}]:1") for number in range(20)]
     async with trio.open_nursery() as nursery:
-        for _ in range(logins.MAX_WAITING):
-            nursery.start_soon(attempt, "192.0.2.1:1")
+        for login in (*flood, ("anna", "has left", "192.0.2.2:1"), ("bert", "right", "192.0.2.1:1")):
+            nursery.start_soon(attempt, *login)
+            await trio.testing.wait_all_tasks_blocked()
+        service.queue.pending.left("192.0.2.2:1")
         await trio.testing.wait_all_tasks_blocked()
-        await attempt("192.0.2.1:2")
-        assert codes == [Code.LIMIT]
-        for number in range(logins.MAX_WAITING, logins.MAX_ADDRESSES_WAITING):
-            nursery.start_soon(attempt, f"[2001:db8::{number}]:1")
-        await trio.testing.wait_all_tasks_blocked()
-        assert codes == [Code.LIMIT], "who guesses from one address keeps others out"
-        await attempt("192.0.2.2:1")
-        assert codes == [Code.LIMIT] * 2, "there is a bound for all"
+        assert list(results.values()) == [Overloaded] * 12 and not service.refused_count
         release.set()
-    assert codes[2:] == [Code.PERMISSION] * logins.MAX_ADDRESSES_WAITING and not service._waiting
+    assert hashed[:3] == ["guess 0", "guess 1", "right"] and "has left" not in hashed
+    assert results["192.0.2.1:1"] is None and service.refused_count == 9
+
+
+@pytest.mark.parametrize("stage", ["password", "commit"])
+async def test_a_login_that_waits_too_long_is_not_a_refused_login(stage: str) -> None:
+    service, _ = make({"anna": user()})
+    getattr(service.queue, stage).queue.places = getattr(service.queue, stage).max_wait_s = 0
+    with pytest.raises(Overloaded):
+        await service.password("anna", "right", "192.0.2.1:1")
+    assert not service.refused_count
+
+
+async def test_a_login_on_a_node_that_was_declared_dead_is_not_a_refused_login() -> None:
+    service, epoch = make({"anna": user()})
+    epoch.answers = [Rejected(Code.STALE_EPOCH, "the epoch has ended")]
+    with pytest.raises(NotApplied, match="try again"):
+        await service.password("anna", "right", "192.0.2.1:1")
+    assert not service.refused_count
 
 
 def test_a_user_without_a_password_is_checked_at_the_same_cost() -> None:

@@ -8,7 +8,6 @@ import errno
 import socket
 import struct
 from collections.abc import Callable
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,9 +15,8 @@ import trio
 import trio.testing
 
 from raftmft.core.identity.credentials.bans import parse_network
-from raftmft.core.options import Startups
 from raftmft.node.host import filters
-from raftmft.node.listener import client_listener, early_drop, throttle
+from raftmft.node.listener import client_listener, throttle
 from raftmft.node.listener.client_listener import ClientListener, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.support.node.listeners import FakeRules
@@ -53,9 +51,9 @@ class FakeWorkers:
 LOOPBACK = parse_network("127.0.0.0/8")
 
 
-def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, draw: Any = lambda: 0.5, *,
+def make(workers: Any, choose: Any = lambda _: "me", relay: Any = None, *,
          timings: Any = None, **rules: Any) -> ClientListener:
-    return ClientListener("me", workers, FakeRules(**rules), choose, relay or no_relay, draw, **timings or {})
+    return ClientListener("me", workers, FakeRules(**rules), choose, relay or no_relay, **timings or {})
 
 
 async def knock(door: ClientListener, talk: Callable[[trio.SocketStream], Any]) -> Any:
@@ -343,8 +341,8 @@ async def test_what_the_balancer_said_counts_for_bans_rates_and_relays() -> None
     door = make(FakeWorkers(), lambda _: "other", relay, networks=(LOOPBACK,))
     await knock(door, saying(header))
     assert relayed == ["203.0.113.9:4711"]
-    assert len(door._rates) == 1 and door._rates.take(client[9], 1, trio.current_time()) == 0
-    assert len(door._rates) == 1
+    assert len(door.admission.rates) == 1 and door.admission.rates.take(client[9], 1, trio.current_time()) == 0
+    assert len(door.admission.rates) == 1
 
 
 # --- bans --------------------------------------------------------------------------------------------------------
@@ -398,7 +396,8 @@ async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> No
 async def test_an_address_over_its_rate_waits_and_then_is_refused(mock_clock: Any) -> None:
     workers = FakeWorkers()
     door = make(workers, rate=20)
-    door._rates = throttle.AddressRates(burst_s=0.1, max_delay_s=0.3)
+    door.admission.rates = throttle.AddressRates(burst_s=0.1)
+    door.admission.rate.queue.max_waiting = 6
 
     async def talk(stream: trio.SocketStream) -> None:
         address = stream.socket.getpeername()
@@ -414,54 +413,7 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(mock_clock: An
 
     await knock(door, talk)
     assert 7 <= len(workers.taken) <= 12 and door.counts["rate"] == 21 - len(workers.taken)
-    assert door._delayed == 0
-
-
-async def test_while_too_many_have_not_logged_in_and_all_are_fresh_further_ones_are_dropped_with_a_reason() -> None:
-    workers = FakeWorkers()
-    workers.live = {0: SimpleNamespace(waiting=200, half_open={})}
-    for draw, is_dropped in ((0.64, True), (0.66, False)):
-        door = make(workers, draw=lambda draw=draw: draw, timings={"fresh_s": 0.05})
-        answer = await knock(door, everything)
-        assert (b"too many clients" in answer) == is_dropped == (door.counts["dropped"] == 1)
-    workers.live = {n: SimpleNamespace(waiting=150, half_open={}) for n in range(2)}
-    door = make(workers, draw=lambda: 0.999, timings={"fresh_s": 0.05})
-    near, far = socket.socketpair()
-    await door.arrived(far, ("203.0.113.9", 4711), 30.0)
-    assert b"too many clients" in near.recv(4096), "relayed ones count as well"
-
-
-class CrowdedWorker:
-    """A worker with connections before login: number -> (address, deadline)."""
-
-    def __init__(self, half_open: dict[int, tuple[str, float]]) -> None:
-        self.half_open, self.killed = half_open, []
-
-    @property
-    def waiting(self) -> int:
-        return len(self.half_open)
-
-    async def kill_half_open(self, numbers: list[int], reason: str) -> None:
-        await trio.lowlevel.checkpoint()
-        assert "too many clients" in reason
-        self.killed += numbers
-
-
-async def test_the_oldest_connection_of_the_address_with_the_most_is_evicted(autojump_clock: Any) -> None:
-    now = trio.current_time()
-    workers = FakeWorkers()
-    one = CrowdedWorker({1: ("203.0.113.1:9", now + 2), 2: ("203.0.113.9:1", now + 7), 3: ("203.0.113.9:2", now + 5)})
-    two = CrowdedWorker({1: ("203.0.113.9:3", now + 6), 2: ("203.0.113.2:1", now + 30)})
-    workers.live = {0: one, 1: two}
-    door = make(workers, max_startups=Startups(5, 100, 5))
-    assert await door._has_capacity() and (one.killed, two.killed) == ([3], [])
-    assert await door._has_capacity(), "there are four now"
-    two.half_open[3] = ("203.0.113.9:4", now + 30)
-    assert await door._has_capacity() and (one.killed, two.killed) == ([3], [1])
-    for each in (one, two):
-        each.half_open = {n: ("203.0.113.9:4", trio.current_time() + 29.5) for n in range(5)}
-    assert not await door._has_capacity(), "all are fresh"
-    assert await door._has_capacity(early_drop.FRESH_S) and door.counts["dropped"] == 3
+    assert not door.admission.rate.queue.waiting
 
 
 async def test_a_connection_that_never_logs_in_is_cut_in_time() -> None:
@@ -470,7 +422,7 @@ async def test_a_connection_that_never_logs_in_is_cut_in_time() -> None:
     async def talk(stream: trio.SocketStream) -> bytes:
         return bytes(await stream.receive_some(10))
 
-    assert await knock(door, talk) == b"" and door.counts["slow"] == 1 and door.half_open == 0
+    assert await knock(door, talk) == b"" and door.counts["slow"] == 1
 
 
 async def test_thousands_of_refusals_are_a_line_or_two(caplog: Any) -> None:

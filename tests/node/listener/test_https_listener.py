@@ -16,7 +16,6 @@ import trio
 from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.options import Startups
 from raftmft.core.protocols import FTPS, HTTPS
-from raftmft.node.listener import early_drop
 from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, FtpPreface, Preface, decode_preface, encode_preface
 from raftmft.wire.refusal import TLS_ALERT
 from tests.support.node.listeners import KEY, Member
@@ -85,10 +84,9 @@ def test_each_protocol_uses_the_oldest_preface_that_can_describe_it() -> None:
         assert decode_preface(KEY, encode_preface(KEY, ftps)) == ftps
 
 
-async def test_a_flood_is_dropped_with_a_tls_alert_and_leaves_sftp_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(early_drop, "longest", lambda *_, **__: None)  # as if all connections were still young
+async def test_a_flood_is_dropped_with_a_tls_alert_and_leaves_sftp_alone() -> None:
     member = Member("a", max_startups=Startups(6, 100, 6), rate=1)
-    member.https.fresh_s = member.sftp.fresh_s = 0.0
+    member.https.admission.handshake.queue.max_waiting = 0
     async with running(member) as connect:
         for _ in range(6):
             await connect()

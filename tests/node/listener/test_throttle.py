@@ -1,4 +1,4 @@
-"""Early drop as sshd has it; a rate for each address that delays before it refuses, in bounded memory."""
+"""A rate for each address that delays before it refuses, in bounded memory."""
 
 from __future__ import annotations
 
@@ -8,23 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.core.options import OPTIONS, Startups
+from raftmft.core.options import OPTIONS
 from raftmft.node.listener import throttle
-from raftmft.node.listener.throttle import AddressRates, drop_chance
+from raftmft.node.listener.throttle import AddressRates
 
 ONE, TWO = ipaddress.ip_address("192.0.2.1"), ipaddress.ip_address("192.0.2.2")
-
-
-@pytest.mark.parametrize(("half_open", "chance"), [
-    (0, 0), (99, 0), (100, 0.3), (200, 0.65), (299, 0.9965), (300, 1), (5000, 1)])
-def test_drops_begin_at_start_and_are_certain_at_full(half_open, chance):
-    assert drop_chance(half_open, Startups(100, 30, 300)) == pytest.approx(chance)
-
-
-@given(st.integers(0, 500), st.integers(1, 300), st.integers(1, 100), st.integers(0, 200))
-def test_more_half_open_connections_never_lower_the_chance(half_open, start, rate, more):
-    startups = Startups(start, rate, start + more)
-    assert 0 <= drop_chance(half_open, startups) <= drop_chance(half_open + 1, startups) <= 1
 
 
 def test_a_quiet_address_has_its_burst_then_waits_then_is_refused():

@@ -32,7 +32,8 @@ class Served:
     def __init__(self, handle):
         self.reported = []
         self.challenges = {}
-        self.server = HttpsServer(types.SimpleNamespace(ended_without_login=self.reported.append, ask=self.ask), handle)
+        self.server = HttpsServer(types.SimpleNamespace(ended_without_login=self.reported.append, ask=self.ask,
+                                                        left_during_login=lambda _: None), handle)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.listener.setblocking(False)
         self.port = self.listener.getsockname()[1]

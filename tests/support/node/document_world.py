@@ -54,7 +54,7 @@ class Cluster(World):
         state = self.state
         self.settings = Settings("n1", "n1")
         self.vault = vault = Vault(state, self, lambda: bytes(32))
-        self.directories = Directories(state, vault, None)
+        self.directories = Directories(state, vault, None, None)
         self.codes = Codes(state, self, vault, "id-n1")
         simple = (UserCasApi, BansApi, ConfigApi, ExpectationsApi)
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),

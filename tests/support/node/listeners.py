@@ -67,7 +67,7 @@ class Member:
         self.worker = Worker(0, "w", None, SimpleNamespace(
             request=self._request, notify=lambda cut: self._pumping.cut(cut.relay)), None)
         self.worker.pass_file = self._pass_file
-        workers = SimpleNamespace(live={0: self.worker}, least_loaded=lambda: self.worker)
+        workers = SimpleNamespace(live={0: self.worker}, least_loaded=lambda: self.worker, queued=0)
         self._relays = Relays(lambda: workers, self.guard, lambda: self.peers)
         self._relay = partial(self._relays.relay, protocol=HTTPS)
         self.sftp = ClientListener(name, workers, self.rules, lambda _: name, self._relay)

@@ -169,6 +169,8 @@ class SignIns:
                     raise
                 if refusal.code != Code.STALE_CREDENTIAL:
                     break
+        else:
+            raise Rejected(UNAVAILABLE, "the user is being changed; try again")
         raise Rejected(UNAUTHENTICATED, REFUSED)
 
     @handles

@@ -11,9 +11,8 @@ since, and a change of groups or keys that one node finds applies on all nodes.
 from __future__ import annotations
 
 import base64
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -27,20 +26,16 @@ from raftmft.core.identity.credentials.key_restrictions import admits, parse_key
 from raftmft.core.identity.credentials.public_keys import fingerprint_of
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.errors import NotApplied, RaftmftError
+from raftmft.errors import NotApplied, Overloaded, RaftmftError
 from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
 from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, sealed_as
 from raftmft.node.auth.directory.servers import Health, Servers
+from raftmft.node.auth.login_queue import Stage
 from raftmft.node.keys.vault import Vault
 from raftmft.node.keys.verified_passwords import VerifiedPasswords
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
-MAX_WAITING, MAX_ADDRESSES_WAITING = 48, 80
-"""Limits on logins that wait for a directory. Above the first, each address may have only one.
-
-Each waiting login occupies a request on a worker's link, which sessions need too.
-"""
 LOGIN_LIMIT_S = 25.0
 """The total time for all servers of all directories."""
 REMOVED = Entry(problem="it was removed")
@@ -67,10 +62,11 @@ class Directories:
     """
 
     def __init__(self, state: ReplicatedState, vault: Vault,
-                 arrange: Callable[[list[Change], str], Awaitable[Any]]) -> None:
+                 arrange: Callable[[list[Change], str], Awaitable[Any]],
+                 queue: Stage) -> None:
         self._state, self._vault, self._arrange = state, vault, arrange
         self._servers: dict[str, tuple[Fields, Servers]] = {}
-        self._waiting: Counter[str] = Counter()  # by the client's host
+        self._queue = queue
         self.on_result: Callable[[str, Health], None] = lambda name, health: None
 
     def account(self, user: str) -> str:
@@ -100,18 +96,22 @@ class Directories:
         if self.is_orphan(user):
             return Vouched(REMOVED)
         names = [owner] if (owner := self.owner(user)) else self._state.machine.catalog.names(DIRECTORY)
-        with self._waiting_slot(address), trio.move_on_after(LOGIN_LIMIT_S):
-            for name in names:
-                if (vouched := await self._ask(name, user, password, verified)).entry != NOBODY:
-                    return vouched
-            return Vouched(NOBODY)
+        async with self._queue.turn(address):
+            with trio.move_on_after(LOGIN_LIMIT_S):
+                for name in names:
+                    if (vouched := await self._ask(name, user, password, verified)).entry != NOBODY:
+                        return vouched
+                return Vouched(NOBODY)
         raise NotApplied(f"no LDAP directory answered within {LOGIN_LIMIT_S:.0f} s")
 
     async def has_newcomer(self, user: str, address: str) -> bool:
         """Whether a directory knows this name, which has no account yet. During an outage, the answer is no."""
         if self._state.machine.users.get(user) is None and self.is_responsible_for(user):
-            with suppress(NotApplied):
+            try:
                 return (await self.authenticate(user, None, address)).entry != NOBODY
+            except NotApplied as error:
+                if isinstance(error, Overloaded):  # the password would be checked against another account
+                    raise
         return False
 
     async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
@@ -219,14 +219,3 @@ class Directories:
             if refusal.code != Code.EXISTS:  # a concurrent login has created the account
                 raise NotApplied(f"the account cannot be updated from the LDAP directory {vouched.directory}: "
                                  f"{refusal}") from None
-
-    @contextmanager
-    def _waiting_slot(self, address: str) -> Iterator[None]:
-        host, waiting = address.rpartition(":")[0], self._waiting.total()
-        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
-            raise NotApplied("too many logins are waiting for an LDAP directory; try again later")
-        self._waiting[host] += 1
-        try:
-            yield
-        finally:
-            self._waiting -= Counter([host])

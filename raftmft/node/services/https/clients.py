@@ -20,6 +20,8 @@ from raftmft.wire.worker.https_clients import AdmitForwarded, ReportUnlistedProx
 from raftmft.wire.worker.routing import handles
 
 MAX_UNLISTED_PROXIES = 16
+MAX_FORWARDED_DELAY_S = 8.0
+"""At the default rate, this admits 1,200 connections from one address. Each waits in a worker."""
 
 
 class HttpsClients:
@@ -27,7 +29,7 @@ class HttpsClients:
 
     def __init__(self, policy: ListenerPolicy, logins: Logins, outages: Outages) -> None:
         self._policy, self._logins, self._outages = policy, logins, outages
-        self._rates = AddressRates()
+        self._rates = AddressRates(max_delay_s=MAX_FORWARDED_DELAY_S)
         self._unlisted: deque[str] = deque()
 
     @handles

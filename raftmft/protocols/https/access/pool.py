@@ -33,8 +33,6 @@ revoked its own credential, and is about to report that.
 """
 MAX_SESSIONS = 1024
 """Limits the sessions of a worker. At the limit, the least recently used idle one is retired."""
-MAX_LOGINS, MAX_LOGINS_OF_HOST = 128, 32
-"""Limits the logins in progress, because each occupies a request on the link to the node."""
 MAX_REQUESTS = 128
 """Limits the concurrent requests of a session. Each has the memory budget of an SFTP session."""
 MAX_ATTEMPTS = 3
@@ -119,8 +117,8 @@ class SessionPool:
         self._hash_key = secrets.token_bytes(32)
         self._sessions: dict[bytes, PooledSession] = {}
         """The least recently used first."""
-        self._logins: dict[bytes, tuple[str, asyncio.Task[PooledSession]]] = {}
-        """The logins in progress, with the client's host."""
+        self._logins: dict[bytes, asyncio.Task[PooledSession]] = {}
+        """The logins in progress. The node's login queue limits them."""
 
     async def get(self, credential: Credential, client: Client) -> PooledSession:
         """Returns an open session whose credential was valid at some time during this call.
@@ -134,9 +132,10 @@ class SessionPool:
             if (session := self._sessions.pop(key, None)) is not None:
                 self._sessions[key] = session
             elif key in self._logins:  # it began before this request, so it must be confirmed too
-                session = await asyncio.shield(self._logins[key][1])
+                session = await asyncio.shield(self._logins[key])
             else:
-                session = await asyncio.shield(self._start_login(key, credential, client, client_host))
+                self._logins[key] = self._host.spawn(self._log_in(key, credential, client))
+                session = await asyncio.shield(self._logins[key])
                 if session.is_open:
                     return session
             if session.is_open and await self._is_confirmed(session) and session.is_open:
@@ -147,15 +146,6 @@ class SessionPool:
     async def _is_confirmed(self, session: PooledSession) -> bool:
         return time.monotonic() < session.valid_until_s and await self._host.ask(
             ConfirmLogin(session.login.session, session.login.credential))
-
-    def _start_login(self, key: bytes, credential: Credential, client: Client,
-                     client_host: str) -> asyncio.Task[PooledSession]:
-        of_host = sum(other == client_host for other, _ in self._logins.values())
-        if len(self._logins) >= MAX_LOGINS or of_host >= MAX_LOGINS_OF_HOST:
-            raise Refused(Code.LIMIT, "too many logins at once; try again")
-        task = self._host.spawn(self._log_in(key, credential, client))
-        self._logins[key] = client_host, task
-        return task
 
     async def _log_in(self, key: bytes, credential: Credential, client: Client) -> PooledSession:
         try:

@@ -7,7 +7,9 @@ from typing import TypeVar
 
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
+from raftmft.files.failures import reason_of
 from raftmft.files.session import FileSession
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.access.credentials import SIGN_IN_COOKIE, Credential, parse_authorization
@@ -17,6 +19,7 @@ from raftmft.text.wording import reworded
 from raftmft.wire.worker.https_logins import API_KEY, PASSWORD, SIGN_IN, UNAUTHENTICATED, UNAVAILABLE
 
 NO_CREDENTIAL = "log in with a user name and password (Basic), or with an API key (Bearer)"
+UNDECIDED = "logging in is not possible at the moment; try again later"
 _SESSION_ENDED = (Code.NO_SESSION, Code.STALE_EPOCH, Code.DISABLED)
 _RETRY_SOON = {"retry-after": "1"}
 _Result = TypeVar("_Result")
@@ -77,6 +80,10 @@ class Access:
             return session, session.begin(request.abort)
         except Refused as refusal:
             raise _error_of(refusal, request, credential) from None
+        except RaftmftError as error:
+            if reason_of(error) != "error":
+                raise
+            raise HttpError(503, UNDECIDED, UNAVAILABLE, _RETRY_SOON) from None  # its text may name a directory
 
 
 def _is_cross_site(request: Request) -> bool:

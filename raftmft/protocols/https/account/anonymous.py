@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
+from raftmft.coordination.fair_queue import FairQueue
 from raftmft.errors import RaftmftError
 from raftmft.protocols.https.account.answers import ask
 from raftmft.protocols.https.common.errors import RETRY_AFTER
 from raftmft.protocols.https.common.site import Reply, Site
 from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.login_queue import turn
 from raftmft.wire.worker import message
+from raftmft.wire.worker.accounts import SignInByPassword
 
-MAX_WAITING_OF_HOST, MAX_WAITING, MAX_HOSTS_WAITING = 16, 48, 128
-"""Limits the anonymous requests that wait for the node, because each occupies a slot on the link, which sessions need
-too. Between the last two numbers, only a host with none waiting may add one, so that a few cannot lock others out.
-"""
+PLACES, PLACES_OF_ADDRESS = 128, 16
+"""Limits the anonymous requests that the node works on. Passwords wait in the node's own queue instead."""
 MAX_FIELD_CHARS = 1024
 
 
@@ -23,22 +22,18 @@ class AnonymousRequests:
 
     def __init__(self, site: Site) -> None:
         self._site = site
-        self._waiting: Counter[str] = Counter()
+        self._queue = FairQueue(PLACES, PLACES_OF_ADDRESS)
 
     async def ask(self, request: Request, question: message.Request[Reply]) -> Reply:
         """Returns the node's reply. Raises HttpError."""
-        host = request.client.address.rpartition(":")[0]
-        of_host, total = self._waiting[host], self._waiting.total()
-        if of_host >= MAX_WAITING_OF_HOST or total >= (MAX_WAITING if of_host else MAX_HOSTS_WAITING):
-            raise HttpError(429, "too many sign-ins at once; try again", "limit", RETRY_AFTER)
-        self._waiting[host] += 1
         try:
-            return await ask(self._site, question)
+            if isinstance(question, SignInByPassword):
+                return await ask(self._site, question)
+            async with turn(self._queue, request.client.address):
+                return await ask(self._site, question)
         except RaftmftError:  # its text may name a directory or its servers
             raise HttpError(503, "signing in is not possible at the moment; try again later", "unavailable",
                             RETRY_AFTER) from None
-        finally:
-            self._waiting -= Counter([host])
 
 
 def check_lengths(*fields: str | None) -> None:

@@ -30,11 +30,13 @@ class Connection:
     """One client's connection. `on_first_request` is called once, at the latest when the connection ends.
 
     `on_discard_limit` gets a request whose client has probably not read the response, and the text of DiscardLimit.
+    `on_left` is called if the client disconnects during a request that is not authenticated yet.
     """
 
     def __init__(self, stream: TlsStream, client: Client, handle: Handler, timings: limits.HttpTimings,
                  on_first_request: Callable[[], None],
-                 on_discard_limit: Callable[[Request, str], None] = lambda *_: None) -> None:
+                 on_discard_limit: Callable[[Request, str], None] = lambda *_: None,
+                 on_left: Callable[[Client], None] = lambda _: None) -> None:
         self._stream, self._input, self._handle = stream, Input(stream, timings), handle
         self.client = self._last_client = client
         self._on_discard_limit = on_discard_limit
@@ -43,7 +45,8 @@ class Connection:
         self._is_closing = False
         self.idle_since: float | None = time.monotonic()
         """When it began to wait for a request or for its end, or None while it serves a request."""
-        stream.on_lost = self._lost
+        self._on_left = on_left
+        stream.on_lost, stream.on_fin, stream.is_new_client = self._lost, self._report_leaving, True
 
     @property
     def client_host(self) -> str:
@@ -162,7 +165,12 @@ class Connection:
         if report is not None:
             report()
 
+    def _report_leaving(self) -> None:
+        if self._request is not None and not self._request.is_authenticated and self._request.reply is None:
+            self._on_left(self.client)
+
     def _lost(self) -> None:
+        self._report_leaving()
         if self._request is not None:
             self._request.connection_lost()
 

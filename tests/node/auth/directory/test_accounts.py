@@ -16,7 +16,6 @@ from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.errors import NotApplied
 from raftmft.features.accounts.api.directories import DirectoriesApi
-from raftmft.node.auth.directory import accounts
 from raftmft.node.auth.directory.revocations import revoked_among
 from raftmft.node.auth.directory.servers import Servers
 from raftmft.node.auth.logins import Logins, hash_password
@@ -215,10 +214,9 @@ async def test_only_an_administrators_decision_ends_sessions(site: Site, slapd: 
     assert [site.account(name) for name in dns] == before
 
 
-async def test_a_full_queue_is_not_the_local_users(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_queue_is_not_the_local_users(site: Site) -> None:
     site.ok(c.UserAdd("local", hash_password("right")))
-    monkeypatch.setattr(accounts, "MAX_WAITING", 0)
-    monkeypatch.setattr(accounts, "MAX_ADDRESSES_WAITING", 0)
+    site.one.queue.directory.queue.places = site.one.queue.directory.queue.max_waiting = 0
     with pytest.raises(NotApplied, match="too many"):
         await site.by_password("anna")
     assert await site.by_password("local")

@@ -1,0 +1,96 @@
+"""The two stages of the login queue that each port has: the rate of an address, and a place for the handshake."""
+
+from __future__ import annotations
+
+import math
+import socket
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+import trio
+
+from raftmft.cluster.accepting import has_left
+from raftmft.coordination.fair_queue import MAX_WAITING, FairQueue
+from raftmft.core.identity.credentials.bans import Address
+from raftmft.errors import Overloaded
+from raftmft.node.auth.login_queue import PendingLogins, Stage
+from raftmft.node.listener.handshakes import FRESH_S, Handshakes
+from raftmft.node.listener.policy import ListenerPolicy
+from raftmft.node.listener.throttle import AddressRates
+from raftmft.node.workers.workers import Worker, Workers
+from raftmft.store import descriptors
+
+DECIDE_EVERY_S = 0.05
+
+
+class PortAdmission:
+    """Keep `run` running. `half_open_of` returns a worker's connections on this port that have not logged in."""
+
+    def __init__(self, workers: Workers, rules: ListenerPolicy,
+                 half_open_of: Callable[[Worker], dict[int, tuple[str, float]]],
+                 on_drop: Callable[[str], None], fresh_s: float = FRESH_S) -> None:
+        self._workers, self._rules, self._half_open_of, self._on_drop = workers, rules, half_open_of, on_drop
+        self.fresh_s, self.rates, self.pending = fresh_s, AddressRates(), PendingLogins()
+        self.rate = Stage("rate", FairQueue(math.inf, 1, descriptors.share(MAX_WAITING)))
+        self.handshake = Stage("handshake", FairQueue(0, max_waiting=descriptors.share(MAX_WAITING)))
+        self._observed, self._has_waiters = Handshakes(fresh_s), trio.Event()
+
+    async def pace(self, connection: socket.socket, client: str, address: Address, rate: int) -> None:
+        """Delays a connection that exceeds the rate of its address. Raises Overloaded."""
+        began_s = trio.current_time()
+        async with self.rate.turn(client):
+            if trio.current_time() - began_s > DECIDE_EVERY_S:
+                _check_connected(connection, self.rate)
+            if wait_s := self.rates.take(address, rate, trio.current_time()):
+                await trio.sleep(wait_s)
+
+    def has_place(self) -> bool:
+        """Whether a connection may be handed to a worker without waiting."""
+        half_open = sum(len(self._half_open_of(worker)) for worker in self._workers.live.values())
+        return not self._has_waiters.is_set() and half_open < self._rules.startups().start
+
+    @asynccontextmanager
+    async def place(self, connection: socket.socket, client: str) -> AsyncIterator[None]:
+        """Waits until the connection may be handed to a worker, which the block does. Raises Overloaded."""
+        self._has_waiters.set()
+        async with self.handshake.turn(client):
+            try:
+                _check_connected(connection, self.handshake)
+            except Overloaded:
+                self.handshake.queue.grant(1)
+                raise
+            self._observed.admitted(client, trio.current_time())
+            yield
+
+    async def run(self) -> None:
+        """Grants places until it is cancelled. It is idle while no connection waits."""
+        queue = self.handshake.queue
+        async with trio.open_nursery() as nursery:
+            while True:
+                await self._has_waiters.wait()
+                self._observed = Handshakes(self.fresh_s)
+                while queue.waiting:
+                    self._decide(nursery)
+                    await trio.lowlevel.checkpoint()  # so that the admitted ones are counted next time
+                    await trio.sleep(DECIDE_EVERY_S)
+                self._has_waiters = trio.Event()
+
+    def _decide(self, nursery: trio.Nursery) -> None:
+        limit_s, queue = self._rules.limit_s(), self.handshake.queue
+        found = {client: (worker, number, deadline - limit_s) for worker in self._workers.live.values()
+                 for number, (client, deadline) in self._half_open_of(worker).items()
+                 if not self.pending.is_parked(client)}
+        decision = self._observed.decide({client: one[2] for client, one in found.items()}, self.pending,
+                                         queue.waiting, self._rules.startups(), trio.current_time())
+        for client in decision.drop:
+            worker, number, _ = found[client]
+            del self._half_open_of(worker)[number]
+            self._on_drop(client)
+            nursery.start_soon(worker.kill_half_open, [number], Overloaded.TEXT)
+        queue.grant(decision.admit)
+
+
+def _check_connected(connection: socket.socket, stage: Stage) -> None:
+    if has_left(connection):
+        stage.count_abandoned()
+        raise Overloaded
