@@ -41,6 +41,10 @@ class WriteMode(NamedTuple):
     create: bool = False
     truncate: bool = False
     exclusive: bool = False
+    follows_barrier: bool = False
+    """Not a flag of open(2): the same request of the client has already passed a read barrier."""
+    is_unacknowledged: bool = False
+    """Nor this: the client gets no reply before the commit, so it cannot know whether the open has happened."""
 
 
 REPLACE = WriteMode(create=True, truncate=True)
@@ -170,6 +174,9 @@ class WriteHandle:
 class InlineHandle:
     """A handle on an inline upload (inline.py). Once the upload is registered, `ordinary` takes its place."""
 
+    staging_limit: int | None = None
+    """The size up to which the upload may be staged, once the node has been asked."""
+    announced_size = 0
     reports_version = False
     published_version = 0
     """The version that a commit has published. It is set only with `reports_version`."""

@@ -1,13 +1,15 @@
 """Inline uploads: small files that stay in the worker's memory until one request publishes them.
 
 An open that creates or truncates a file is only checked by the node (core/fs/inline_uploads.py). The handle then
-accepts contiguous writes and attributes by itself, and a commit or a sync sends the whole file to the node.
+accepts contiguous writes and attributes by itself, and a commit or a sync sends the whole file to the node. A file
+that is too large for that, but smaller than a chunk, is *staged*: its commit stores the chunk first (write/staging.py).
 
 Everything else first *registers* the upload, which replaces its handle with an ordinary one that has the same bytes:
 
 - a write that leaves a gap or exceeds a limit, a new size, any change after a sync, a read, a copy or a checksum;
 - any operation of the login that takes a path, except for `stat`, `set_attrs` and another inline open, because the node
   must know the uploads that such an operation may affect;
+- a sync of a staged upload, or a commit whose chunk is slow or cannot be stored;
 - an interruption, so that a partial upload remains;
 - a refusal, so that it is reported and recorded as for any other upload;
 - the age of MAX_AGE_S, so that the open is audited within one second (docs/contract.md, promise 5).
@@ -25,7 +27,7 @@ from contextlib import suppress
 from blake3 import blake3
 
 from raftmft.core.command import Attrs
-from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES, MAX_STAGED_BYTES
 from raftmft.core.fs.namespace import S_IFREG
 from raftmft.core.manifest import EMPTY
 from raftmft.errors import RaftmftError
@@ -33,27 +35,44 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import Refused
 from raftmft.files.handles import InlineHandle, OpenHandles, WriteHandle, WriteMode
 from raftmft.files.lookup import Lookup
+from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
+from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.resume_guard import OverwriteRecord, ResumeGuard
+from raftmft.files.write.staging import StagedChunk
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import Found
-from raftmft.wire.worker.uploads import Base, Begun, NoteOverwrite, Overwritten, PrepareUpload, PutFile, RegisterUpload
+from raftmft.wire.worker.uploads import (
+    Base,
+    Begun,
+    NoteOverwrite,
+    Overwritten,
+    PrepareUpload,
+    PublishStaged,
+    PutFile,
+    RegisterUpload,
+    StagingLimit,
+)
 
 MAX_AGE_S = 0.6
 """With the interval of `tick` and the commit, the total stays below one second."""
 MAX_PER_SESSION = 32
 """Limits a login's open uploads, of any kind, up to which another one may be inline."""
-MAX_WORKER_BYTES = 4 << 20
-"""Limits the content of all inline uploads of a worker."""
+MAX_WORKER_BYTES, STAGING_BELOW_BYTES = 12 << 20, 8 << 20
+"""Limit the content of all inline and staged uploads of a worker. The latter leave space for the former."""
+MAX_STAGING_S = 0.4
+"""If a chunk takes longer, its upload is registered meanwhile. Without a quorum, that fails within 5 s of the close."""
+LOOK_AHEAD_FILES = 8
+"""After this many new files in a row, the node no longer checks a login's opens both before and after the barrier."""
 
 
 class InlineRegistry:
     """The inline uploads of a worker. `stored_form` returns content as it is stored, which is usually encrypted."""
 
-    def __init__(self, stored_form: Callable[[bytearray], bytes], *, max_age_s: float = MAX_AGE_S) -> None:
-        self.stored_form = stored_form
-        self.max_age_s = max_age_s
+    def __init__(self, link: NodeLink, writer: ChunkWriter, *, max_age_s: float = MAX_AGE_S) -> None:
+        self.link, self.writer, self.stored_form = link, writer, writer.stored_form
+        self.max_age_s, self.max_staging_s = max_age_s, MAX_STAGING_S
         self.is_on = False
         self.bytes = 0
         self.by_session: dict[int, dict[InlineHandle, InlineUploads]] = {}
@@ -61,10 +80,12 @@ class InlineRegistry:
 
     def tick(self) -> None:
         """Starts to register the uploads that have reached MAX_AGE_S. Called several times per second."""
-        limit_s = time.monotonic() - self.max_age_s
+        now_s = time.monotonic()
         for handles in self.by_session.values():
             for handle, channel in handles.items():
-                if handle.began_s <= limit_s:
+                # The fingerprint of an overwrite is due after half a second (write/resume_guard.py).
+                is_urgent = handle.target.file and handle.size > MAX_INLINE_BYTES
+                if now_s - handle.began_s >= (self.max_age_s / 2 if is_urgent else self.max_age_s):
                     channel.begin_registration(handle)
 
 
@@ -88,22 +109,37 @@ class InlineUploads:
         # Without truncation, the open may have to join another upload (sharing.py).
         if open_uploads >= (MAX_PER_SESSION if how.truncate else 1):
             return None
-        prepared = await self._lookup.ask(PrepareUpload(user.id, path, how.truncate, mode))
+        prepared = await self._lookup.ask(PrepareUpload(
+            user.id, path, how.truncate, mode, user.new_files_in_a_row < LOOK_AHEAD_FILES and not how.is_unacknowledged,
+            how.follows_barrier, how.is_unacknowledged))
+        user.new_files_in_a_row = 0 if prepared is None or prepared.target.file else user.new_files_in_a_row + 1
         if prepared is None:
             return None
-        if prepared.target.file and not await self._lookup.ask(
+        if prepared.target.file and prepared.needs_note and not await self._lookup.ask(
                 NoteOverwrite(user.id, Overwritten.of(prepared.target), hides_size=True, fingerprint=b"")):
             return None
         handle = InlineHandle(prepared.target, path, prepared.max_size, readable=how.read)
         registry.by_session.setdefault(user.upload_group, {})[handle] = self
         return handle
 
+    async def may_reach(self, handle: InlineHandle, size: int) -> bool:
+        """Returns whether the upload may grow to this size without being registered. It waits for no other member."""
+        if not handle.is_inline or size > MAX_STAGED_BYTES or 0 < handle.max_size < size:
+            return False
+        if size > MAX_INLINE_BYTES and handle.staging_limit is None:
+            with suppress(RaftmftError):  # the registration fails for the same reason, and reports it
+                handle.staging_limit = await self._lookup.ask(StagingLimit(self._user.id, handle.target))
+        return handle.is_inline and size <= max(MAX_INLINE_BYTES, handle.staging_limit or 0)
+
     def try_write(self, handle: InlineHandle, offset: int, data: memoryview) -> bool:
         """Accepts the bytes if the upload stays inline with them. Otherwise changes nothing and returns False."""
         size, end = handle.size, offset + len(data)
         growth = end - size if end > size else 0
-        if (not handle.is_inline or handle.is_synced or offset > size or end > MAX_INLINE_BYTES
+        if (not handle.is_inline or handle.is_synced or offset > size
                 or 0 < handle.max_size < end or self._registry.bytes + growth > MAX_WORKER_BYTES):
+            return False
+        if end > MAX_INLINE_BYTES and (end > (handle.staging_limit or 0)
+                                       or self._registry.bytes + growth > STAGING_BELOW_BYTES):
             return False
         if end > offset:
             handle.data[offset:end] = data
@@ -156,6 +192,8 @@ class InlineUploads:
         """
         if not handle.is_inline:
             return False
+        if handle.size > MAX_INLINE_BYTES:
+            return not goes_on and await self._publish_staged(handle)
         if not handle.is_synced:
             async with handle.lock:
                 try:
@@ -168,6 +206,28 @@ class InlineUploads:
         if not goes_on:
             self._forget(handle)
         return True
+
+    async def _publish_staged(self, handle: InlineHandle) -> bool:
+        registry = self._registry
+        chunk = StagedChunk(registry.link, registry.writer, self._user.id, handle.data)
+        try:
+            # The lock is free meanwhile, so that a slow copy delays no registration.
+            if await chunk.is_stored_within(registry.max_staging_s) and handle.is_inline:
+                async with handle.lock:
+                    try:
+                        with suppress(Refused):
+                            handle.published_version = await self._lookup.ask(PublishStaged(
+                                self._user.id, handle.path, handle.target, chunk.number, chunk.content, chunk.digest,
+                                Attrs(**handle.attrs)))
+                            self._forget(handle)
+                            return True
+                    except RaftmftError as error:
+                        self._fail(handle, error)
+                        raise
+            await chunk.pass_to((await self.registered(handle)).upload)
+            return False
+        finally:
+            chunk.release()
 
     async def _put(self, handle: InlineHandle, goes_on: bool) -> None:
         data = handle.data
@@ -244,11 +304,14 @@ class InlineUploads:
                       max_size=handle.max_size, reports_close=reports_close, has_quota=has_quota)
         upload = self._new_upload(begun, handle.path, is_truncated=not handle.is_synced)
         if file and not handle.is_synced:
-            upload.guard = ResumeGuard(OverwriteRecord(upload.link, upload.session, Overwritten.of(handle.target)),
-                                       is_emptied=True)
+            age_s = time.monotonic() - handle.began_s if handle.size else 0.0
+            record = OverwriteRecord(upload.link, upload.session, Overwritten.of(handle.target), age_s)
+            upload.guard = ResumeGuard(record, is_emptied=True)
+        upload.announce(handle.announced_size)
         try:
-            await upload.write(0, memoryview(bytes(handle.data)))
+            await upload.write(0, memoryview(handle.data))
         except RaftmftError as error:
+            upload.refused_size = handle.size
             upload.saves.poison(error)
         upload.continue_inline(handle.attrs, not handle.is_synced, handle.began_s, handle.touched_s)
         ordinary = handle.ordinary = WriteHandle(upload, readable=handle.readable, writable=True, is_owner=True)

@@ -356,7 +356,8 @@ class FileSession:
         """Copies `data` into the upload, once the bandwidth limit and the memory budget allow it."""
         self._ids.begin()
         await self._receive(len(data))
-        if not isinstance(handle, InlineHandle) or not self._inline.try_write(handle, offset, data):
+        if not (isinstance(handle, InlineHandle) and await self._inline.may_reach(handle, offset + len(data))
+                and self._inline.try_write(handle, offset, data)):
             try:
                 await writable(await self._ordinary(handle)).write(offset, data)
             except FILE_ERRORS as error:
@@ -531,7 +532,7 @@ class FileSession:
     def parts(self) -> SessionParts:
         """Returns the session's internals, for other modules of the file layer."""
         return SessionParts(self._lookup, self._handles, self._failures, self._services.inline, self._traffic, self._up,
-                            self._begin, self._new_upload)
+                            self._begin, self._new_upload, self._inline.may_reach)
 
     async def upload_of(self, handle: Handle) -> Upload:
         """Returns the upload of a handle, which is registered if it was inline. For other modules of the file layer."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from raftmft.files.failures import FailureReporter
-from raftmft.files.handles import OpenHandles
+from raftmft.files.handles import InlineHandle, OpenHandles
 from raftmft.files.inline import InlineRegistry
 from raftmft.files.lookup import Lookup
 from raftmft.files.pacing import Pace
@@ -27,3 +27,5 @@ class SessionParts(NamedTuple):
     upload_pace: Pace
     begin: Callable[[], None]
     new_upload: Callable[[Begun, Path], Upload]
+    may_reach: Callable[[InlineHandle, int], Awaitable[bool]]
+    """See `InlineUploads.may_reach`."""

@@ -44,6 +44,8 @@ class UserSession:
         self.ended = asyncio.Event()
         self.end_reason = ""
         """Why this server is ending the session, or "" if it is not."""
+        self.new_files_in_a_row = 0
+        """How many of the latest opens for writing were inline uploads to new names."""
         self.failures = 0
         """The number of failed operations that were reported to the node."""
         self.reported_sizes: dict[Path, Reported] = {}

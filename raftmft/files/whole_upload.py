@@ -36,8 +36,16 @@ class Stored(NamedTuple):
 
 async def announce_size(files: FileSession, handle: Handle, size: int) -> None:
     """Passes on the size that a client has announced for an open upload. Raises one of FILE_ERRORS."""
-    if size > MAX_INLINE_BYTES:
+    if size <= MAX_INLINE_BYTES:
+        return
+    if isinstance(handle, InlineHandle):
+        handle.announced_size = size
+    if not await _is_staged(files, handle, size):
         (await files.upload_of(handle)).announce(size)
+
+
+async def _is_staged(files: FileSession, handle: Handle, size: int) -> bool:
+    return isinstance(handle, InlineHandle) and await files.parts().may_reach(handle, size)
 
 
 class WholeUpload:
@@ -69,6 +77,7 @@ class WholeUpload:
             except FILE_ERRORS as error:
                 await self._failures.report(UPLOAD, self._path, error)
                 raise
+            self._how = self._how._replace(follows_barrier=True)
         files.keeps_partials = False
         self._handle = await files.open_write(self._path, self._how, self._mode)
         self._is_open = True
@@ -86,7 +95,8 @@ class WholeUpload:
         self._size += len(data)
         if not offset:
             await announce_size(self._files, self._handle, self._announced)
-        if self._size > self._space_bytes and (await self._files.upload_of(self._handle)).reservation is None:
+        if (self._size > self._space_bytes and not await _is_staged(self._files, self._handle, self._size)
+                and (await self._files.upload_of(self._handle)).reservation is None):
             await self._check(self._size, None)
         if not self._files.try_write(self._handle, offset, data):
             await self._files.write(self._handle, offset, data)

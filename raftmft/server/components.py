@@ -127,6 +127,7 @@ from raftmft.node.services.logouts import Logouts
 from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
+from raftmft.node.services.staged_uploads import StagedUploads
 from raftmft.node.services.whole_files import WholeFiles
 from raftmft.node.services.writer_probes import WriterProbes
 from raftmft.node.workers.board import Board
@@ -350,6 +351,7 @@ class Components:
         self.local_opens = LocalOpens(self.state, reads, in_use, self.place_cache, self.open_journals)
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
+        staged = StagedUploads(self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes))
         self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages,
                                             self.links)
@@ -366,7 +368,7 @@ class Components:
         probes = WriterProbes(self.state, self.me, self.links, lambda: self.workers.live.values())
         self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures,
+                                 self.failures, staged,
                                  [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
                                   self.place_cache, probes, RsaRequests(lambda: self.ports.certificates)])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)

@@ -63,7 +63,7 @@ class Connections:
         self._tasks: set[asyncio.Task[object]] = set()
         self.traffic = Traffic()
         self.pacer = Pacer(link.notify)
-        self.inline = InlineRegistry(writer.stored_form)
+        self.inline = InlineRegistry(link, writer)
         self._services = FileServices(link, writer, reader, DigestService(link, reader), self.pacer, self.traffic,
                                       window_chunks, self.inline, timings.checkpoints)
         self.memory = WorkerBudget()

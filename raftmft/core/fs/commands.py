@@ -8,6 +8,7 @@ from raftmft.core.command import (
     BASELINE,
     EVENT_ORDER,
     RELEASE_0_4,
+    RELEASE_0_5,
     SMALL_FILES,
     WEB_ACCESS,
     Attrs,
@@ -236,6 +237,30 @@ class RegisterUpload(Command):
     session: int
     target: UploadTarget
     is_synced: bool = False
+
+
+@command(670, RELEASE_0_5)
+class PublishStaged(Command):
+    """Like PutFile, for a file whose only chunk is stored on a write quorum. Value: that of Publish."""
+
+    session: int
+    target: UploadTarget
+    manifest: Manifest
+    placement: int
+    digest: str
+    attrs: Attrs
+
+
+@command(671, RELEASE_0_5, Frees.NEVER)
+class PrepareOverwrite(Command):
+    """Checks an open with CREAT and TRUNC, and acts like NoteOverwrite if that is an inline upload to an existing file.
+
+    Value: {"target": the fields of an UploadTarget, "most": the largest size or 0}, or {} if it needs BeginUpload.
+    """
+
+    session: int
+    path: Path
+    mode: int | None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,9 @@ returns the *target* to which BeginUpload would have bound it. The worker keeps 
 records the open and publishes the content through the same handlers as any other upload. If the file grows, stays open
 for too long or is used in any other way, RegisterUpload makes it a live upload with the same target.
 
+From feature level 14, a larger file of one chunk is *staged*: it is opened in the same way, its chunk is stored when it
+is closed, and PublishStaged takes the place of PutFile.
+
 Until one of these is applied, other sessions cannot know of the upload. That is why an exclusive create does not notice
 it (docs/contract.md). Wherever else a live upload has an effect, the open is not inline:
 
@@ -17,15 +20,25 @@ it (docs/contract.md). Wherever else a live upload has an effect, the open is no
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import astuple
 from typing import Any, NamedTuple
 
-from raftmft.core.command import Handler, Handlers, Path
-from raftmft.core.fs.commands import BeginUpload, Publish, PutFile, RegisterUpload, UploadTarget
+from raftmft.core.command import RELEASE_0_5, Handler, Handlers, Path
+from raftmft.core.fs.commands import (
+    BeginUpload,
+    NoteOverwrite,
+    PrepareOverwrite,
+    Publish,
+    PublishStaged,
+    PutFile,
+    RegisterUpload,
+    UploadTarget,
+)
 from raftmft.core.fs.namespace import FILE_MODE, PERMISSION_BITS, Resolved
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Principal, session_of, visitor_refused
-from raftmft.core.manifest import ENCRYPTION_BYTES
+from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
@@ -33,6 +46,10 @@ from raftmft.core.wiring import Context
 
 MAX_INLINE_BYTES = 64 << 10
 """The size of the largest inline file. Every member writes it to its Raft log, whether or not it owns the chunk."""
+MAX_STAGED_BYTES = CHUNK_SIZE - 1
+"""An ordinary upload of up to this size has no full chunk to store before its close either."""
+STAGED_SHARE = 64
+"""A staged upload has no reservation, so it may take only this fraction of what is free in a quota."""
 
 
 class Prepared(NamedTuple):
@@ -50,7 +67,7 @@ def check_length(command: PutFile) -> None:
 
 
 class InlineUploads:
-    """Checks opens, and applies PutFile and RegisterUpload.
+    """Checks opens, and applies the commands of inline and staged uploads.
 
     `publish` is the outermost handler of Publish. `has_rules` returns whether any rule exists, and `is_inspected`
     whether an upload to a name may have to be inspected. `is_observed` returns whether something other than a rule must
@@ -64,7 +81,8 @@ class InlineUploads:
         self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
         self._publish, self._has_rules, self._is_inspected = publish, has_rules, is_inspected
         self._is_observed = is_observed
-        self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register}
+        self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register,
+                                   PublishStaged: self._publish_staged, PrepareOverwrite: self._prepare_overwrite}
 
     def prepare(self, session: int, path: Path, *, truncate: bool, mode: int | None) -> Prepared | None:
         """Checks an open with CREAT, and changes nothing. `mode` is that of a new file.
@@ -96,6 +114,20 @@ class InlineUploads:
                               profile.view.label(resolved.path))
         return Prepared(target, profile.max_upload_bytes)
 
+    def staging_limit(self, session: int, target: UploadTarget) -> int:
+        """Returns the size in bytes up to which an upload may be staged, or 0."""
+        row = self._state.db.execute("SELECT uid FROM inodes WHERE id = ?", (target.file or target.parent,)).fetchone()
+        if self._settings.level < RELEASE_0_5 or row is None:
+            return 0
+        try:
+            principal = session_of(self._state, session)
+        except Refuse:
+            return 0
+        if row[0] != principal.uid and not self._state.db.execute("SELECT 1 FROM folders WHERE id = ?", row).fetchone():
+            return 0  # the folder was removed
+        quota = self._namespace.quota(principal, row[0])
+        return min(MAX_STAGED_BYTES, quota.largest_size() // STAGED_SHARE) if quota.quota_bytes else MAX_STAGED_BYTES
+
     def _is_watched(self, file: int) -> bool:
         """Returns whether rules or retention may need to know that the file is open for writing."""
         return self._has_rules() or self._namespace.gate.policies.over(file) is not None
@@ -111,16 +143,35 @@ class InlineUploads:
                                           or self._namespace.fresh.blocks.is_shared(upload.parent))
         publish = Publish(command.session, upload.id, command.manifest, self._settings.placement, command.digest,
                           command.attrs, goes_on=stays_live)
-        try:
-            value = self._uploads.while_live(upload, lambda: self._publish(publish))
-        except Refuse as refusal:
-            raise Refuse(refusal.rejection.code, refusal.rejection.text) from None
+        value = self._publish_unlisted(upload, publish)
         if not command.goes_on:
             return {}
         if publish.goes_on:
             return value | {"is_live": True}
         (mode,) = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (value["file"],)).fetchone()
         return value | {"mode": mode, "is_live": False}
+
+    def _publish_staged(self, command: PublishStaged) -> dict[str, Any]:
+        if command.manifest.size > MAX_STAGED_BYTES:
+            raise Refuse(Code.INVALID, "a staged upload must be smaller than a chunk")
+        upload = self._opened(command.session, command.target)
+        return self._publish_unlisted(upload, Publish(
+            command.session, upload.id, command.manifest, command.placement, command.digest, command.attrs))
+
+    def _publish_unlisted(self, upload: Upload, publish: Publish) -> dict[str, Any]:
+        try:
+            return self._uploads.while_live(upload, lambda: self._publish(publish))
+        except Refuse as refusal:
+            raise Refuse(refusal.rejection.code, refusal.rejection.text) from None
+
+    def _prepare_overwrite(self, command: PrepareOverwrite) -> dict[str, Any]:
+        prepared = self.prepare(command.session, command.path, truncate=True, mode=command.mode)
+        if prepared is None:
+            return {}
+        target = prepared.target
+        self._uploads.overwrites.note(
+            NoteOverwrite(command.session, target.parent, target.name, target.file, target.base, True, b""))
+        return {"target": list(astuple(target)), "most": prepared.max_size}
 
     def _register(self, command: RegisterUpload) -> dict[str, Any]:
         """Makes the upload live. Its rights were checked at its open, and are checked again when it is published."""

@@ -2,8 +2,8 @@
 
 An overwrite that does not finish leaves the old file. A client that resumes it would take the old size for its
 progress, and append the rest of the new content. The cluster therefore keeps one row for each file and user, from which
-files/sender_view.py and files/write/resume_guard.py prevent that. The row is committed before the client can send a
-byte, so it survives the loss of the node. Any content is in a partial upload (partials.py).
+files/sender_view.py and files/write/resume_guard.py prevent that. The row is committed before the client learns
+that its open has succeeded, so it survives the loss of the node. Any content is in a partial upload (partials.py).
 
 A row *hides the size* of the file until the file changes. If the overwrite was refused, or the file has changed in
 another way, the row only guards against a resume, for GUARD_MS. It is deleted when the user has replaced the file, and
@@ -43,7 +43,7 @@ class Overwrites:
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
-        self.handlers: Handlers = {NoteOverwrite: self._note}
+        self.handlers: Handlers = {NoteOverwrite: self.note}
 
     def may_exist(self) -> bool:
         """Returns False if there is none, usually without a query."""
@@ -62,6 +62,11 @@ class Overwrites:
         row = self._state.db.execute(
             query, {"file": file, "uid": uid, "parent": parent, "name": name, "oldest": now_ms - GUARD_MS}).fetchone()
         return None if row is None else Overwrite(row[0], bool(row[1]), row[2])
+
+    def has_any(self, file: int) -> bool:
+        """Returns whether any user has an unfinished overwrite of the file."""
+        return self.may_exist() and self._state.db.execute(
+            "SELECT 1 FROM overwrites WHERE file = ? LIMIT 1", (file,)).fetchone() is not None
 
     def hidden_in(self, uid: int, parent: int, now_ms: int) -> set[bytes]:
         """Returns up to MAX_LISTED names in a directory whose sizes are hidden from the user."""
@@ -136,7 +141,8 @@ class Overwrites:
                 "INSERT INTO overwrites SELECT ?, uid, parent, name, 0, 0, x'', ? FROM partials "
                 "WHERE parent = ? AND name = ? AND uid != ?", (file, self._state.stamp_ms, parent, name, uid))
 
-    def _note(self, command: NoteOverwrite) -> dict[str, Any]:
+    def note(self, command: NoteOverwrite) -> dict[str, Any]:
+        """Applies NoteOverwrite."""
         principal = writer(self._state, command.session)
         if len(command.fingerprint) > MAX_FINGERPRINT_BYTES:
             raise Refuse(Code.INVALID, "the fingerprint is too long")

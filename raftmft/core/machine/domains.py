@@ -13,7 +13,7 @@ from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs.archives import Archives
 from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
-from raftmft.core.fs.commands import OpenRead, Publish, PutFile, RegisterUpload
+from raftmft.core.fs.commands import OpenRead, Publish, PublishStaged, PutFile, RegisterUpload
 from raftmft.core.fs.descriptions import Descriptions
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.preconditions import Preconditions
@@ -120,7 +120,7 @@ class Domains:
         self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: rules.registry.exist,
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
-        handlers[RegisterUpload] = rules.block_events.registering(handlers[RegisterUpload])
+        handlers |= {kind: rules.block_events.registering(handlers[kind]) for kind in (RegisterUpload, PublishStaged)}
         self.share_links = ShareLinksDomain(context, fs, identity, self.mail, inspection.verdicts, handlers)
         handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])

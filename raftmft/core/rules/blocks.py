@@ -7,7 +7,7 @@ from typing import Any
 
 from raftmft.core.command import Handler, Handlers, Path
 from raftmft.core.fs.blocks import FRAGMENT, TAKEN, TOO_LATE, WAITING, Sent
-from raftmft.core.fs.commands import BeginUpload, FinishBlocks, RegisterUpload
+from raftmft.core.fs.commands import BeginUpload, FinishBlocks, PublishStaged, RegisterUpload
 from raftmft.core.fs.namespace import Namespace, Resolved
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE
@@ -62,8 +62,8 @@ class BlockEvents:
         return begin
 
     def registering(self, handler: Handler) -> Handler:
-        """Wraps the RegisterUpload handler."""
-        def register(command: RegisterUpload) -> dict[str, Any]:
+        """Wraps the handler of RegisterUpload or PublishStaged."""
+        def register(command: RegisterUpload | PublishStaged) -> dict[str, Any]:
             if self._blocks.may_exist:
                 self._begin_file(session_of(self._state, command.session),
                                  self._blocks.at(command.target.parent, command.target.name))

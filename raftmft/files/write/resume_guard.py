@@ -65,7 +65,9 @@ def fingerprint_of(data: memoryview) -> bytes:
 class OverwriteRecord:
     """Updates the cluster's row (core/fs/overwrites.py) for one upload, once that is slow or has ended unpublished."""
 
-    def __init__(self, link: NodeLink, session: int, overwritten: Overwritten) -> None:
+    def __init__(self, link: NodeLink, session: int, overwritten: Overwritten, age_s: float = 0.0) -> None:
+        """`age_s` is how long the upload may have had its first bytes."""
+        self._delay_s = NOTE_AFTER_S - age_s
         self._link, self._session, self._overwritten = link, session, overwritten
         self._note: NoteOverwrite | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -75,7 +77,7 @@ class OverwriteRecord:
         """Sends a note after NOTE_AFTER_S."""
         self.cancel()
         self._note = NoteOverwrite(self._session, self._overwritten, hides_size, fingerprint)
-        self._timer = asyncio.get_running_loop().call_later(NOTE_AFTER_S, self._start)
+        self._timer = asyncio.get_running_loop().call_later(self._delay_s, self._start)
 
     async def flush(self) -> None:
         """Sends a scheduled note now, and waits for it. Raises nothing: without a fingerprint, a resume is refused."""

@@ -66,6 +66,8 @@ class Upload:
     ended: bool = field(default=False)
     uid: int | None = None
     """The uid of the target home, once that home has been indexed for deduplication."""
+    staged_by: int = 0
+    """The uid of the user of a staged upload."""
     source: Manifest = EMPTY
     """The file that it last copied from, which has been checked for missing chunks."""
 
@@ -89,6 +91,7 @@ class Chunks:
         self._replicator, self._fetcher, self._repairer = replicator, fetcher, repairer
         self._members, self._replicas = members, replicas
         self._uploads: dict[int, Upload] = {}
+        self._last_staged = 0
 
     def locate(self, ids: list[bytes]) -> list[Place | None]:
         """Returns the place of each chunk, or None for a chunk that this node does not store."""
@@ -103,6 +106,13 @@ class Chunks:
         self._extra.ended(self._uploads.get(upload))
         self._uploads[upload] = Upload(worker, oldest=placement, has_old_rest=has_old_rest)
         self.in_use.begun(upload, content)
+
+    def begin_staged(self, worker: Worker, uid: int) -> int:
+        """Registers an upload that the state does not list, and returns its number, which is negative."""
+        self._last_staged -= 1
+        self.begin(self._last_staged, worker, self._coverage.epoch())
+        self._uploads[self._last_staged].staged_by = uid
+        return self._last_staged
 
     def inherits(self, upload: int, placement: int = 0, content: Manifest = EMPTY) -> None:
         """Records that the upload reuses content that was acknowledged under this placement epoch (0 if unknown)."""
@@ -272,7 +282,7 @@ class Chunks:
         chunk_id, upload, members = _id(request.id), self._live(worker, request.upload), self._members()
         self.in_use.stores(request.upload, chunk_id)
         if upload.uid is None:
-            upload.uid = await self._deduplicator.begin(request.upload)
+            upload.uid = await self._deduplicator.begin(request.upload, upload.staged_by)
         owners = placement.owners(chunk_id, members, min(self._replicas(), len(members)))
         with self._under_way(upload):
             needed = self._extra.needed_of(owners, self._quorum(upload))

@@ -53,13 +53,15 @@ class Deduplicator:
         machine = self._state.machine
         return machine.is_bootstrapped and machine.options.get("dedup.scope") == "cluster"
 
-    async def begin(self, upload: int) -> int:
-        """Refreshes the index of the home that an upload goes to. Returns its uid, or 0 if the upload has ended."""
+    async def begin(self, upload: int, staged_by: int = 0) -> int:
+        """Refreshes the index of the home that an upload goes to. Returns its uid, or 0 if the upload has ended.
+
+        `staged_by` is the uid of a staged upload, which the state does not list.
+        """
         live = self._state.machine.uploads.get(upload)
-        if live is None:
-            return 0
-        await self._homes.refresh(live.uid)
-        return live.uid
+        if uid := staged_by if live is None else live.uid:
+            await self._homes.refresh(uid)
+        return uid
 
     async def hit(self, uid: int, chunk_id: bytes, owners: Collection[str], quorum: int) -> bool:
         """Returns whether the user may know about the chunk and `quorum` of its owners store it durably.

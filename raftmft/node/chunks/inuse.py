@@ -12,6 +12,9 @@ itself, which is asked for them before each answer (node/services/local_opens.py
 An upload that has ended on this node *lingers*: it counts until the replicated state no longer lists it. The node may
 have given up on its publish command, which could still be committed. That is impossible once the upload is gone from
 the state. For the same reason, a restarted node answers no requests until it has a new boot epoch.
+
+The state never lists a staged upload, whose number is negative. It lingers only if the outcome of its publish command
+is unknown, and then until the state no longer lists its session.
 """
 
 from __future__ import annotations
@@ -67,6 +70,8 @@ class Used:
     contents: list[Manifest]
     stored: array[int] = field(default_factory=lambda: array("Q"))
     is_over: bool = False
+    may_be_published: Callable[[], bool] | None = None
+    """Set while the outcome of a staged upload's publish command is unknown."""
 
 
 class InUse:
@@ -139,10 +144,26 @@ class InUse:
             used.contents = [content]
             del used.stored[:stored]
 
+    def proposed(self, staged: int, has_session: Callable[[], bool]) -> None:
+        """Records that a staged upload may be published for as long as the state lists its session.
+
+        Raises RaftmftError if the upload has ended, because its chunk may have been deleted.
+        """
+        if (used := self._uploads.get(staged)) is None:
+            raise RaftmftError("the upload has ended")
+        used.may_be_published = has_session
+
+    def decided(self, staged: int) -> None:
+        """Records that the publish command of a staged upload was applied or rejected."""
+        if (used := self._uploads.get(staged)) is not None:
+            used.may_be_published = None
+
     def ended(self, upload: int) -> None:
         """Records that the worker has ended the upload."""
         if (used := self._uploads.get(upload)) is not None:
             used.is_over = True
+            if upload < 0 and used.may_be_published is None:
+                del self._uploads[upload]
 
     # --- the node's own content (contents.py) ----------------------------------------------------
     @contextmanager
@@ -194,8 +215,8 @@ class InUse:
             await self.collect_opens()
         for request in list(self._asking):
             await request.wait()
-        for upload in [upload for upload, used in self._uploads.items() if used.is_over]:
-            if not self._is_live(upload):
+        for upload, used in list(self._uploads.items()):
+            if used.is_over and not (used.may_be_published() if used.may_be_published else self._is_live(upload)):
                 del self._uploads[upload]
         found: set[int] = set()
         for consult in list(self._consulted):

@@ -24,6 +24,12 @@ A publish that was in progress during step 4 is covered too: an upload counts as
 it, and the second barrier reveals its outcome. A member without sessions has no uploads, and a member that was declared
 dead has lost them. A member that stores content of its own counts as having sessions (core/members/writers.py).
 
+The argument needs a committed *session* before a chunk is stored, but no committed open. It therefore covers a staged
+upload, which the state never lists. If its member was not asked, its session either had ended, and can publish nothing,
+or began after step 3, like any later upload. If its member was asked and no longer reported the chunk, then its publish
+command was never proposed, had been decided, or had lost its session. The second barrier reveals a success. Staging
+needs feature level 14, so every member that sweeps knows that command.
+
 A backup protects the chunks of its copy of the state in the same way (features/backup/run.py): its coordinator counts
 as having sessions, and reports what it still has to send.
 

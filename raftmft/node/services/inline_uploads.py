@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from blake3 import blake3
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.fs import commands as c
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
@@ -47,7 +49,33 @@ class InlineUploads:
     def _prepare(self, worker: Worker, request: uploads.PrepareUpload,
                  reply: Responder[uploads.Prepared | None]) -> None:
         own_session(worker, request.session)
-        reply.after_barrier(self._epoch, lambda: reply.send(answers.prepared(self._machine.inline_uploads, request)))
+        if request.looks_ahead or request.follows_barrier:
+            self._check_open(request, reply, is_current=request.follows_barrier)
+        else:
+            reply.after_barrier(self._epoch, partial(self._check_open, request, reply))
+
+    def _check_open(self, request: uploads.PrepareUpload, reply: Responder[uploads.Prepared | None], *,
+                    is_current: bool = True) -> None:
+        """Answers fs.prepare. An open that needs a command waits for no barrier, because the command checks it again.
+
+        A guess from an outdated state costs only time: the reply None is always correct, and every other reply follows
+        a barrier or a commit.
+        """
+        def noted(value: dict[str, Any]) -> None:
+            reply.send(uploads.Prepared(c.UploadTarget(*value["target"]), value["most"], False) if value else None)
+
+        machine = self._machine
+        prepared = answers.prepared(machine.inline_uploads, request)
+        if prepared is not None and prepared.target.file and machine.settings.level >= RELEASE_0_5:
+            # The row of an earlier overwrite must name this session, so that its publish deletes the row.
+            if not request.is_unacknowledged or machine.uploads.overwrites.has_any(prepared.target.file):
+                command = c.PrepareOverwrite(request.session, request.path, answers.mode_of_new(request.mode))
+                return reply.after_commit(self._epoch, command, noted)
+            prepared.needs_note = False
+        if is_current or prepared is None:
+            reply.send(prepared)
+        else:
+            reply.after_barrier(self._epoch, partial(self._check_open, request, reply))
 
     @handles
     def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | int | None]) -> None:

@@ -176,16 +176,25 @@ class Prepared:
 
     target: UploadTarget
     max_size: int
+    needs_note: bool = True
+    """Whether NoteOverwrite must follow if the target is an existing file."""
 
 
 @message("fs.prepare")
 class PrepareUpload(Request[Prepared | None]):
-    """Checks an open with CREAT without committing anything. The reply is None if the open needs BeginUpload."""
+    """Checks an open with CREAT. The reply is None if the open needs BeginUpload.
+
+    With `looks_ahead`, the node first guesses from its local state whether the open needs a commit, and then omits the
+    barrier. The last two fields are those of files.handles.WriteMode.
+    """
 
     session: int
     path: Path
     truncate: bool
     mode: int | None
+    looks_ahead: bool = False
+    follows_barrier: bool = False
+    is_unacknowledged: bool = False
 
 
 @dataclass(slots=True)
@@ -214,6 +223,54 @@ class PutFile(Request[Synced | int | None]):
     attrs: Attrs
     goes_on: bool
     reports_version: bool = False
+
+
+@message("fs.staging_limit", UPLOADS)
+class StagingLimit(Request[int]):
+    """Returns the size in bytes up to which an inline upload may continue as a staged one, or 0."""
+
+    session: int
+    bound_to: UploadTarget
+
+
+@message("fs.begin_staging", UPLOADS)
+class BeginStaging(Request[int]):
+    """Returns a number that takes the place of an upload's id in requests about chunks, until EndStaging."""
+
+    session: int
+
+
+@message("fs.publish_staged", UPLOADS)
+class PublishStaged(Request[int]):
+    """Publishes a staged upload, and returns the new version. The worker must have synced its own copy of the chunk.
+
+    After a refusal, nothing has happened, and the upload can be registered.
+    """
+
+    session: int
+    path: Path
+    bound_to: UploadTarget
+    staged: int
+    content: Manifest
+    digest: str
+    attrs: Attrs
+
+
+@message("fs.adopt_staged", UPLOADS)
+class AdoptStaged(Request[None]):
+    """Allows a live upload to use a staged chunk."""
+
+    session: int
+    staged: int
+    upload: int
+    content: Manifest
+
+
+@message("fs.end_staging")
+class EndStaging(Notification):
+    """Says that the worker no longer needs a staged chunk."""
+
+    staged: int
 
 
 @dataclass(slots=True)

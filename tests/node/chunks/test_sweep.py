@@ -17,11 +17,11 @@ import trio
 import trio.testing
 
 from raftmft.cluster.local_chunks import LocalChunks
-from raftmft.core.commands import ConfigSet, ExpireMember, MemberSet, Publish
+from raftmft.core.commands import ConfigSet, ExpireMember, Logout, MemberSet, Publish
 from raftmft.core.fs import content_registry
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.manifest import Manifest
-from raftmft.errors import RaftmftError
+from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks import sweep
 from raftmft.node.chunks.count_file import CountFile, Taken
 from raftmft.node.chunks.coverage import Coverage
@@ -78,6 +78,13 @@ def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
     assert surplus_and_missing(cluster) == ([], [])
     assert min(cluster.counts[done] for done in ("upload", "read", "remove")) > 0
     assert any(member.sweeper.dropped_chunks for member in cluster.members)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 12))])
+def test_staged_chunks_are_neither_lost_nor_left(tmp_path, seed):
+    cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=RELEASE_0_5)
+    assert surplus_and_missing(cluster) == ([], [])
+    assert cluster.counts["stage"]
 
 
 def play_references(folder: Path, seed: int, replicas: int, level: int = RELEASE_0_4) -> ReferenceStorm:
@@ -169,6 +176,30 @@ async def a_publish_comes_after_its_upload_was_given_up(cluster: Cluster, client
     assert any(surplus_and_missing(cluster))
     await trio.sleep(SETTLED_S)
     cluster.append(Publish(client.session, begun.upload, content, placement))
+
+
+async def a_staged_chunk_is_kept_until_its_session_ends(cluster: Cluster, client: Client, begun: Any) -> None:
+    """The outcomes of two commands are unknown. One is committed much later, and the other never."""
+    late = []
+
+    async def give_up(command: Any) -> None:
+        late.append(command)
+        raise OutcomeUnknown("nobody answered in time")
+
+    client.member.value = give_up
+    while len({command.manifest for command in late}) < 2:
+        with pytest.raises(OutcomeUnknown):
+            await client.stage(b"staged")
+    assert any(surplus_and_missing(cluster))
+    await trio.sleep(SETTLED_S)
+    cluster.append(late[0])
+    await client.read_all(late[0].manifest.ids)
+    del client.member.value
+    await Client(client.member, "ann").log_in()  # so that the member is still asked
+    cluster.append(Logout(client.session))
+    surplus_and_missing(cluster)
+    await trio.sleep(2 * SETTLED_S)
+    assert surplus_and_missing(cluster) == ([], [])
 
 
 async def an_owner_is_late_to_fetch_its_new_share(cluster: Cluster, client: Client, begun: Any) -> None:
@@ -269,6 +300,7 @@ def _queued_is_enough(self: CountFile, take: Any = CountFile.take) -> Taken:
 
 
 RARE = {
+    a_staged_chunk_is_kept_until_its_session_ends: (InUse, "proposed", lambda *_: None),
     a_checkpoint_under_a_new_placement_covers_only_the_start: (Coverage, "ensure", _as_it_is),
     two_files_share_a_chunk_and_one_is_removed: (CountFile, "_stage", _count_one_too_low),
     a_reference_appears_while_its_chunk_is_queued: (CountFile, "take", _queued_is_enough),
@@ -285,7 +317,7 @@ RARE = {
 def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, story, is_broken):
     if is_broken:
         monkeypatch.setattr(*RARE[story])
-    cluster = Cluster(tmp_path, 1, 1, RELEASE_0_4)
+    cluster = Cluster(tmp_path, 1, 1, RELEASE_0_5)
     cluster.random.random = lambda: 0.5  # nothing fails
 
     async def main() -> None:

@@ -24,7 +24,7 @@ from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
-from raftmft.core.levels import LEVELS
+from raftmft.core.levels import LEVELS, RELEASE_0_5
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
@@ -43,6 +43,7 @@ from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import Files
 from raftmft.node.services.reads import Reads
+from raftmft.node.services.staged_uploads import StagedUploads
 from raftmft.store.format import Location
 from raftmft.wire.worker import names, reads, uploads
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
@@ -263,6 +264,7 @@ class Member(CallbackEpoch):
             coverage, lambda: quorum, hits, in_use, None)
         self.reads = Reads(self.state, self, self.name)  # type: ignore[arg-type]
         self.files = Files(self.state, self, self.chunks, self.reads)  # type: ignore[arg-type]
+        self.staged = StagedUploads(self.state, self, self.chunks, lambda: True)  # type: ignore[arg-type]
         self.surplus = Surplus(self.name, self, self.local_chunks, self.disk, self.machine.path, self._placed,
                                hits.shares,  # type: ignore[arg-type]
                                self.fetcher.read, self.counts, mark_path=Path(f"{self.machine.path}.surplus"))
@@ -417,6 +419,8 @@ class Client:
         member = self.member
         await self.log_in()
         doings = (self.upload, self.upload, self.sync, self.read, self.read, self.remove, self.rename, self.copy)
+        if member.machine.settings.level >= RELEASE_0_5:
+            doings += (self.stage,) * 4
         for _ in range(self.cluster.random.randint(1, 5)):
             doing = self.cluster.random.choice(doings)
             try:
@@ -434,7 +438,7 @@ class Client:
     async def ask(self, kind: type[Any], *fields: Any, **named: Any) -> Any:
         """Sends a message of this session."""
         message = kind(self.session, *fields, **named)
-        return await served(Routes(self.member.files), self.member.worker, message)
+        return await served(Routes(self.member.files, self.member.staged), self.member.worker, message)
 
     async def begin(self, name: bytes, *, truncate: bool = True) -> uploads.Begun:
         return await self.ask(uploads.BeginUpload, (name,), create=True, truncate=truncate)
@@ -478,6 +482,31 @@ class Client:
             await self.ask(uploads.EndUpload, upload, (), keep=True)
             raise
         await self.ask(uploads.EndUpload, upload, (), keep=way < 0.05)
+
+    async def stage(self, name: bytes) -> None:
+        """A chunk is stored before any open is committed. It is then published, or adopted by an ordinary upload."""
+        member, upload = self.member, 0
+        parent = member.machine.namespace.find(self.user, (name,)).parent
+        staged = await self.ask(uploads.BeginStaging)
+        try:
+            chunk_id = await self.store(staged, self.cluster.random.randrange(len(CONTENTS)))
+            content = Manifest(CHUNK_SIZE - 1, 0, chunk_id)
+            await self.cluster.pause(0.5)
+            if self.cluster.random.random() < 0.3:
+                upload = (await self.begin(name)).upload
+                await self.ask(uploads.AdoptStaged, staged, upload, content)
+            else:
+                target = c.UploadTarget(parent, name, 0, 0, 0o644, "/", None)
+                await self.ask(uploads.PublishStaged, (), target, staged, content, "", c.Attrs())
+            await served(Routes(member.staged), member.worker, uploads.EndStaging(staged))
+            if upload:
+                await self.cluster.pause(0.5)
+                await self.publish(upload, chunk_id)
+        except RaftmftError:
+            await served(Routes(member.staged), member.worker, uploads.EndStaging(staged))
+            if upload:
+                await self.ask(uploads.EndUpload, upload, (), keep=False)
+            raise
 
     async def sync(self, name: bytes) -> None:
         """A file that is published again and again while it is open; what it was continued from is read on."""

@@ -27,6 +27,7 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
+from raftmft.node.services.staged_uploads import StagedUploads
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
@@ -117,7 +118,8 @@ class Node:
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
         epoch = _Epoch(cluster)
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
-        self._routes = Routes(self.files, InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False))
+        self._routes = Routes(self.files, InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False),
+                              StagedUploads(state, epoch, _Chunks(self), lambda: True))
         link: Any = _Link(self)
         keys = ContentKeys()
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
@@ -126,6 +128,7 @@ class Node:
         self.reader = ChunkReader(link, str(self.store), keys)
         self.connections = Connections(link, self.writer, self.reader, 8, cluster.timings)
         self.connections.inline.is_on = cluster.is_inline
+        self.connections.inline.max_staging_s = HANG_LIMIT_S
 
     async def login(self, user: str, number: int = 0) -> Client:
         """A session, with one SFTP channel. `number` is that of a login which is already committed."""
@@ -341,6 +344,10 @@ class _Chunks:
 
     def begin(self, upload: int, worker: Any, placement: int, content: Manifest | None = None) -> None:
         """Nothing to note."""
+
+    def begin_staged(self, worker: Any, uid: int) -> int:
+        self.in_use.begun(-1)
+        return -1
 
     def inherits(self, upload: int, placement: int = 0, content: Manifest | None = None) -> None:
         """Nothing to note."""

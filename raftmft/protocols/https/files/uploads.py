@@ -14,6 +14,7 @@ from raftmft.core.fs.commands import Precondition
 from raftmft.core.outcome import Code
 from raftmft.files.checksums import Checksum, Hashes, Mismatch
 from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.handles import REPLACE
 from raftmft.files.whole_files import WholeFiles
 from raftmft.files.whole_upload import Stored, WholeUpload
 from raftmft.protocols.https.common.scope import Scope
@@ -93,9 +94,10 @@ class _Incoming:
         files, path = self._scope.files, self._scope.path(self._request.rest)
         if self._makes_parents:
             await WholeFiles(files).make_directories(path.rpartition(b"/")[0])
+        expects_reply = "expect" in self._request.headers
         with changes.if_unmet(lambda: self._unmet()):
-            async with WholeUpload(files, path, self._least_bytes, self._condition,
-                                   is_checked_first="expect" in self._request.headers) as upload:
+            async with WholeUpload(files, path, self._least_bytes, self._condition, is_checked_first=expects_reply,
+                                   how=REPLACE._replace(is_unacknowledged=not expects_reply)) as upload:
                 try:
                     await (self._receive_body(upload) if self._form is None else self._receive_form(upload, self._form))
                     self._hashes.verify(self._body.unmatched() + self._of_part)

@@ -1,0 +1,188 @@
+"""What one upload waits for, and staged uploads whose chunk is slow, fails or is refused."""
+
+import asyncio
+import random
+
+import pytest
+from blake3 import blake3
+
+from raftmft.core import commands as c
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES, MAX_STAGED_BYTES
+from raftmft.errors import RaftmftError
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.errors import Refused
+from raftmft.files.handles import REPLACE
+from raftmft.files.inline import LOOK_AHEAD_FILES
+from raftmft.files.stream_upload import StreamUpload
+from raftmft.files.whole_upload import WholeUpload, announce_size
+from raftmft.wire.worker.chunks import PutChunk
+from raftmft.wire.worker.whole_files import CheckUpload
+from tests.support.session_model.expecting import until
+from tests.support.session_model.world import TwoNodes
+
+pytestmark = pytest.mark.slow
+
+DATA = random.Random(1).randbytes(100_000)
+BLOCK_BYTES = 32 << 10
+
+
+class Follower:
+    """A file session. `waits` lists its barriers, copies and commands."""
+
+    async def begin(self, cluster):
+        self.cluster, self.node, self.machine, self.waits = cluster, cluster.nodes[0], cluster.world.machine, []
+        self.user = (await cluster.login("ann", 0)).server.session
+        self.files = self.node.connections.file_session(self.user)
+        self.copy_error = None
+        epoch = self.node.files._epoch
+        serve, value = self.node.serve, epoch.value
+
+        async def count_request(request):
+            if isinstance(request, PutChunk | CheckUpload):
+                self.waits.append("copy" if isinstance(request, PutChunk) else "barrier")
+                if self.copy_error:
+                    raise self.copy_error
+            return await serve(request)
+
+        async def count_command(command, **options):
+            self.waits.append(type(command).__name__)
+            return await value(command, **options)
+
+        async def count_barrier():
+            self.waits.append("barrier")
+
+        self.node.serve, epoch.value, epoch.barrier = count_request, count_command, count_barrier
+
+    async def written(self, data, name=b"a", announced=0):
+        handle = await self.files.open_write(name)
+        await announce_size(self.files, handle, announced)
+        for at in range(0, len(data), BLOCK_BYTES):
+            await self.files.write(handle, at, memoryview(data[at : at + BLOCK_BYTES]))
+        return handle
+
+    async def put(self, data, protocol="sftp", name=b"a"):
+        """Uploads as the protocol's server does. Returns the round trips, of which a command takes two."""
+        self.waits.clear()
+        if protocol in ("sftp", "scp"):
+            await self.files.commit(await self.written(data, name, len(data) if protocol == "scp" else 0))
+        else:
+            async with (StreamUpload(self.files, name) if protocol == "ftps" else WholeUpload(
+                    self.files, name, len(data), how=REPLACE._replace(is_unacknowledged=True))) as upload:
+                for at in range(0, len(data), BLOCK_BYTES):
+                    await upload.write(memoryview(data[at : at + BLOCK_BYTES]))
+                await upload.commit()
+        return sum(1 if wait in ("copy", "barrier") else 2 for wait in self.waits)
+
+    async def check_content(self, data):
+        assert await (await self.cluster.login("ann", 1)).read_all("a") == data
+        namespace = self.machine.namespace
+        assert namespace.content(namespace.find("ann", (b"a",)).inode)[2] == blake3(data).hexdigest()
+
+    def has_overwrite(self):
+        return self.machine.uploads.overwrites.has_any(self.machine.namespace.find("ann", (b"a",)).inode)
+
+
+@pytest.fixture
+def run(tmp_path):
+    async def main(scenario):
+        cluster, follower = TwoNodes(tmp_path, ["ann"], is_inline=True), Follower()
+        try:
+            await follower.begin(cluster)
+            await scenario(follower)
+            registry = follower.node.connections.inline
+            assert (registry.bytes, follower.user.budget.handles, follower.machine.uploads.count()) == (0, 0, 0)
+        finally:
+            await cluster.close()
+    return lambda scenario: asyncio.run(main(scenario))
+
+
+@pytest.mark.parametrize("quota_bytes", [0, 1 << 30])
+@pytest.mark.parametrize("protocol", ["sftp", "scp", "ftps", "https"])
+def test_round_trips_on_a_follower(run, protocol, quota_bytes):
+    async def scenario(follower):
+        follower.cluster.apply(c.UserSet("ann", quota_bytes=quota_bytes))
+        for size, trips in (4000, 3), (MAX_INLINE_BYTES, 3), (MAX_INLINE_BYTES + 1, 4), (MAX_STAGED_BYTES, 4):
+            data = random.randbytes(size)
+            assert await follower.put(data[::-1], protocol) == trips, follower.waits
+            assert await follower.put(data, protocol) == trips + (protocol != "https"), follower.waits
+            await follower.check_content(data)
+            assert not follower.has_overwrite()
+            await follower.files.remove(b"a")
+    run(scenario)
+
+
+@pytest.mark.parametrize("new_files", [1, LOOK_AHEAD_FILES])
+def test_an_overwrite_is_committed_before_its_open_returns(run, new_files):
+    async def scenario(follower):
+        for number in range(new_files):
+            await follower.put(b"old", name=b"a" * (number + 1))
+        handle = await follower.written(b"")
+        assert follower.has_overwrite()
+        await follower.files.commit(handle)
+    run(scenario)
+
+
+def test_a_cut_put_is_recorded_as_an_overwrite_until_the_next_one(run):
+    async def scenario(follower):
+        await follower.put(b"old")
+        async with WholeUpload(follower.files, b"a", 9, how=REPLACE._replace(is_unacknowledged=True)) as upload:
+            await upload.write(memoryview(b"new"))
+        assert follower.has_overwrite()
+        await follower.put(DATA, "https")
+        assert not follower.has_overwrite()
+    run(scenario)
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "disconnect", "truncate"])
+def test_a_slow_chunk_does_not_delay_the_record_of_the_open_and_is_sent_once(run, meanwhile):
+    async def scenario(follower):
+        gate = follower.node.gates[PutChunk.NAME] = asyncio.Event()
+        follower.node.connections.inline.max_staging_s = 0
+        handle = await follower.written(DATA)
+        closing = asyncio.create_task(follower.files.commit(handle))
+        await until(lambda: handle.ordinary is not None and follower.node.held)
+        assert follower.machine.uploads.count() == 1
+        if meanwhile == "disconnect":
+            follower.files.connection_lost()
+        elif meanwhile == "truncate":
+            await follower.node.connections.file_session(follower.user).set_attrs(b"a", FileAttrs(size=5))
+        gate.set()
+        await closing
+        assert follower.waits.count("copy") == 1 + (meanwhile == "truncate")
+        await follower.check_content(DATA[:5] if meanwhile == "truncate" else DATA)
+    run(scenario)
+
+
+@pytest.mark.parametrize("reason", ["quota", "unavailable", "connection lost"])
+def test_a_failed_staged_upload_publishes_nothing_and_is_reported_once(run, reason):
+    async def scenario(follower):
+        handle = await follower.written(DATA)
+        if reason == "quota":
+            follower.cluster.apply(c.UserSet("ann", quota_bytes=10))
+        elif reason == "unavailable":
+            follower.copy_error = RaftmftError("no quorum")
+        else:
+            follower.cluster.apply(c.Logout(follower.user.id))
+            follower.node.servers.clear()
+        with pytest.raises(RaftmftError):
+            await follower.files.commit(handle)
+        assert "RegisterUpload" in follower.waits and not follower.machine.namespace.find("ann", (b"a",)).inode
+        assert [(report.reason, report.size) for report in follower.node.failures] == [(reason, len(DATA))]
+    run(scenario)
+
+
+def test_a_nearly_full_quota_refuses_the_write_before_anything_is_stored(run):
+    async def scenario(follower):
+        follower.cluster.apply(c.UserSet("ann", quota_bytes=len(DATA) - 1))
+        with pytest.raises(Refused):
+            await follower.written(DATA)
+        await follower.files.close()
+        assert "copy" not in follower.waits
+    run(scenario)
+
+
+def test_an_interrupted_staged_upload_leaves_a_partial_upload(run):
+    async def scenario(follower):
+        await follower.files.suspend(await follower.written(DATA))
+        assert (await follower.files.stat(b"a")).size == len(DATA)
+    run(scenario)
