@@ -325,7 +325,7 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "limit, and is the default in clusters that had users before feature level 7", _whole(0, MAX_DIRECTORIES),
            level=SAFE_TRASH),
     Option(INLINE_KEY, "word", ON, "on or off",
-           "whether a file of up to 64 KiB is uploaded as a single Raft log entry, which is about twice as fast; "
+           "whether a file of under 1 MiB is uploaded as a single Raft log entry, which is about twice as fast; "
            "an exclusive create then does not notice another session's plain open that is under a second old; off is "
            "the default in clusters that had users before feature level 8", _one_of(ON, OFF), level=SMALL_FILES),
     Option(READS_KEY, "word", "strict", "strict or leased",

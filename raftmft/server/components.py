@@ -368,9 +368,9 @@ class Components:
         probes = WriterProbes(self.state, self.me, self.links, lambda: self.workers.live.values())
         self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures, staged,
+                                 self.failures,
                                  [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
-                                  self.place_cache, probes, RsaRequests(lambda: self.ports.certificates)])
+                                  self.place_cache, probes, RsaRequests(lambda: self.ports.certificates), staged])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers: Workers = Workers(
             self.settings.worker_count, self.dispatch.handle, self._worker_gone,

@@ -13,7 +13,7 @@ import paramiko
 import pytest
 
 from raftmft.cli.common.client import Client
-from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES, MAX_STAGED_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
@@ -24,7 +24,8 @@ from tests.support.cluster.small_files import connect, entries_of_upload
 from tests.support.worker.raw_client import PUT, Status
 
 pytestmark = [pytest.mark.slow, pytest.mark.timings(
-    FAST_REPAIR, {"files.inline.MAX_AGE_S": 60.0, "node.chunks.confirmation.ROUND_S": 0.5})]
+    FAST_REPAIR, {"files.inline.MAX_AGE_S": 60.0, "files.inline.MAX_STAGING_S": 60.0,
+                  "node.chunks.confirmation.ROUND_S": 0.5})]
 """On a busy machine, a client can take longer than the real age limit."""
 DATA = os.urandom(40_000)
 
@@ -107,7 +108,8 @@ def test_a_small_upload_is_one_entry(shared_cluster, source, name, put, keeps_ti
     assert data == DATA and (mtime == 1_000_000_000 or not keeps_time)
 
 
-@pytest.mark.parametrize("size, entries", [(0, 1), (MAX_INLINE_BYTES, 1), (MAX_INLINE_BYTES + 1, 2)])
+@pytest.mark.parametrize("size, entries", [(0, 1), (MAX_INLINE_BYTES, 1), (MAX_STAGED_BYTES, 1),
+                                           (MAX_STAGED_BYTES + 1, 2)])
 def test_the_size_decides(shared_cluster, source, size, entries):
     source.write_bytes(data := os.urandom(size))
     shared_cluster.sftp(shared_cluster.names[0], f"put {source} size-{size}-\n")

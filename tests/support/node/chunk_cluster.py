@@ -207,7 +207,7 @@ class Cluster:
         """The command is committed."""
         self.log.append(Entry(len(self.log) + 1, 1_700_000_000_000 + len(self.log) + later_ms, c.Envelope(command)))
         (self.last_outcome,) = self.newest.apply_batch(self.log[-1:])
-        if isinstance(command, c.Publish) and self.last_outcome.rejection is None:
+        if isinstance(command, c.Publish | c.PublishStaged) and self.last_outcome.rejection is None:
             self._check_copies(command.manifest.id_list())
         return len(self.log)
 
