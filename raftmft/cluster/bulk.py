@@ -8,7 +8,7 @@ Up to CONNECTIONS_PER_PEER connections are opened to each peer on demand. Each c
 are matched to their responses by number. MAX_IN_FLIGHT_BYTES limits the unanswered data per peer, and further callers
 wait in order. A request belongs to its connection rather than its caller, so cancelling the caller only ends the wait.
 
-A connection is replaced after RETIRE_BYTES, to renew its TLS keys.
+A connection is replaced after RETIRE_BYTES, to renew its TLS keys, and when its line no longer needs a small window.
 """
 
 from __future__ import annotations
@@ -48,6 +48,8 @@ PROGRESS_LIMIT_S = 30.0
 connections open. The control link detects that much sooner (see `cut_off`).
 """
 PROGRESS_LOOK_S = 1.0
+SLOW_BODY_S = 0.05
+"""A response that takes this long from its first byte to its last was delayed by the line, and not by a disk."""
 
 log = logging.getLogger(__name__)
 Buffer = bytes | bytearray | memoryview
@@ -67,11 +69,14 @@ class BulkPool:
 
     `dial(member)` opens a bulk stream, or raises PeerUnreachable or PeerRefused. A member is not dialed while
     `is_link_broken(member)`, because the sender of a chain would wait for each dial to time out.
+    `window_bytes(member)` is Line.window_bytes.
     """
 
     def __init__(self, dial: Callable[[str], Awaitable[TlsStream]],
                  is_link_broken: Callable[[str], bool] = lambda member: False, *,
-                 progress_limit_s: float = PROGRESS_LIMIT_S, progress_look_s: float = PROGRESS_LOOK_S) -> None:
+                 progress_limit_s: float = PROGRESS_LIMIT_S, progress_look_s: float = PROGRESS_LOOK_S,
+                 window_bytes: Callable[[str], int] = lambda member: 0) -> None:
+        self._window_bytes = window_bytes
         self._dial, self._is_link_broken = dial, is_link_broken
         self.progress_limit_s, self.progress_look_s = progress_limit_s, progress_look_s
         self._peers: dict[str, _Peer] = {}
@@ -138,6 +143,11 @@ class BulkPool:
         known = self._peers.get(member)
         return known.budget.used if known else 0
 
+    def trickled_bytes(self, member: str) -> int:
+        """Returns a number that changes while responses of `member` arrive slowly."""
+        known = self._peers.get(member)
+        return sum(connection.trickled_bytes for connection in known.connections) if known else 0
+
     async def _ask(self, member: str, message: Request, body: Buffer, cost: int,
                    on_result: OnResult = lambda member, refusal: None) -> bytearray:
         known = self._peers.setdefault(member, _Peer())
@@ -172,7 +182,7 @@ class BulkPool:
                     if self._nursery is None:
                         stream.close()
                         raise PeerUnreachable("this member is stopping")
-                    least = _Connection(member, stream, self.progress_limit_s, self.progress_look_s)
+                    least = _Connection(member, stream, self.progress_limit_s, self.progress_look_s, self._window_bytes)
                     known.connections.append(least)
                     self._nursery.start_soon(self._run_connection, known, least)
             if least is None or not least.usable:
@@ -237,7 +247,8 @@ class _Request:
 class _Connection:
     """A bulk connection that this member dialed."""
 
-    def __init__(self, member: str, stream: TlsStream, limit_s: float, look_s: float) -> None:
+    def __init__(self, member: str, stream: TlsStream, limit_s: float, look_s: float,
+                 window_bytes: Callable[[str], int]) -> None:
         self.member, self._stream = member, stream
         self.limit_s, self.look_s = limit_s, look_s
         self._requests: dict[int, _Request] = {}
@@ -248,10 +259,18 @@ class _Connection:
         self._unanswered = 0
         self.waiting_bytes = 0
         self._scope = trio.CancelScope()
+        self._window_bytes, self._window, self._is_outgrown = window_bytes, 0, False
+        self._trickled_bytes = 0
+        self._moved_before_body: int | None = None
+
+    @property
+    def trickled_bytes(self) -> int:
+        before = self._moved_before_body
+        return self._trickled_bytes + (0 if before is None else self._stream.moved_bytes - before)
 
     @property
     def usable(self) -> bool:
-        return not self._failed and self._stream.moved_bytes < RETIRE_BYTES
+        return not self._failed and not self._is_outgrown and self._stream.moved_bytes < RETIRE_BYTES
 
     def start(self, message: Request, body: Buffer, release: Callable[[], None],
               on_result: OnResult) -> _Request:
@@ -323,7 +342,21 @@ class _Connection:
                 moved, moved_at = self._stream.moved_bytes, now
             elif now - moved_at > self.limit_s:
                 raise trio.BrokenResourceError(f"no progress for {self.limit_s:g} s")
+            if (window := self._window_bytes(self.member)) != self._window and not self._failed:
+                self._window, self._is_outgrown = window, not window
+                if window:
+                    self._stream.limit_window(window)
+                elif not self._requests:
+                    return
             await trio.sleep(self.look_s)
+
+    async def _receive_body(self, body: bytearray) -> bool:
+        began, self._moved_before_body = trio.current_time(), self._stream.moved_bytes
+        is_complete = await self._stream.receive_exactly_into(memoryview(body))
+        self._moved_before_body = None
+        if trio.current_time() - began >= SLOW_BODY_S:
+            self._trickled_bytes += len(body)
+        return is_complete
 
     async def _read(self) -> None:
         stream, prefix = self._stream, memoryview(bytearray(peer.BULK_PREFIX.size))
@@ -331,7 +364,7 @@ class _Connection:
             header_length, body_length = peer.bulk_lengths(prefix)
             header, body = bytearray(header_length), bytearray(body_length)
             if not (await stream.receive_exactly_into(memoryview(header))
-                    and (not body or await stream.receive_exactly_into(memoryview(body)))):
+                    and (not body or await self._receive_body(body))):
                 raise FrameError("the peer closed the connection in the middle of a response")
             message = peer.decode_bulk(header, body_length)
             request = self._requests.get(message.seq)

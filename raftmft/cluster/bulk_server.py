@@ -153,8 +153,11 @@ class _Served:
             elif isinstance(message, peer.Get | peer.GetMany):
                 await self._gets.acquire()
                 nursery.start_soon(self._answer_get, message)
+            elif isinstance(message, peer.Probe):
+                await self._skip(body_length, peer.Ack(message.seq))
             elif isinstance(message, peer.Unknown):
-                await self._refuse_unknown(message, body_length)
+                self._server.counts["unknown_kind"] += 1
+                await self._skip(body_length, peer.Ack(message.seq, "this member does not know such a request"))
             else:
                 raise FrameError("an unsolicited response from the peer")
 
@@ -187,12 +190,12 @@ class _Served:
             await sent.wait()  # stop reading, so that a peer that never reads cannot use up memory
         return not why_not
 
-    async def _refuse_unknown(self, message: peer.Unknown, size: int) -> None:
-        self._server.counts["unknown_kind"] += 1
+    async def _skip(self, size: int, answer: peer.Ack) -> None:
         await self._exactly(memoryview(bytearray(size)))
-        sent = trio.Event()
-        self._send(peer.encode_bulk(peer.Ack(message.seq, "this member does not know such a request")), b"", sent)
-        await sent.wait()  # as in _passes_on
+        self._send(peer.encode_bulk(answer))
+        if self._out:
+            self._send(b"", b"", sent := trio.Event())
+            await sent.wait()  # as in _passes_on
 
     async def _keep(self, put: peer.Put, body: memoryview) -> None:
         await self._server.keep(self, put, body)

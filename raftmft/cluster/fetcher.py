@@ -1,7 +1,9 @@
 """Fetches chunks that are not stored on this node from other members, verifies them, and stores them.
 
-Members are asked one at a time in rendezvous order, so the owners come first and every member is asked before a chunk
+Members are asked one at a time, near ones first and otherwise in rendezvous order. Every member is asked before a chunk
 is reported as lost. The received data is hashed on this node. Wrong data is logged and treated as no answer.
+
+No time limit expires while a member's responses are trickling in, because asking again would only load the line.
 
 While a restored cluster copies its content from a backup, that backup is asked after the members
 (features/backup/restore/).
@@ -11,8 +13,8 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import cache
 from typing import Protocol
 
@@ -20,6 +22,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
+from raftmft.cluster.line_meter import LineMeter
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place, is_intact
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -31,6 +34,9 @@ PATIENCE_S = 1.0
 """After this long without a response, the next member is asked too, because the first one's disk may hang."""
 BATCH_TIMEOUT_S, DEMOTED_S = 10.0, 120.0
 """The time that one member may take to send a batch, and for how long it is asked last after it has exceeded that."""
+DIAL_ROUND_TRIPS = 4
+MAX_TRICKLE_S = 600.0
+"""The longest that a slow line extends any of these times."""
 MAX_FETCHES = 16
 """The number of concurrent fetches. Each uses up to 1 MiB of memory."""
 
@@ -61,7 +67,7 @@ class Fetcher:
     `ranking` returns the members that may have a chunk, in the order in which they are asked. `on_damaged(member, id)`
     is called when a member sends wrong data. While `has_space()` is false, no fetched chunk is stored.
     `get_many` is BulkPool.get_many. Without it, chunks are not fetched in batches. `all_own_all()` returns whether
-    every storing member owns every chunk.
+    every storing member owns every chunk. `trickled_bytes` is that of BulkPool.
     """
 
     def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
@@ -69,7 +75,9 @@ class Fetcher:
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
                  has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None,
                  get_many: GetMany | None = None, all_own_all: Callable[[], bool] = lambda: False,
-                 batch_timeout_s: float = BATCH_TIMEOUT_S) -> None:
+                 batch_timeout_s: float = BATCH_TIMEOUT_S, lines: LineMeter | None = None,
+                 trickled_bytes: Callable[[str], int] = lambda member: 0) -> None:
+        self._lines, self._trickled_bytes = lines or LineMeter(), trickled_bytes
         self._get_many, self._all_own_all = get_many, all_own_all
         self.batch_timeout_s = batch_timeout_s
         self._demoted_until: dict[str, float] = {}
@@ -207,8 +215,7 @@ class Fetcher:
             for member in members:
                 over = trio.Event()
                 nursery.start_soon(one, member, over)
-                with trio.move_on_after(PATIENCE_S):
-                    await over.wait()
+                await self._wait_for(member, over, PATIENCE_S)
         if found:
             self.counts["fetched"] += 1
             return found[0]
@@ -220,12 +227,12 @@ class Fetcher:
     async def _ask(self, member: str, chunk_id: bytes, complaints: list[str]) -> bytearray | None:
         """Requests the chunk from one member. Returns the verified data, or None."""
         data: bytearray | None = None
-        try:
-            with trio.fail_after(ANSWER_TIMEOUT_S):
+        async with self._time_limit(member, ANSWER_TIMEOUT_S) as timeout:
+            try:
                 data = await self._get_from(member, chunk_id)
-        except (PeerUnreachable, PeerRefused) as error:
-            complaints.append(str(error))
-        except trio.TooSlowError:
+            except (PeerUnreachable, PeerRefused) as error:
+                complaints.append(str(error))
+        if timeout.cancelled_caught:
             complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
         if data is None or await is_intact(chunk_id, data):
             return data
@@ -234,6 +241,32 @@ class Fetcher:
                   extra=fields(member=member, chunk=chunk_id))
         self._on_damaged(member, chunk_id)
         return None
+
+    async def _wait_for(self, member: str, over: trio.Event, limit_s: float) -> None:
+        """Waits for the event, or for a period of `limit_s` in which no response of the member has trickled in."""
+        give_up, line = trio.current_time() + MAX_TRICKLE_S, self._lines.map.line(member)
+        while trio.current_time() < give_up:
+            before = self._trickled_bytes(member)
+            with trio.move_on_after(limit_s + DIAL_ROUND_TRIPS * line.round_trip_s + line.chunk_s):
+                await over.wait()
+            if over.is_set() or self._trickled_bytes(member) == before:
+                return
+            self._lines.suspect(member)
+
+    @asynccontextmanager
+    async def _time_limit(self, member: str, limit_s: float) -> AsyncIterator[trio.CancelScope]:
+        """Like trio.move_on_after, with the limit of `_wait_for`."""
+        over, scope = trio.Event(), trio.CancelScope()
+
+        async def watch() -> None:
+            await self._wait_for(member, over, limit_s)
+            scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            with scope:
+                yield scope
+            over.set()
 
     def _order(self, ranking: Sequence[str]) -> list[str]:
         now = trio.current_time()
@@ -245,11 +278,12 @@ class Fetcher:
         """Adds each chunk to `answers`, empty if the member does not supply it, or to `singles` if it was left out."""
         assert self._get_many is not None
         chunks: Sequence[bytes | memoryview] = [b""] * len(ids)
-        with trio.move_on_after(self.batch_timeout_s) as timeout, suppress(PeerUnreachable, PeerRefused):
-            chunks = await self._get_many(member, ids)
+        async with self._time_limit(member, self.batch_timeout_s) as timeout:
+            with suppress(PeerUnreachable, PeerRefused):
+                chunks = await self._get_many(member, ids)
         if timeout.cancelled_caught:
             self._demoted_until[member] = trio.current_time() + DEMOTED_S
-            chunks = []  # on a very slow link, single chunks still arrive in time
+            chunks = []  # from a very slow disk, single chunks still arrive in time
         answers.update(zip(ids, chunks, strict=False))
         singles += ids[len(chunks) :]
 

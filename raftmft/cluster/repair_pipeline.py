@@ -31,6 +31,7 @@ between members per small file, and repair itself slows it down further.
 SHORTEST_WORK_S, LONGEST_REST_S = 0.05, 5.0
 BURST_S = 0.5
 """How long batches are started between two rests. Each burst loses a round trip, so it must last for many of them."""
+MAX_HOLD_S = 60.0
 LOOK_EVERY_S = 0.5
 """How soon a wait for the budget notices a new rate."""
 
@@ -42,6 +43,14 @@ class RateBudget:
         self._rate = rate
         self._debt, self._at = 0.0, float("-inf")
         self._turn = trio.Lock()
+        self.held_until = float("-inf")
+        """The trio time until which copies are known to be on their way over a slow line."""
+
+    async def wait_for_copies(self) -> None:
+        """Waits for those copies, so that they are not fetched too."""
+        give_up = trio.current_time() + MAX_HOLD_S
+        while trio.current_time() < (until := min(self.held_until, give_up)):
+            await trio.sleep_until(until)
 
     async def take(self, size: int) -> None:
         """Waits until the earlier bytes are paid for, and charges `size`. Unused time is not saved up."""
@@ -121,6 +130,7 @@ class RepairPipeline:
                     if is_obsolete() or self._is_rest_due():
                         slots.release()
                         break
+                    await self._budget.wait_for_copies()
                     ids = await self.absent(batch)
                     if len(ids) < len(batch):
                         absent -= set(batch).difference(ids)

@@ -148,6 +148,8 @@ class Repairer:
         self._found_losses = 0
         self.looking_since = math.inf
         """The trio time at which the current pass began, or infinity between passes."""
+        self.complete_at = -math.inf
+        """The trio time of the horizon of the last pass that left nothing queued."""
         self.caught_up = False
         """Whether any pass since startup has reached the index that was applied when that pass began."""
 
@@ -255,10 +257,12 @@ class Repairer:
         """Runs a pass after each `kick`, and periodically in the absence of one, until cancelled."""
         task_status.started()
         while True:
-            horizon = self._applied()
+            horizon, horizon_at = self._applied(), trio.current_time()
             if self.caught_up:
                 await trio.sleep(self._settle_s)
             await self.look(horizon)
+            if self._position >= horizon and not self.has_queue:
+                self.complete_at = horizon_at
             self.on_pass()
             with trio.move_on_after(self._retry_s if self.missing else self._period_s):
                 await self._wake.wait()

@@ -7,6 +7,9 @@ put, so a slow replica slows the client. If the member makes no progress, or the
 abandoned. Its repairer fetches the chunk later, as it does for content published during downtime. A stand-in's copy
 counts like an owner's, and the owner's repairer fetches the chunk in the same way.
 
+A copy beyond the write quorum *may lag* if its line is clearly worse than those of the others (coordination/lines.py).
+It never delays the put. It is sent last, and only while its line keeps up (copy_flows.py).
+
 The replicator distinguishes two conditions. Whether a member is *worth trying* comes from gossip, which is fast but
 sometimes wrong. A bulk connection can also time out merely because a machine is busy. Whether a member is *reachable*
 depends only on its control link. A put reports no quorum only if too few members are reachable. It waits for slow ones.
@@ -40,9 +43,12 @@ from typing import Protocol
 import trio
 
 from raftmft.cluster.bulk import OnResult
+from raftmft.cluster.copy_flows import LATE_S, CopyFlows
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
+from raftmft.cluster.line_meter import LineMeter
 from raftmft.cluster.local_chunks import ChunkDamaged, is_intact
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.core.members.placement import write_quorum
 from raftmft.errors import RaftmftError
 from raftmft.wire.peer import MAX_PASSED_ON
 
@@ -56,6 +62,8 @@ MAX_LOOK_S = 2 * RETRY_S
 """The most that one check adds to that time, so that a pause of this process does not count as others' silence."""
 PUT_DEADLINE_S = 60.0
 """How long a put may take while enough members are reachable, but are slow or fail to write."""
+SLOW_LINE_DEADLINES = 10
+"""How many times as long it may take while a slow line delivers other copies."""
 STALL_S = 2.0
 """If an owner has not answered for this long, the chunk is also sent to a stand-in."""
 NO_ROOM_S = 1.0
@@ -152,7 +160,8 @@ class Replicator:
     def __init__(self, me: str, chain: Chain, alive: Callable[[str], bool],
                  reachable: Callable[[str], bool], ranking: Callable[[bytes], Sequence[str]],
                  has_space: Callable[[str], bool] = lambda member: True, *, timings: PutTimings | None = None,
-                 is_avoided: Callable[[str], bool] = lambda member: False) -> None:
+                 is_avoided: Callable[[str], bool] = lambda member: False, lines: LineMeter | None = None) -> None:
+        self.flows = CopyFlows(lines or LineMeter())
         self._me, self._chain, self._ranking, self._is_avoided = me, chain, ranking, is_avoided
         self.timings = timings or PutTimings()
         self._alive, self._reachable, self._has_space = alive, reachable, has_space
@@ -182,7 +191,12 @@ class Replicator:
         late = trio.current_time() - self.timings.told_s
         while self._left_at and self._left_at[0] < late:
             self._left_at.popleft()
-        return len(self._left_at)
+        # Deferred copies are announced to their owners, which count them.
+        return len(self._left_at) or int(self.flows.deferred_at >= late)
+
+    def background_bytes(self, member: str) -> int:
+        """Returns the size of the member's copies that are in progress although their puts have ended."""
+        return self._background[member]
 
     async def put(self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str],
                   need: int | Callable[[], int]) -> tuple[str, ...]:
@@ -207,10 +221,13 @@ class Replicator:
         if not remote and wanted() <= 0:
             source.release()
             return ()
-        job = _Job(source, wanted(), self.timings.retry_s)
+        job = _Job(source, wanted(), self.timings.retry_s, len(owners) - write_quorum(len(owners)))
         try:
             await self._gather(job, remote, wanted)
             await self._find_space(job)
+            for member in job.deferred:
+                if member not in job.copies:
+                    self.flows.deferred(member, job.size)
         finally:
             self._settle(job)
         return tuple(job.stored_by)
@@ -220,9 +237,10 @@ class Replicator:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
         alone, full = ShortageTimer(started), ShortageTimer(started)
-        self._start_all(job, [owner for owner in self._with_space(job.chunk_id, owners)
-                              if self._alive(owner) and not self._is_avoided(owner)])
-        if len(job.copies) == len(owners) >= job.need:  # sent to all owners: nothing to decide until one answers
+        job.targets = [owner for owner in self._with_space(job.chunk_id, owners)
+                       if self._alive(owner) and not self._is_avoided(owner)]
+        self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
+        if len(job.targets) == len(owners) >= job.need:  # all owners work: nothing to decide until one answers
             await job.change()
             job.need = wanted()
         while len(job.stored_by) < job.need:
@@ -242,10 +260,11 @@ class Replicator:
             self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
             # The next member in rank stands in for an owner that is dead, has failed or has stalled.
             stall_s = self.timings.stall_s * slowdown
-            hopeful = sum(1 for m, copy in job.copies.items()
-                          if m in job.stored_by or (copy.running and now - copy.started_at < stall_s))
-            for member in sorted(candidates, key=self._is_avoided):
-                if hopeful >= (job.need if self._is_avoided(member) else max(job.need, len(owners))):
+            hopeful = sum(1 for m, copy in job.copies.items() if m in job.stored_by or (
+                copy.running and self.flows.silent_s(m, copy.started_at, now) < stall_s))
+            last_resorts = {*job.deferred, *self.flows.meter.map.slow, *filter(self._is_avoided, candidates)}
+            for member in sorted(candidates, key=lambda m: (self._is_avoided(m), m in last_resorts)):
+                if hopeful >= max(job.need, 0 if member in last_resorts else len(owners) - len(job.deferred)):
                     break
                 if self._alive(member) and self._has_space(member) and job.may_start(member, now):
                     if member not in owners:
@@ -258,13 +277,29 @@ class Replicator:
             if full_s > NO_ROOM_S:
                 raise NoSpaceLeft(f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
                                   "chunk, and the disks of the rest are full")
-            if now - started > self.timings.put_deadline_s:
+            if now - started > self.timings.put_deadline_s * (SLOW_LINE_DEADLINES if self._trickles(job, now) else 1):
                 raise NotEnoughHolders(f"{len(job.stored_by)} of {job.need} other members stored the chunk within "
                                        f"{self.timings.put_deadline_s:g} s; check their disks{job.complaints()}")
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
             job.need = wanted()
+
+    def _plan(self, job: _Job) -> list[str]:
+        """Returns the members that are sent the first copies, given that some lines are worse than others."""
+        lagging, stand_ins = self._may_lag(job)
+        job.deferred = [member for member in lagging if self.flows.defers(member, job.size, MAX_BACKGROUND_BYTES)]
+        self.counts["stood_in"] += len(stand_ins)
+        return [member for member in job.targets if member not in job.deferred] + stand_ins
+
+    def _may_lag(self, job: _Job) -> tuple[list[str], list[str]]:
+        others = [m for m in self._ranking(job.chunk_id) if m != self._me and m not in job.targets
+                  and self._alive(m) and self._has_space(m) and not self._is_avoided(m)]
+        return self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
+
+    def _trickles(self, job: _Job, now: float) -> bool:
+        """Returns whether one of the copies waits for a slow line that makes progress."""
+        return any(copy.running and self.flows.silent_s(m, copy.started_at, now) < 0 for m, copy in job.copies.items())
 
     def _slowdown(self, now: float) -> float:
         """Returns how many times longer than usual the first copies of recent chunks took, as their median."""
@@ -285,19 +320,26 @@ class Replicator:
         """Starts the first copies, either along a chain or directly to each owner."""
         # A member with a backlog goes last, so that no other member waits for it.
         owners = sorted(owners, key=lambda owner: self._background[owner] // BEHIND_BYTES)
-        if self.chains and job.size >= CHUNK_SIZE and len(owners) > 1 and (
-                self._slow_until.get(owners[0], 0.0) <= trio.current_time()):
-            chained, owners = owners[: 1 + MAX_PASSED_ON], owners[1 + MAX_PASSED_ON :]
+        chained = owners if job.size >= CHUNK_SIZE else []
+        if (lines := self.flows.meter.map).remote:
+            owners = lines.in_order(owners)
+            chained = owners if chained else lines.small_chain(owners, job.need)
+        if self.chains and len(chained) > 1 and self._slow_until.get(chained[0], 0.0) <= trio.current_time():
             self.counts["chained"] += 1
-            self._start(job, tuple(chained))
+            self._start(job, tuple(chained[: 1 + MAX_PASSED_ON]))
         for owner in owners:
-            self._start(job, (owner,))
+            if owner not in job.copies:
+                self._start(job, (owner,))
 
     def _look_at_chains(self, job: _Job, now: float, patience_s: float) -> None:
-        """Sends copies directly to the later members of any chain whose first member is silent."""
+        """Sends copies directly to the later members of any chain whose first member is silent or proves slow."""
+        slow = self.flows.meter.map.slow
         for route in {copy.route for copy in job.copies.values() if copy.running}:
             first, *then = route.members
-            if then and first in route.left and now - route.started_at >= patience_s:
+            if now - route.started_at >= LATE_S:
+                self.flows.waits_for(next(m for m in route.members if m in route.left), now)
+            if then and first in route.left and (self.flows.silent_s(first, route.started_at, now) >= patience_s
+                                                 or first in slow and not slow.issuperset(then)):
                 self._slow_until[first] = now + SLOW_FIRST_S
                 for member in [m for m in then if m in route.left]:
                     self._leave(job, member)
@@ -308,6 +350,7 @@ class Replicator:
         route = _Route(members, trio.current_time())
         for member in members:
             job.copies[member] = _Copy(route)
+            self.flows.to[member].sending_bytes += job.size
         self._nursery.start_soon(self._deliver, job, route)
 
     async def _deliver(self, job: _Job, route: _Route) -> None:
@@ -331,6 +374,7 @@ class Replicator:
         if not refusal:
             self.counts["copies"] += 1
             self._moved_at[member] = now = trio.current_time()
+            self.flows.acknowledged(member, job.size, route.started_at, now)
             if not job.stored_by:
                 self._latencies.append((now, now - route.started_at))
             job.answered(member)
@@ -362,6 +406,7 @@ class Replicator:
         copy = job.copies[member]
         copy.route.left.discard(member)
         copy.running = False
+        self.flows.to[member].sending_bytes -= job.size
         if copy.background:
             copy.background = False
             self._background[member] -= job.size
@@ -377,13 +422,18 @@ class Replicator:
     async def _find_space(self, job: _Job) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + self.timings.room_wait_s
-        while (now := trio.current_time()) < give_up and any(
-                copy.running and self._background[member] + job.size > MAX_BACKGROUND_BYTES
-                and now - self._moved_at.get(member, 0.0) < self.timings.stall_s
-                for member, copy in job.copies.items()):
+        while (now := trio.current_time()) < give_up and (behind := [
+                member for member, copy in job.copies.items()
+                if copy.running and self._background[member] + job.size > MAX_BACKGROUND_BYTES
+                and now - self._moved_at.get(member, 0.0) < self.timings.stall_s and not self._lags(job, member)]):
+            for member in behind:
+                self.flows.waits_for(member, now)
             self.counts["held_up"] += 1
             with trio.move_on_after(self.timings.retry_s):
                 await self._shrank.wait()
+
+    def _lags(self, job: _Job, member: str) -> bool:
+        return member in self.flows.meter.map.tiers and member in self._may_lag(job)[0]
 
     def _settle(self, job: _Job) -> None:
         """Moves the unfinished copies to the background when the put ends, within MAX_BACKGROUND_BYTES."""
@@ -398,7 +448,8 @@ class Replicator:
         if not self._background[member]:
             self._moved_at[member] = trio.current_time()
         self._background[member] += job.size
-        if self._background[member] > MAX_BACKGROUND_BYTES:
+        # Copies that were sent before their line proved slow cannot be recalled, and no further ones follow them.
+        if self._background[member] > MAX_BACKGROUND_BYTES * (2 if member in self.flows.meter.map.tiers else 1):
             route = copy.route
             self._leave(job, member)
             self._leave_to_repair()
@@ -440,9 +491,12 @@ class _Copy:
 class _Job:
     """The state of one put, which lasts as long as any of its copies is in progress."""
 
-    def __init__(self, source: Source, need: int, retry_s: float) -> None:
+    def __init__(self, source: Source, need: int, retry_s: float, spare_owners: int) -> None:
         self.source, self.chunk_id, self.size, self.need = source, source.id, source.size, need
-        self._retry_s = retry_s
+        self._retry_s, self.spare_owners = retry_s, spare_owners
+        self.targets: list[str] = []
+        """The other owners that work, and the stand-ins for full ones."""
+        self.deferred: list[str] = []
         self.copies: dict[str, _Copy] = {}
         self.stored_by: dict[str, None] = {}
         self.unreachable: dict[str, str] = {}

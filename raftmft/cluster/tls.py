@@ -99,6 +99,11 @@ class TlsStream:
         self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(user_timeout_s * 1000))
 
+    def limit_window(self, size: int) -> None:
+        """Limits the socket's buffers, and thus the data in transit. The kernel never tunes them again."""
+        for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
+            self._sock.setsockopt(socket.SOL_SOCKET, option, size)
+
     def peer_fingerprint(self) -> str:
         """Returns the fingerprint of the peer's certificate, as in the member list. Requires a finished handshake."""
         return fingerprint(self.peer_certificate())

@@ -154,6 +154,16 @@ class Position(NamedTuple):
     """The checksums of the ids of up to MAX_SLOW_LINES members to which its line is slow."""
 
 
+class CopyLag(NamedTuple):
+    """The part of a load report that shows how many bytes of deferred copies a member lacks, and for how long it has
+    been behind (copy_lag.py).
+    """
+
+    size: int
+    seconds: int
+    is_growing: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class Load:
     """A member's report about itself.
@@ -203,6 +213,7 @@ class Load:
     """Whether its link to some working member keeps failing."""
     position: Position | None = None
     """None before version 0.5.0, and until it has measured a majority."""
+    copy_lag: CopyLag | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -121,6 +121,7 @@ class Node(Components):
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
             Task("distance", self.distance_monitor.run),
+            Task("lagging-copies", self.lagging.run),
             Task("feature-callbacks", self.state.raise_feature_errors),
             *autoscaler_tasks(self),
         ]
@@ -223,7 +224,8 @@ class Node(Components):
             self.measured = Load(
                 bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))), cpu=min(1.0, used / elapsed),
                 mode=self.mode(), version=__version__,
-                missing_bytes=self.repairer.lacking_bytes if self.repairer.has_queue else 0,
+                copy_lag=(lag := self.lagging.own.lag), missing_chunks=self.lagging.own.chunks,
+                missing_bytes=lag.size if lag else self.repairer.lacking_bytes if self.repairer.has_queue else 0,
                 copied_bytes_per_s=round(repaired_bytes.per_s(at, self.repairer.repaired_bytes)),
                 copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)), **self.space.report())
             self.assurance.sample()

@@ -102,6 +102,7 @@ from raftmft.node.members.handover import Handover
 from raftmft.node.members.health_monitor import HealthMonitor
 from raftmft.node.members.history_guard import HistoryGuard
 from raftmft.node.members.inviting import Inviting
+from raftmft.node.members.lagging_copies import LaggingCopies
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
 from raftmft.node.members.renewal import Renewal
@@ -225,13 +226,14 @@ class Components:
         self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
         self.dial = lambda member: hello.dial(
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
-        self.pool = BulkPool(self.dial, self.view.is_link_broken)
+        self.pool = BulkPool(self.dial, self.view.is_link_broken, window_bytes=self.view.lines.window_bytes)
         self.replicator = Replicator(self.me, self.pool.chain, self.view.reaches, self.links.hears,
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes,
-                                     is_avoided=self.view.is_avoided)
+                                     is_avoided=self.view.is_avoided, lines=self.view.lines)
         self.restore_source = source = BackupSource(self.state, self.storage)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
                                has_space=self.space.has_space, backup=source, get_many=self.pool.get_many,
+                               lines=self.view.lines, trickled_bytes=self.pool.trickled_bytes,
                                all_own_all=lambda: self.view.replicas() == len(self.view.storing()))
         self.reference_counts = counts = ReferenceCounts(self.data_dir.reference_counts, self.state, self.fetcher.read,
                                                          self.space.is_above_floor)
@@ -243,7 +245,8 @@ class Components:
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
                                  copies=lambda ids: self.copies_on_any(ids, self.view.full_replicas()),
-                                 is_busy=is_busy, logged=self.logged, budget=budget,
+                                 is_busy=lambda: is_busy() and not self.lagging.has_spare_line,
+                                 logged=self.logged, budget=budget,
                                  left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
         self.log_scrubber: LogScrubber = LogScrubber(
             opened.journal, self.driver, self.logged,
@@ -298,6 +301,8 @@ class Components:
                                                 self.worker_peers.refresh)
         self.health_monitor = HealthMonitor(self.data_dir, self.replica, self.local_chunks, self.gossip, self.view,
                                             self.worker_peers.refresh)
+        self.lagging: LaggingCopies = LaggingCopies(self.me, self.view, self.gossip, self.links, self.dial,
+                                                    self.replicator, self.repairer, budget, self.worker_peers.refresh)
         self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
         self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
         relay_server = RelayServer(self.prefaces, lambda sock, preface: self.ports.arrived(sock, preface))
@@ -413,7 +418,8 @@ class Components:
         """Returns this node's load, combining the periodic measurements with current values."""
         return replace(
             self.measured, sessions=self.workers.load, applied_index=self.state.applied,
-            missing_chunks=self.repairer.lacking + self.replicator.owed, share=self.assurance.share,
+            missing_chunks=max(self.repairer.lacking, self.measured.missing_chunks) + self.replicator.owed,
+            share=self.assurance.share,
             has_broken_link=self.assurance.has_broken_link, position=self.distance_monitor.position,
             activity=self.pressure.activity(*self.view.arrivals()), work=self.health_monitor.work,
             mode="draining" if self.stop.is_set() else self.measured.mode,

@@ -50,6 +50,7 @@ class ClientConnection(FrameStream):
         super().__init__()
         self.member, self._view = member, view
         self.address = view().peers[member][:2]
+        self.limit_window(view().peers[member].window_bytes)
         self.is_direct = view().is_direct
         self.pending: dict[int, tuple[asyncio.Future[Reply], OnProgress | None]] = {}
         self.dial_failed_at = float("-inf")
@@ -88,6 +89,7 @@ class ClientConnection(FrameStream):
     async def _pair(self) -> None:
         try:
             self._companion = await _connect(self.address, self._companion_opening)
+            self.limit_window(self._window_bytes)
         except OSError as error:
             log.warning("cannot open a direct connection to %s, so chunks use TLS: %s", self.member, reason_of(error),
                         extra=fields(member=self.member))

@@ -125,6 +125,8 @@ class Peers:
                 connection.close("its certificate is no longer listed")
             elif connection.member in unlinked:
                 connection.close("the link to the member is down")
+            elif isinstance(connection, ClientConnection) and connection.member in news.peers:
+                connection.limit_window(news.peers[connection.member].window_bytes)
 
     def close(self) -> None:
         """Closes all connections."""

@@ -58,6 +58,7 @@ class FrameStream(ABC):
         self.fingerprint = ""
         """That of the peer's certificate, once the handshake is complete."""
         self.is_direct = self.is_closed = False
+        self._window_bytes = 0
         self.silent_checks = 0
         """Reset whenever the peer sends data, or takes data that had to wait."""
 
@@ -84,10 +85,21 @@ class FrameStream(ABC):
     def start(self, connected: socket.socket, context: ssl.SSLContext) -> None:
         """Takes over a socket whose opening has been exchanged, and begins the handshake."""
         self._socket = connected
+        self.limit_window(self._window_bytes)
         self._tls = context.wrap_bio(self._incoming, self._outgoing, context.protocol == ssl.PROTOCOL_TLS_SERVER)
         # OpenSSL returns one record per call, so the Python wrapper around its function would run 64 times per chunk.
         self._decrypt: Any = getattr(self._tls, "_sslobj", self._tls).read
         self._on_readable()
+
+    def limit_window(self, size: int) -> None:
+        """Limits the buffers of the present sockets, and thus the data in transit. 0 means no limit."""
+        if self._window_bytes and not size:
+            self.close("its line has become faster")  # the kernel tunes the buffers only of a new socket
+        self._window_bytes = size
+        for opened in (self._socket, self._companion):
+            if size and opened is not None and not self.is_closed:
+                opened.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, size)
+                opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, size)
 
     def close(self, reason: str) -> None:
         """Closes the connection immediately and discards what is queued. Closing twice is harmless."""

@@ -26,6 +26,7 @@ const KINDS = {
   "banned-proxies": ["bad", page("options")],
   "password-reset": ["warn", page("options")],
   "short-passwords": ["warn", page("options")],
+  "growing-copy-lag": ["bad", page("health")],
   "replaced-states": ["bad", page("health")],
   "gc-disagreements": ["bad", page("health")],
   clock: ["warn"],

@@ -40,6 +40,7 @@ from raftmft.coordination.swim import (
     MAX_RUMOURS,
     MAX_SLOW_LINES,
     Activity,
+    CopyLag,
     Disk,
     Kind,
     Load,
@@ -283,7 +284,8 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         None if load.activity is None else _small(load.activity),
         None if (work := load.work) is None else _small((*work.log, *work.content, *work[2:])),
         int(load.share), min(int(load.shortage), 127), int(load.has_broken_link),
-        None if (position := load.position) is None else (*_small(position[:2]), position.slow_lines))
+        None if (position := load.position) is None else (*_small(position[:2]), position.slow_lines),
+        None if load.copy_lag is None else list(map(_clamp, load.copy_lag)))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -311,7 +313,7 @@ def _load_in(value: Any) -> Load:
                 _work_in(more[_SPACE_FIELDS + 6 :]),
                 Share(min(_number_in(more[_SPACE_FIELDS + 7 :]), Share.UNCHECKED)),
                 _number_in(more[_SPACE_FIELDS + 8 :]), bool(_number_in(more[_SPACE_FIELDS + 9 :])),
-                _position_in(more[_SPACE_FIELDS + 10 :]))
+                _position_in(more[_SPACE_FIELDS + 10 :]), _copy_lag_in(more[_SPACE_FIELDS + 11 :]))
     raise FrameError("a malformed load report")
 
 
@@ -358,6 +360,14 @@ def _position_in(more: list[Any]) -> Position | None:
     match more:
         case [[voters_us, members_us, list(slow), *_], *_] if all(map(_count, (voters_us, members_us, *slow))):
             return Position(voters_us, members_us, tuple(slow[:MAX_SLOW_LINES]))
+    return None
+
+
+def _copy_lag_in(more: list[Any]) -> CopyLag | None:
+    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
+    match more:
+        case [[size, seconds, is_growing, *_], *_] if _count(size) and _count(seconds):
+            return CopyLag(size, seconds, bool(is_growing))
     return None
 
 

@@ -152,15 +152,22 @@ class Found:
 
 
 @dataclass(frozen=True, slots=True)
+class Probe:
+    """A bulk request that measures the line. The receiver skips its body and sends an Ack, as for Unknown."""
+
+    seq: int
+
+
+@dataclass(frozen=True, slots=True)
 class Unknown:
     """A bulk request from a later version. The receiver must skip its body and refuse it."""
 
     seq: int
 
 
-Bulk = Put | Ack | Get | GetMany | Found | Passed
+Bulk = Put | Ack | Get | GetMany | Found | Passed | Probe
 _PASS_ON = 5
-_BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, GetMany: 7}
+_BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, GetMany: 7, Probe: 8}
 
 
 def encode_hello(hello: Hello) -> bytes:
@@ -300,6 +307,8 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
     if code == 7 and not body_length and type(detail) is bytes and (
             0 < len(detail) <= MAX_GET_MANY * ID_SIZE and not len(detail) % ID_SIZE):
         return GetMany(seq, tuple(split_ids(detail)))
+    if code == 8 and detail == b"":
+        return Probe(seq)
     if code not in (*_BULK_CODES.values(), _PASS_ON) and 0 < code <= MAX_BULK_CODE:
         return Unknown(seq)
     raise FrameError("a bulk header of an unknown kind, or with a body that does not match its kind")

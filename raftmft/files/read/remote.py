@@ -24,6 +24,8 @@ log = logging.getLogger(__name__)
 
 PATIENCE_S = 1.0
 """If an owner answers no request at all for this long, the next one is asked too."""
+PATIENCE_CHUNKS = 8
+"""On a slow line, the time for this many chunks is added."""
 MAX_WAITS = 5
 """How many such periods a request waits for the last owner, or for one that is merely busy and answers others."""
 DEMOTED_S = 30.0
@@ -62,15 +64,15 @@ class RemoteChunks:
         """
         candidates = self._candidates(chunk_id)
         asked: dict[asyncio.Future[Reply], str] = {}
-        latest, waits = None, 0
+        latest, waits, patience_s = None, 0, self.patience_s
         try:
             while candidates or (asked and waits < MAX_WAITS):
                 if candidates and (latest is None or latest not in asked or self._gives_up(asked[latest], waits)):
                     member = candidates.pop(0)
                     self._sources[member].waiting += 1
                     latest, waits = self._peers.request(member, GET, (chunk_id, length, False)), 0
-                    asked[latest] = member
-                done, _ = await asyncio.wait(asked, timeout=self.patience_s, return_when=asyncio.FIRST_COMPLETED)
+                    asked[latest], patience_s = member, self._patience_s(member)
+                done, _ = await asyncio.wait(asked, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
                     waits += 1
                 for answer in done:
@@ -85,8 +87,8 @@ class RemoteChunks:
                 self._sources[member].waiting -= 1
 
     def _candidates(self, chunk_id: bytes) -> list[str]:
-        """Returns the reachable owners, the least busy first. Ties keep the rendezvous order, so that normally only
-        one owner needs the chunk in its page cache.
+        """Returns the reachable owners, the nearest and then the least busy first. Ties keep the rendezvous order, so
+        that normally only one owner needs the chunk in its page cache.
         """
         view, now = self._peers.view, time.monotonic()
         owners = placement.owners(chunk_id, view.storing, view.replicas)
@@ -96,13 +98,17 @@ class RemoteChunks:
         for member in owners:
             peer, source = view.peers.get(member), self._sources[member]
             if peer is not None and source.skipped_until < now:
-                order[member] = (not peer.is_alive or source.demoted_until > now, source.waiting)
+                order[member] = (not peer.is_alive or source.demoted_until > now, peer.tier, source.waiting)
         return sorted(order, key=order.__getitem__)
+
+    def _patience_s(self, member: str) -> float:
+        peer = self._peers.view.peers.get(member)
+        return self.patience_s + (PATIENCE_CHUNKS * peer.chunk_s if peer else 0.0)
 
     def _gives_up(self, member: str, waits: int) -> bool:
         """Returns whether the next owner should be asked, and demotes this one if so."""
         source, now = self._sources[member], time.monotonic()
-        if waits < MAX_WAITS and (not waits or now - source.answered_at < self.patience_s):
+        if waits < MAX_WAITS and (not waits or now - source.answered_at < self._patience_s(member)):
             return False
         source.demoted_until = now + DEMOTED_S
         return True

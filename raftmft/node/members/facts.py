@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Condition, Health
-from raftmft.coordination.swim import Load, Share
+from raftmft.coordination.swim import CopyLag, Load, Share
 from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 
@@ -95,7 +95,11 @@ class Facts:
             return Share.COMPLETE
         if load.share is Share.UNREPORTED:
             return Share.UNCHECKED if load.missing_chunks or member.id not in self.loads else Share.COMPLETE
-        return load.share
+        return Share.TRAILING if load.copy_lag and load.share is Share.COMPLETE else load.share
+
+    def copy_lag_of(self, member: MemberRow) -> CopyLag | None:
+        """Returns how far a live member is behind with the copies that uploads have deferred, or None."""
+        return self.load_of(member).copy_lag if self.is_reporting(member) else None
 
     def has_share(self, member: MemberRow) -> bool:
         """Returns whether the member is known to store every chunk that it owns, apart from copies in transit."""

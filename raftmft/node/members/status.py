@@ -26,6 +26,8 @@ from raftmft.node.members import zone_tolerance
 from raftmft.node.members.copies import count_copies
 from raftmft.node.members.facts import BrokenRule, Facts
 from raftmft.node.members.tolerance import proven_copies, tolerance
+from raftmft.text.ages import age_text
+from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
 MAX_RULES_NAMED = 5
@@ -52,6 +54,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     failed = [m for m in facts.members if not facts.is_working(m)]
     reasons += [f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
                 for m in failed if facts.states.get(m.id) == "alive"]
+    reasons += (lags := _lag_reasons(facts))
     if missing:
         reasons.append(f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
                        "file list --damaged lists the files)")
@@ -88,7 +91,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     to_copy = _to_copy(facts, here)
     return {
         "cluster": facts.cluster, "verdict": verdict, "availability": availability, "reasons": reasons,
-        "member_problems": [*facts.history_problems, *_shortage_reasons(facts)],
+        "member_problems": [*facts.history_problems, *_shortage_reasons(facts), *lags],
         "configuration_warnings": warnings, "copies": copies._asdict(),
         "broken_rules": [{"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
                          for rule in facts.broken_rules],
@@ -213,6 +216,12 @@ def _shortage_reasons(facts: Facts) -> list[str]:
     return [f"{m.name}: almost no disk space for the Raft log and the metadata" for m, own in alive.items() if own]
 
 
+def _lag_reasons(facts: Facts) -> list[str]:
+    return [f"copies on member {m.name} have lagged for {age_text(lag.seconds)} because of its line, now by "
+            f"{size_text(lag.size)}: recent uploads are only on other members"
+            for m in facts.members if (lag := facts.copy_lag_of(m))]
+
+
 def _disk_reason(facts: Facts, member: MemberRow) -> str:
     size = _load(facts, member, "disk_mib") << 20
     return describe_disk(member.name, _disk(facts, member), percent_full(size, _load(facts, member, "disk_free")))
@@ -266,4 +275,6 @@ def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
         "room_bytes": _room(facts, member), "live_bytes": _load(facts, member, "live_mib") << 20,
         "reclaimable_bytes": _load(facts, member, "reclaimable_mib") << 20,
         "missing_chunks": _load(facts, member, "missing_chunks"),
+        "copy_lag": {"bytes": lag.size, "seconds": lag.seconds, "is_growing": lag.is_growing}
+        if (lag := facts.copy_lag_of(member)) else None,
     }

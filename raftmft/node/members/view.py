@@ -10,6 +10,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.gossip import Gossip
+from raftmft.cluster.line_meter import LineMeter
 from raftmft.coordination import routing
 from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Assessment, Condition, Health
@@ -48,7 +49,9 @@ class ClusterView:
         """The members' health, which health_monitor.py keeps current."""
         self.distances = Distances(seed.me)
         """The members' distances, which distance_monitor.py keeps current."""
-        self.slow_lines: Callable[[], Collection[str]] = frozenset
+        self.lines = LineMeter()
+        """The lines to the other members, which lagging_copies.py keeps current."""
+        self.slow_lines: Callable[[], Collection[str]] = lambda: self.lines.map.slow
         """Returns the members to which this one has measured a much slower line than to the others."""
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
@@ -70,6 +73,10 @@ class ClusterView:
     def voters(self) -> tuple[str, ...]:
         """Returns the ids of the members that vote, according to this member's log."""
         return self._driver.status().configuration.voters
+
+    def leader(self) -> str | None:
+        """Returns the id of the leader, if one is known."""
+        return self._driver.status().leader
 
     def storing(self) -> list[placement.StorageMember]:
         """Returns the members that store chunks."""
@@ -154,10 +161,12 @@ class ClusterView:
         """Returns all members in the order in which they are asked for a chunk.
 
         Members that own no chunks come last. They are included because a leaving member may have the last copy.
-        Only avoided members come after them.
+        Only members on worse lines, and then avoided members, come after them.
         """
         ranking = self.ranking(chunk_id)
         places = (*ranking, *(member.id for member in self.members() if member.id not in ranking))
+        if self.lines.map.tiers:
+            places = tuple(sorted(places, key=self.lines.map.tier))
         return tuple(sorted(places, key=self.is_avoided)) if self.assessment.avoided else places
 
     def owns(self, chunk_id: bytes) -> bool:

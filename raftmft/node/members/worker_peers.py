@@ -93,7 +93,9 @@ class WorkerPeers:
 
     def _gather(self) -> Members:
         view, addresses, linked = self._view, self._roster.peer_addresses(), self._linked()
-        peers = {row.id: Peer(*addresses[row.id], view.is_usable(row.id)) for row in view.members()
+        lines = view.lines.map
+        peers = {row.id: Peer(*addresses[row.id], view.is_usable(row.id), lines.tier(row.id),
+                              lines.line(row.id).chunk_s, lines.line(row.id).window_bytes) for row in view.members()
                  if row.supports >= RELEASE_0_4 and row.id in linked and row.id in addresses}
         return Members(self._seed.me, self._seed.cluster_id, view.replicas(), view.storing(), peers,
                        self._roster.directory(), self._state.machine.options.get(TRANSPORT_KEY) == DIRECT)

@@ -45,6 +45,7 @@ STATUS = {
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,
                  "disk": str, "disk_size_bytes": int, "room_bytes": int, "live_bytes": int, "reclaimable_bytes": int,
                  "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool,
+                 "copy_lag": ({"bytes": int, "seconds": int, "is_growing": bool}, None),
                  "health": str, "health_reason": str, "has_share": bool, "log_sync_s": (float, None),
                  "content_sync_s": (float, None), "lag_s": (float, None),
                  "round_trip_s": (float, None), "majority_round_trip_s": (float, None), "is_distant": bool,

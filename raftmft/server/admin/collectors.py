@@ -102,7 +102,10 @@ def _of_clients(node: Components) -> dict[str, float]:
 
 
 def _of_content(node: Components) -> dict[str, float]:
+    lag = node.lagging.own.lag
     return {
+        "copy_lag_bytes": lag.size if lag else 0, "copy_lag_seconds": lag.seconds if lag else 0,
+        "deferred_copies": node.replicator.flows.deferred_total,
         **node.space.numbers(), "missing_chunks": node.repairer.missing,
         "repair_queue_length": node.repairer.lacking + node.stand_ins.lacking,
         "repair_queue_age_seconds": max(node.repairer.age_s, node.stand_ins.age_s),

@@ -10,6 +10,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
 from raftmft.server.attention.authority import authority_attention
+from raftmft.server.attention.copy_lag import copy_lag_attention
 from raftmft.server.attention.entries import attention
 from raftmft.server.components import Components
 
@@ -21,7 +22,7 @@ def status_of(node: Components) -> dict[str, Any]:
     machine, features, now = node.state.machine, node.features.all(), now_ms()
     facts = replace(node.view.facts(), broken_rules=node.features.get(RulesFeature).broken())
     problems = attention(machine, node.outages, features, now, node.symlink_monitor.blocked)
-    problems += authority_attention(machine, node.authority, now)
+    problems += authority_attention(machine, node.authority, now) + copy_lag_attention(facts)
     status: dict[str, Any] = describe(facts) | {
         "attention": [entry.document() for entry in problems],
         "outdated_workers": node.worker_settings.outdated(),

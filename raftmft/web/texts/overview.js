@@ -37,6 +37,7 @@ export const OVERVIEW = {
     "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
     "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
     "banned-proxies": ["Reverse proxy", "Show the options"],
+    "growing-copy-lag": ["Lagging copies", "Show storage health"],
     "replaced-states": ["Replaced state", "Show storage health"],
     "gc-disagreements": ["Reference counts", "Show storage health"],
     "broken-rules": ["Broken rules", "Show the rule"], "blocked-symlinks": ["Symbolic links", "Show blocked links"],

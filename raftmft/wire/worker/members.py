@@ -10,11 +10,14 @@ from raftmft.wire.worker.message import Notification, message
 
 
 class Peer(NamedTuple):
-    """The peer port of another member, and whether gossip reports the member as alive."""
+    """The peer port of another member, whether gossip reports it as alive, and its line (coordination/lines.py)."""
 
     host: str
     port: int
     is_alive: bool
+    tier: int = 0
+    chunk_s: float = 0.0
+    window_bytes: int = 0
 
 
 @message("members")

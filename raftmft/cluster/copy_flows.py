@@ -1,0 +1,82 @@
+"""Tracks the copies on their way to each member, and decides whether one that may lag is sent or *deferred*."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import trio
+
+from raftmft.cluster.line_meter import PROBE_BYTES, LineMeter
+
+LATE_S = 0.25
+"""A copy that takes this much longer than a round trip has its line measured."""
+TOGETHER_S, CLEARED_S = 0.005, 1.0
+"""Two large copies that are acknowledged within the first time clear their line of suspicion for the second."""
+SENT_AHEAD_S = 0.5
+"""How much traffic may wait for a slow line. It must arrive before the owner's repairer looks for it."""
+OVERFLOW_S, MAX_LAG_S = 1.0, 5.0
+"""A slow line is left to repair for the first time after it was full, and while repair needs more than the second."""
+
+
+@dataclass(slots=True)
+class Flow:
+    """The copies for one member. The deferred ones are counted until the member has been informed of them."""
+
+    sending_bytes: int = 0
+    acknowledged_at: float = -math.inf
+    cleared_at: float = -math.inf
+    full_at: float = -math.inf
+    deferred_chunks: int = 0
+    deferred_bytes: int = 0
+
+
+class CopyFlows:
+    """The replicator's knowledge of the lines. `lag_bytes(member)` returns what that member has yet to fetch."""
+
+    def __init__(self, meter: LineMeter) -> None:
+        self.meter = meter
+        self.lag_bytes: Callable[[str], int] = lambda member: 0
+        self.to: defaultdict[str, Flow] = defaultdict(Flow)
+        self.deferred_at = -math.inf
+        self.deferred_total = 0
+
+    def acknowledged(self, member: str, size: int, started_at: float, now: float) -> None:
+        """Records a completed copy."""
+        flow = self.to[member]
+        if size >= PROBE_BYTES and now - flow.acknowledged_at < TOGETHER_S:
+            flow.cleared_at = now
+        flow.acknowledged_at = now
+        if now - started_at >= LATE_S and now - started_at >= LATE_S + self.meter.map.line(member).round_trip_s:
+            self.waits_for(member, now)
+
+    def waits_for(self, member: str, now: float) -> None:
+        """Records that the member's copies are late."""
+        flow = self.to[member]
+        if flow.sending_bytes >= PROBE_BYTES and now - flow.cleared_at >= CLEARED_S:
+            self.meter.suspect(member)
+
+    def silent_s(self, member: str, started_at: float, now: float) -> float:
+        """Returns the age of a copy, without the time that a slow line explains."""
+        allowance_s = self.meter.allowance_s(member)
+        return now - max(started_at, self.to[member].acknowledged_at) - allowance_s if allowance_s else now - started_at
+
+    def defers(self, member: str, size: int, most_bytes: int) -> bool:
+        """Returns whether a copy that may lag should be left to the member's repairer."""
+        flow, now = self.to[member], trio.current_time()
+        line = self.meter.map.line(member)
+        if not line.chunk_s:
+            return flow.sending_bytes + size > most_bytes
+        if flow.sending_bytes > SENT_AHEAD_S * line.bytes_per_s:
+            flow.full_at = now
+        return now - flow.full_at < OVERFLOW_S or self.lag_bytes(member) > MAX_LAG_S * line.bytes_per_s
+
+    def deferred(self, member: str, size: int) -> None:
+        """Records a copy that was left to the member's repairer."""
+        flow, self.deferred_at = self.to[member], trio.current_time()
+        flow.deferred_chunks += 1
+        flow.deferred_bytes += size
+        self.deferred_total += 1
+        self.meter.suspect(member)

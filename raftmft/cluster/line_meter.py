@@ -1,0 +1,138 @@
+"""Measures the rate of the line to a member whose copies are late.
+
+A late copy may be due to the line, a disk or a busy processor. A *train* of Probe messages on a connection of its own
+tells them apart: the peer answers each from memory, and only a line spreads the answers out evenly. A busy machine
+delays them, but then handles them together.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import closing
+
+import trio
+
+from raftmft.cluster.tls import TlsStream
+from raftmft.coordination.lines import FAST_BYTES_PER_S, SLOW_FACTOR, LineMap
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.wire import peer
+from raftmft.wire.frames import FrameError
+
+PROBE_BYTES, PROBES = 128 << 10, 2
+"""A train has an empty probe and then these. The peer receives them without a thread."""
+MIN_TRAINS, MIN_SLOW_S = 3, 0.6
+"""A line counts as slow only after this many trains and this much time."""
+LIMIT_S = 60.0
+SUSPECT_AGAIN_S, CHECK_AGAIN_S, MAX_CHECK_AGAIN_S = 3.0, 15.0, 300.0
+"""The shortest pause between measurements of a fast and of a slow line. Without traffic, the latter doubles."""
+SILENT_CHUNKS, UNDECIDED_S = 16, 3.0
+"""The connections on a slow line share it, so it may carry this many chunks before one of them is complete."""
+
+log = logging.getLogger(__name__)
+
+
+class LineMeter:
+    """Keeps `rates`, in bytes per second, while `run` is running. Its owner derives `map` from them."""
+
+    def __init__(self) -> None:
+        self.rates: dict[str, float] = {}
+        self.map = LineMap()
+        self._measured_at: dict[str, float] = {}
+        self._due_at: dict[str, float] = {}
+        self._wake = trio.Event()
+        self.undecided = ""
+        """The member that is connected for a measurement, if any."""
+
+    def suspect(self, member: str) -> None:
+        """Has the line to a member measured, unless that was done recently."""
+        now, pause_s = trio.current_time(), CHECK_AGAIN_S if self._is_limited(member) else SUSPECT_AGAIN_S
+        if self._measured_at.get(member, -math.inf) + pause_s <= now < self._due_at.get(member, math.inf):
+            self._due_at[member] = now
+            self._wake.set()
+
+    def window_bytes(self, member: str) -> int:
+        """Returns Line.window_bytes for a member."""
+        return self.map.line(member).window_bytes
+
+    def allowance_s(self, member: str) -> float:
+        """Returns how much longer than usual the member may stay silent because of its line."""
+        return SILENT_CHUNKS * self.map.line(member).chunk_s or UNDECIDED_S * (member == self.undecided)
+
+    async def run(self, dial: Callable[[str], Awaitable[TlsStream]], linked: Callable[[], Collection[str]],
+                  on_change: Callable[[], None]) -> None:
+        """Measures one line at a time, until cancelled. `dial` opens a bulk stream to one of the `linked()` members."""
+        while True:
+            self._wake = trio.Event()
+            member = min(self._due_at, key=self._due_at.__getitem__, default="")
+            if (due_at := self._due_at.get(member, math.inf)) > trio.current_time():
+                with trio.move_on_at(due_at):
+                    await self._wake.wait()
+                continue
+            was_limited = self._is_limited(member)
+            if member in linked():
+                await self._measure(member, dial)
+            now = trio.current_time()
+            del self._due_at[member]
+            if self._is_limited(member):
+                pause_s = 2 * (now - self._measured_at[member]) if was_limited else CHECK_AGAIN_S
+                self._due_at[member] = now + min(pause_s, MAX_CHECK_AGAIN_S)
+            self._measured_at[member] = now
+            if self._is_limited(member) != was_limited:  # the cause may be at this end
+                self._due_at.update({other: now for other in linked() if self._is_limited(other) == was_limited})
+            on_change()
+
+    def _is_limited(self, member: str) -> bool:
+        return self.rates.get(member, math.inf) < FAST_BYTES_PER_S
+
+    async def _measure(self, member: str, dial: Callable[[str], Awaitable[TlsStream]]) -> None:
+        samples: list[float] = []
+        try:
+            with trio.move_on_after(LIMIT_S), closing(await dial(member)) as stream:
+                self.undecided, stream.uses_threads, began = member, False, trio.current_time()
+                while not (rate := conclude(samples, trio.current_time() - began, self.rates.get(member, math.inf))):
+                    samples.append(await _send_train(stream))
+                self.rates[member] = rate
+        except (RaftmftError, FrameError, trio.BrokenResourceError) as error:
+            log.debug("cannot measure the line to %s: %s", member, error, extra=fields(member=member))
+        finally:
+            self.undecided = ""
+
+
+def conclude(samples: list[float], took_s: float, known: float) -> float | None:
+    """Returns the rate of a line from those of its trains, or None if more are needed. `known` is its previous rate."""
+    if len(samples) == 1:
+        if min(samples[0], SLOW_FACTOR * known) >= SLOW_FACTOR * FAST_BYTES_PER_S:
+            return samples[0]
+        if known / SLOW_FACTOR <= samples[0] <= 1.25 * known:  # the train may have shared the line with content
+            return known
+    if len(samples) < MIN_TRAINS:
+        return None
+    rate = sorted(samples)[-2]  # a pause of either process makes one train look fast
+    return rate if rate >= FAST_BYTES_PER_S or took_s >= MIN_SLOW_S else None
+
+
+async def _send_train(stream: TlsStream) -> float:
+    """Returns the rate at which a train was answered. Raises BrokenResourceError or FrameError."""
+    bodies = [b"", *[bytes(PROBE_BYTES)] * PROBES]
+    train = [peer.encode_bulk(peer.Probe(seq), len(body)) + body for seq, body in enumerate(bodies)]
+    answered_at: list[float] = []
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stream.send_all, *train)
+            while len(answered_at) < len(train):
+                header_length, _ = peer.bulk_lengths(await _receive(stream, peer.BULK_PREFIX.size))
+                await _receive(stream, header_length)
+                answered_at.append(trio.current_time())
+    except ExceptionGroup as group:
+        raise group.exceptions[0] from None
+    return PROBES * PROBE_BYTES / max(1e-6, answered_at[-1] - answered_at[0])
+
+
+async def _receive(stream: TlsStream, size: int) -> bytearray:
+    data = bytearray(size)
+    if not await stream.receive_exactly_into(memoryview(data)):
+        raise trio.BrokenResourceError("the peer closed the connection")
+    return data
