@@ -71,7 +71,8 @@ class Gossip:
         self._answers_by_link: Counter[str] = Counter()
         self._membership = Membership(
             me, incarnation=time.time_ns() // 1_000_000 if incarnation is None else incarnation,
-            chance=chance or random.SystemRandom(), timing=timing)
+            chance=chance or random.SystemRandom(), timing=timing,
+            round_trip_s=lambda member: self.round_trips.known_s.get(member, 0.0))
         self._codec = GossipCodec(me, key)
         self.round_trips = RoundTrips()
         self._addresses: dict[str, tuple[str, int]] = {}

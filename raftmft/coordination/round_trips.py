@@ -67,7 +67,8 @@ class RoundTrips:
         if len(samples_s) < WINDOW and is_farther(least_s, 0.0):
             return
         if differ(least_s, self.known_s.get(member, least_s)):
-            self._doubtful.update(self._paths)  # the change may be in this member's own line
+            # The change may be in this member's own line.
+            self._doubtful.update(other for other, known_s in self.known_s.items() if differ(known_s, least_s))
         self.known_s[member] = least_s
         if is_farther(sample_s, least_s):
             self._doubtful.add(member)

@@ -18,6 +18,7 @@ Differences from the paper:
   probed for seconds.
 - A member that declares another dead notifies all others immediately. Rumors of deaths and recoveries take priority
   over load reports.
+- A probe of a member with a long round trip is extended by that time, so that distance causes no suspicion.
 - Dead members are still probed, so that a healed partition is noticed.
 - A pause of this process does not count against other members: the local clock advances by at most MAX_STEP_S per tick.
 
@@ -27,7 +28,7 @@ to this member. It sends the messages that they return and then calls `take_even
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
@@ -45,6 +46,7 @@ STARTING_GRACE_S = 3.0
 """How long a member that has never been heard from stays suspect before it is declared dead."""
 MAX_INCARNATION = (1 << 62) - 1
 MAX_SLOW_LINES = 4
+MAX_PROBE_EXTENSION_S = 0.6
 
 
 class State(IntEnum):
@@ -314,13 +316,14 @@ Outgoing = list[tuple[str, Message]]
 class Membership:
     """One member's view of the others. It is not thread-safe, and no method blocks."""
 
-    def __init__(self, me: str, *, incarnation: int, chance: Chance, timing: Timing | None = None) -> None:
+    def __init__(self, me: str, *, incarnation: int, chance: Chance, timing: Timing | None = None,
+                 round_trip_s: Callable[[str], float] = lambda member: 0.0) -> None:
         """`incarnation` should be greater than in any earlier run, for example the boot time in milliseconds, so that
         the others notice a restart immediately. If it is not, the first contact corrects it.
         """
         self.me = me
         self.incarnation = max(1, min(incarnation, MAX_INCARNATION - (1 << 32)))
-        self._chance, self._timing = chance, timing or Timing()
+        self._chance, self._timing, self._round_trip_s = chance, timing or Timing(), round_trip_s
         self._load: Load | None = None
         self._load_seq = 0
         self._peers: dict[str, _Peer] = {}
@@ -437,7 +440,10 @@ class Membership:
             self._probe = None
             return
         message = self.ping(target)
-        self._probe = _Probe(target, message.number, self._clock + self._timing.ack_timeout_s, self._next_probe)
+        timeout_s, round_trip_s = self._timing.ack_timeout_s, self._round_trip_s(target)
+        extension_s = min(round_trip_s, MAX_PROBE_EXTENSION_S) if round_trip_s > timeout_s / 2 else 0.0
+        self._next_probe += extension_s
+        self._probe = _Probe(target, message.number, self._clock + timeout_s + extension_s, self._next_probe)
         out.append((target, message))
 
     def _follow_probe(self, out: Outgoing) -> None:

@@ -54,7 +54,7 @@ class Elections(BaseEngine):
     stands_for_its_leader = False
     """Whether this member's latest candidacy was requested by the leader."""
     distant: frozenset[str] = frozenset()
-    """The members that should lead only if no other can (coordination/distance.py). The node sets it."""
+    """The members that should lead only if no other can, and get no lease. The node sets it."""
 
     # --- becoming a candidate ----------------------------------------------------------------------------------------
     def _onTick(self, timeToWait: float = 0.0) -> None:

@@ -150,4 +150,6 @@ class LeaseGrants:
             if member in engine.holders:
                 self._suspended_until_s[member] = now_s + SUSPENSION_LEASES * engine.timing.lease_s
             return False
+        if member in engine.distant:
+            return False  # every commit would wait for it
         return member in committed.voters or member in committed.learners

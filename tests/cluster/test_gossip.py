@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import logging
 import socket
+import time
 from collections.abc import Callable
 from contextlib import asynccontextmanager
 
@@ -173,6 +174,18 @@ async def test_datagrams_that_cannot_be_sent_are_lost_and_counted(monkeypatch, n
             patch.setattr(socket.socket, "sendto", fail)
             await until(lambda: cluster.nodes["a"].lost[errno.errorcode[number]] > 3)
         await until(lambda: all_alive(cluster))
+
+
+async def test_a_busy_event_loop_does_not_count_as_distance(monkeypatch):
+    receive = socket.socket.recvmsg
+
+    def late(self, *sizes):
+        time.sleep(0.005)
+        return receive(self, *sizes)
+
+    monkeypatch.setattr(socket.socket, "recvmsg", late)
+    async with cluster_of("a", "b") as cluster:
+        await until(lambda: cluster.nodes["a"].round_trips.known_s.get("b", 1) < 0.005)
 
 
 async def test_errors_on_receiving_do_not_end_the_gossip(monkeypatch):

@@ -67,6 +67,13 @@ def test_a_failed_voter_keeps_its_vote_without_a_successor() -> None:
     assert group.run(3 * REPLACE_AFTER_S) == ""
 
 
+@pytest.mark.parametrize(("zones", "steps"), [("....", "+d -c"), ("xyzz", "+d -c"), ("xyzx", "")])
+def test_an_outlying_voter_is_replaced_if_the_zones_allow_it(zones: str, steps: str) -> None:
+    group = Group(zones, "abc", 3)
+    group.members["c"] = group.members["c"]._replace(is_outlying=True)
+    assert group.run() == steps
+
+
 def test_a_removed_voter_is_replaced_from_its_zone() -> None:
     group = Group("xxyyzxyz")
     del group.members["e"]

@@ -140,3 +140,16 @@ def test_any_majority_that_was_judged_as_working_for_15_s_commits_without_the_ot
                     host.crash(power=True)
             survivor = cluster.hosts[survivors[-1]]
             assert any(cluster.commits(survivor) for _ in range(4)), f"seed {seed}: {survivors}, {cluster.losses}"
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("distant_count", [1, 2])
+def test_an_election_prefers_a_near_member_but_does_not_need_one(seed: int, distant_count: int) -> None:
+    with judged_cluster(seed, is_idle=True) as cluster:
+        leader = cluster.leading_host()
+        others = [host for host in cluster.running() if host is not leader]
+        for host in others:
+            host.replica.engine.distant = frozenset(one.name for one in others[:distant_count])
+        cluster.losses[leader.name] = 1.0
+        assert cluster.run(2.0, lambda: cluster.leader() in others)
+        assert distant_count == 2 or cluster.leader() is others[1]

@@ -388,6 +388,13 @@ def test_a_members_activity_arrives_and_an_invalid_one_is_ignored():
     assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 10], ["0123456789"])} == {None}
 
 
+def test_a_members_position_arrives_and_an_invalid_one_is_ignored():
+    rumour = Rumour("a", State.ALIVE, 1, 1, Load(position=gossip.Position(1, 2, (3,))))
+    ((_, _, got),) = acquainted().send("a", "b", Message(Kind.PING, 1, "b", (rumour,)))
+    assert got.rumours == (rumour,)
+    assert {gossip._position_in(more) for more in ([], [None], [[1]], [[-1, 1, []]], [[1, 1, ["x"]]])} == {None}
+
+
 def test_an_invalid_load_is_sent_as_a_valid_one():
     net = acquainted()
     odd = Load(-5, 1 << 80, math.nan, -1, "m" * 99, 3.7, 0, "v" * 99, True)  # type: ignore[arg-type]

@@ -76,7 +76,8 @@ class RulesFeature(Feature):
             self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
             lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers,
             mail.mailer), hand_over=node.features.get(ConnectionsFeature).mounts.hand_over)
-        self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.lost, node.certificate_expiries)
+        self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.lost, node.certificate_expiries,
+                                        view.is_distant)
 
     def tasks(self) -> list[Task]:
         return [Task("rule-events", self._delivery.run), *self._scheduler.tasks(),

@@ -52,9 +52,10 @@ class RuleScheduler:
     """
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
-                 ends_s: Callable[[], Mapping[str, float]]) -> None:
+                 ends_s: Callable[[], Mapping[str, float]], is_distant: Callable[[str], bool] = lambda _: False) -> None:
         self._machine, self._epoch, self._driver, self._dead, self._ends_s = machine, epoch, driver, dead, ends_s
         self._ends_at = float("-inf")
+        self._is_distant = is_distant
         self._timetable = Timetable(machine.rules.all.changed_since)
 
     def tasks(self) -> list[Task]:
@@ -150,6 +151,7 @@ class RuleScheduler:
     async def _reassign_events(self, gone: set[str]) -> None:
         here = [row for row in self._machine.members.list() if row.id not in gone]
         successors = tuple(row.id for row in here if row.stores)
+        successors = tuple(member for member in successors if not self._is_distant(member)) or successors
         for owner in set(self._machine.events.owners()) - {row.id for row in here} if successors else ():
             await self._epoch.execute(EventsTake(owner, successors))
 
