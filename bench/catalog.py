@@ -53,6 +53,7 @@ BENCHMARKS = {
         "load-balance": "How evenly sessions are distributed, and how gossip scales (simulated)",
     },
     "tenants": {
+        "site": "Cost and latency of the visits of 1,000 partners, a rush of logins, and slow uploads",
         "many-users": "Login and configuration times with 10,000 users",
         "partners": "Longest step of the event loop with 10,000 partners that have one item of each kind",
         "user-import": "Time to import 200 users from each kind of source",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -22,6 +23,21 @@ def cpu_ms(pid: int) -> float:
         return time.clock_gettime_ns((~pid << 3) | 2) / 1e6  # the clock that clock_getcpuclockid(3) returns
     except OSError:
         return 0.0
+
+
+def reaped_cpu_ms(pid: int) -> float:
+    """Returns the CPU time of the children of one process that have exited."""
+    with suppress(OSError):
+        ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+        return 1000 * sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+    return 0.0
+
+
+def written_bytes(pid: int) -> int:
+    """Returns the size of the disk pages that one process, and its children that have exited, have made dirty."""
+    with suppress(OSError):
+        return int(Path(f"/proc/{pid}/io").read_text().split("\nwrite_bytes:")[1].split()[0])
+    return 0
 
 
 def sleeps(pid: int) -> int:

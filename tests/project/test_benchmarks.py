@@ -157,6 +157,16 @@ def test_partners(tmp_path: Path) -> None:
     assert all(row["cpu_s"] > 0 < row["peak_mib"] for row in json.loads(line)["rows"])
 
 
+@pytest.mark.soak
+def test_site(tmp_path: Path) -> None:
+    (line,) = run("site", "--partners", "12", "--visits", "1", "--mix-visits", "10", "--slow-kb", "100",
+                  "--round-trip-ms", "20", "--dir", str(tmp_path))
+    rows = [row for row in json.loads(line)["rows"] if row["subject"] != "sshd"]
+    assert len({(row["part"], row["subject"]) for row in rows}) == 8 and not any(row["failed"] for row in rows)
+    assert all(row["entries"] >= 2 and row["p50_ms"] > 20 for row in rows if row["part"] in ("kinds", "mix"))
+    assert [row["at_once"] for row in rows if row["part"] == "rush"] == [12, 12]
+
+
 def test_checkpoints() -> None:
     (line,) = run("checkpoints", "--gib", "1", "32")
     assert all(row["percent"] < 1 and row["most_ids_bytes"] <= 4096 for row in json.loads(line)["rows"])
