@@ -103,6 +103,8 @@ class Envelope:
     command: Command
     id: CommandId | None = None
     acked_below: int = 0
+    after: int = 0
+    """From level 14, the sequence number of a command that must have been applied. Otherwise this one is rejected."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,7 @@ class Code(StrEnum):
     REFUSED = "refused"
     INVALID = "invalid"
     INTERNAL = "internal"
+    OUT_OF_ORDER = "out_of_order"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +48,11 @@ class Rejection:
 
     code: Code
     text: str
+
+
+OUT_OF_ORDER = Rejection(Code.OUT_OF_ORDER, "an earlier change of the session has not been applied")
+FINAL_CODES = frozenset({Code.NOT_FOUND, Code.EXISTS})
+"""After these rejections, no other attempt follows that could succeed, so they satisfy `Envelope.after`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,15 +14,16 @@ Everything else first *registers* the upload, which replaces its handle with an 
 - a refusal, so that it is reported and recorded as for any other upload;
 - the age of MAX_AGE_S, so that the open is audited within one second (docs/contract.md, promise 5).
 
-A login's uploads are registered in the order in which they were opened, which decides the one that a name shows.
+A login's uploads to one file are registered in the order of their opens, which decides the one that its name shows.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
+from functools import partial
 
 from blake3 import blake3
 
@@ -36,6 +37,7 @@ from raftmft.files.errors import Refused
 from raftmft.files.handles import InlineHandle, OpenHandles, WriteHandle, WriteMode
 from raftmft.files.lookup import Lookup
 from raftmft.files.node_link import NodeLink
+from raftmft.files.overlap import MAX_LOGIN_FILES, current_turn, may_be_same_file
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
@@ -57,7 +59,7 @@ from raftmft.wire.worker.uploads import (
 
 MAX_AGE_S = 0.6
 """With the interval of `tick` and the commit, the total stays below one second."""
-MAX_PER_SESSION = 32
+MAX_PER_SESSION = 256
 """Limits a login's open uploads, of any kind, up to which another one may be inline."""
 MAX_WORKER_BYTES, STAGING_BELOW_BYTES = 12 << 20, 8 << 20
 """Limit the content of all inline and staged uploads of a worker. The latter leave space for the former."""
@@ -118,6 +120,8 @@ class InlineUploads:
         if prepared.target.file and prepared.needs_note and not await self._lookup.ask(
                 NoteOverwrite(user.id, Overwritten.of(prepared.target), hides_size=True, fingerprint=b"")):
             return None
+        if user.overlapping.used and (turn := current_turn()) is not None and not await turn.confirm(prepared.target):
+            return await self.open(path, how, mode)
         handle = InlineHandle(prepared.target, path, prepared.max_size, readable=how.read)
         registry.by_session.setdefault(user.upload_group, {})[handle] = self
         return handle
@@ -194,36 +198,41 @@ class InlineUploads:
             return False
         if handle.size > MAX_INLINE_BYTES:
             return not goes_on and await self._publish_staged(handle)
-        if not handle.is_synced:
-            async with handle.lock:
-                try:
-                    await self._put(handle, goes_on)
-                except Refused:
-                    return False
-                except RaftmftError as error:
-                    self._fail(handle, error)
-                    raise
+        if not handle.is_synced and not await self._commit(handle, partial(self._put, handle, goes_on)):
+            return False
         if not goes_on:
             self._forget(handle)
         return True
 
+    async def _commit(self, handle: InlineHandle, send: Callable[[], Awaitable[None]], has_turn: bool = False) -> bool:
+        """Calls `send` with the handle's lock. Returns False after a refusal, or if a registration has begun."""
+        if not handle.is_inline:
+            return False
+        if self._user.overlapping.used and not has_turn and (turn := current_turn()) is not None:
+            return await turn.attempt(partial(self._commit, handle, send, has_turn=True))
+        async with handle.lock:
+            try:
+                await send()
+            except Refused:
+                return False
+            except RaftmftError as error:
+                self._fail(handle, error)
+                raise
+        return True
+
     async def _publish_staged(self, handle: InlineHandle) -> bool:
+        async def send() -> None:
+            handle.published_version = await self._lookup.ask(PublishStaged(
+                self._user.id, handle.path, handle.target, chunk.number, chunk.content, chunk.digest,
+                Attrs(**handle.attrs)))
+            self._forget(handle)
+
         registry = self._registry
         chunk = StagedChunk(registry.link, registry.writer, self._user.id, handle.data)
         try:
             # The lock is free meanwhile, so that a slow copy delays no registration.
-            if await chunk.is_stored_within(registry.max_staging_s) and handle.is_inline:
-                async with handle.lock:
-                    try:
-                        with suppress(Refused):
-                            handle.published_version = await self._lookup.ask(PublishStaged(
-                                self._user.id, handle.path, handle.target, chunk.number, chunk.content, chunk.digest,
-                                Attrs(**handle.attrs)))
-                            self._forget(handle)
-                            return True
-                    except RaftmftError as error:
-                        self._fail(handle, error)
-                        raise
+            if await chunk.is_stored_within(registry.max_staging_s) and await self._commit(handle, send):
+                return True
             await chunk.pass_to((await self.registered(handle)).upload)
             return False
         finally:
@@ -261,23 +270,30 @@ class InlineUploads:
 
         Raises RaftmftError if the cluster did not answer, so that the caller does not wait for it a second time.
         """
-        handles = self._registry.by_session.get(self._user.upload_group)
+        handles = dict(self._registry.by_session.get(self._user.upload_group, {}))
         if handles:
-            latest = next(reversed(handles))
-            await asyncio.shield(handles[latest].begin_registration(latest))
-            if latest.failure is not None and not isinstance(latest.failure, Refused):
-                raise latest.failure
+            await asyncio.wait([channel.begin_registration(handle) for handle, channel in handles.items()])
+            for handle in handles:
+                if handle.failure is not None and not isinstance(handle.failure, Refused):
+                    raise handle.failure
 
     def begin_registration(self, handle: InlineHandle) -> asyncio.Task[None]:
-        """Returns the task that registers an upload of this channel, after the login's older ones."""
+        """Returns the task that registers an upload of this channel, after the login's older ones to the same file.
+
+        At most MAX_LOGIN_FILES older registrations run beside it.
+        """
         if handle.registration is None:
-            older = []
+            same, running = [], []
             for other, channel in self._registry.by_session[self._user.upload_group].items():
                 if other is handle:
                     break
-                older.append((other, channel.begin_registration(other)))
+                if may_be_same_file(other.target, handle.target):
+                    same.append((other, channel.begin_registration(other)))
+                elif other.registration is not None:
+                    running.append((other, other.registration))
             handle.is_inline = False
-            handle.registration = asyncio.get_running_loop().create_task(self._register(handle, older[-1:]))
+            older = same + running[: 1 - MAX_LOGIN_FILES][-1:]
+            handle.registration = asyncio.get_running_loop().create_task(self._register(handle, older))
         return handle.registration
 
     async def _register(self, handle: InlineHandle, older: list[tuple[InlineHandle, asyncio.Task[None]]]) -> None:

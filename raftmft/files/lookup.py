@@ -15,6 +15,7 @@ from raftmft.files.attrs import DiskSpace, FileAttrs, attrs_of
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import Directory
 from raftmft.files.node_link import NodeLink, Reply
+from raftmft.files.overlap import request_in_turn
 from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
@@ -47,6 +48,8 @@ class Lookup:
 
     async def ask(self, request: Request[Reply]) -> Reply:
         """Returns the node's reply to a request that is sent for the client operation being served."""
+        if self._session.overlapping.used:
+            return await request_in_turn(self._link, request, operation_ids.present())
         return await self._link.request(request, operation_ids.present())
 
     async def resolve(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol, TypeVar
 
+from raftmft.wire.link import Order
 from raftmft.wire.worker.message import Notification, Request
 
 Reply = TypeVar("Reply")
@@ -12,10 +13,10 @@ Reply = TypeVar("Reply")
 class NodeLink(Protocol):
     """Sends messages to the node that started this worker."""
 
-    async def request(self, message: Request[Reply], operation_id: str = "") -> Reply:
+    async def request(self, message: Request[Reply], operation_id: str = "", order: Order | None = None) -> Reply:
         """Returns the node's reply. Raises Refused, NoQuorum, OutcomeUnknown or RaftmftError.
 
-        `operation_id` names the client's operation in the node's log (operation_ids.py).
+        `operation_id` names the client's operation in the node's log (operation_ids.py). For `order`, see overlap.py.
         """
 
     def notify(self, message: Notification) -> None:

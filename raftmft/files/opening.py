@@ -13,6 +13,7 @@ from raftmft.files.handles import Handle, InlineHandle, OpenHandles, ReadFile, W
 from raftmft.files.inline import InlineUploads
 from raftmft.files.lookup import Lookup
 from raftmft.files.node_link import NodeLink
+from raftmft.files.overlap import current_turn
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.sender_view import SenderView
 from raftmft.files.user_session import UserSession
@@ -63,14 +64,17 @@ class Opener:
             reported = None
         if reported is None and retried_at is None and (inline := await self._inline.open(path, how, mode)):
             return inline
+        if (turn := current_turn()) is not None:
+            await turn.after_commits()
+            await turn.until_next()
         await self._inline.register_all()
-        if (own := await self._lookup.own_at(path)) is not None:
+        starts_empty = how.truncate or (how.create and how.exclusive)
+        if not starts_empty and (own := await self._lookup.own_at(path)) is not None:
             if joined := await sharing.join(self._lookup, self._handles.uploads(), own, path, how):
                 return joined
-            if not how.truncate:
-                # The new upload continues from the old one's checkpoint, which should include the latest bytes.
-                with suppress(RaftmftError):
-                    await own.checkpoints.now()
+            # The new upload continues from the old one's checkpoint, which should include the latest bytes.
+            with suppress(RaftmftError):
+                await own.checkpoints.now()
         if reported is not None and reported.kind == SAVED_OVERWRITE and not how.read:
             begun = await self._lookup.ask(BeginUpload(self._user.id, path, truncate=True, exclusive=True))
             upload = self._new_upload(begun, path, is_truncated=True)

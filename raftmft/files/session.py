@@ -4,8 +4,10 @@ A protocol gets one FileSession for each channel of a login, and passes it paths
 resolves the paths, asks the node (which decides all rights), applies bandwidth limits, and counts bytes, operations
 and transfers. A protocol only translates its requests and replies, and never calls methods of a handle.
 
-Call one operation at a time, in the client's order. Only the coroutines of `digest_path` and `digest` may run beside
-later operations. Operations raise one of FILE_ERRORS (errors.py). `try_read`, `try_write` and `try_commit` are the fast
+Call one operation at a time, in the client's order. Only the coroutines of `digest_path` and `digest`, and operations
+that have a turn of `overlap`, may run beside later ones.
+
+Operations raise one of FILE_ERRORS (errors.py). `try_read`, `try_write` and `try_commit` are the fast
 paths: they never wait, and say so when the caller has to await `read`, `write` or `commit` instead.
 
 An upload ends in one of three ways: `commit` publishes it, `suspend` keeps what was received as a partial upload that
@@ -20,7 +22,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from raftmft.core.fs import downloads
 from raftmft.errors import RaftmftError
@@ -49,9 +51,11 @@ from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup, Slash
 from raftmft.files.node_link import NodeLink
 from raftmft.files.opening import Opener
-from raftmft.files.pacing import Pace, Pacer
+from raftmft.files.overlap import MAX_WORKER_FILES, Allowance, Overlap, current_turn
+from raftmft.files.pacing import Pacer
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader
+from raftmft.files.read.paced_data import PacedData
 from raftmft.files.sender_view import Query, SenderView
 from raftmft.files.session_parts import SessionParts
 from raftmft.files.traffic import Traffic
@@ -87,24 +91,7 @@ class FileServices:
     window_chunks: int
     inline: InlineRegistry
     timings: CheckpointTimings
-
-
-class PacedData:
-    """The result of a read. Iterating yields the bytes as fast as the bandwidth limit allows, and counts them.
-
-    The iteration ends early if the connection is lost.
-    """
-
-    def __init__(self, parts: list[memoryview], pace: Pace, traffic: Traffic) -> None:
-        self._parts, self._pace, self._traffic = parts, pace, traffic
-        self.size = sum(map(len, parts))
-        """In bytes; 0 at the end of the file."""
-
-    async def __aiter__(self) -> AsyncIterator[memoryview]:
-        for part in self._parts:
-            async for piece in self._pace.pieces(part):
-                self._traffic.bytes_out += len(piece)
-                yield piece
+    overlapping: Allowance = field(default_factory=lambda: Allowance(MAX_WORKER_FILES))
 
 
 class FileSession:
@@ -115,6 +102,7 @@ class FileSession:
         self.delays_acknowledgments = False  # a protocol that sets it must obey `handles.acknowledgment_delay`
         self._services, self._traffic = services, services.traffic
         self._up, self._down = services.pacer.paces(user.id)
+        self.overlap = Overlap(user.overlapping, services.overlapping)
         self._handles = OpenHandles(user)
         self._lookup = Lookup(services.link, user)
         self._view = SenderView(self._lookup, user)
@@ -194,6 +182,7 @@ class FileSession:
         self._begin()
         if target.endswith(b"/"):  # this requires the source to be a directory
             source += b"/"
+        self.user.has_renamed = True
         self.user.reported_sizes.clear()
         async with self._failures.of("rename", source, target):
             await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
@@ -460,13 +449,15 @@ class FileSession:
         if isinstance(handle, InlineHandle):
             if (ordinary := await self._commit_inline(handle)) is None:
                 return
+            if (turn := current_turn()) is not None:
+                turn.check_connection()  # the handle stays open, and is suspended
             handle = ordinary
         self._handles.remove(handle)
         result = FAILED
         try:
             if not isinstance(handle, WriteHandle) or not handle.is_owner:
                 _stop_reading(handle, downloads.CLOSED)
-            elif others := self._handles.writers_of(handle.upload):
+            elif handle.upload.joins and (others := self._handles.writers_of(handle.upload)):
                 async with self._failures.of("close", handle):  # the upload ends with its last handle
                     await sharing.publish(handle, others)
             else:
@@ -507,6 +498,7 @@ class FileSession:
 
     def connection_lost(self) -> None:
         """Wakes the operations that wait for memory or bandwidth, which then fail. `close` must follow."""
+        self.overlap.connection_lost()
         for upload in self._handles.uploads():
             upload.over()
         self._up.close()

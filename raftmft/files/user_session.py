@@ -15,6 +15,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypedDict
 
+from raftmft.files.overlap import MAX_LOGIN_FILES, Allowance
 from raftmft.files.paths import Path
 from raftmft.files.write.buffers import Budget
 from raftmft.files.write.resume_guard import Reported
@@ -40,6 +41,9 @@ class UserSession:
         self.owner_bytes = re.sub(r"\s", "_", user).encode("utf-8", "replace")
         """The user's name in listings, whose columns are separated by spaces."""
         self.budget = budget
+        self.overlapping = Allowance(MAX_LOGIN_FILES)
+        self.has_renamed = False
+        """Whether an open upload may no longer have the name under which it was opened."""
         self._uploads: dict[int, Upload] = {}
         self.ended = asyncio.Event()
         self.end_reason = ""

@@ -55,11 +55,11 @@ class Numbers:
         """All commands of this epoch with a lower sequence number have finished, so their outcomes may be dropped."""
         return self._open[0] if self._open else self._last_seq + 1
 
-    def begin(self, command: Command) -> Envelope:
+    def begin(self, command: Command, after: int = 0) -> Envelope:
         """Returns an envelope with the command and the next id. The caller must pass it to `end` later."""
         self._last_seq += 1
         self._open.append(self._last_seq)
-        return Envelope(command, CommandId(self._member, self._epoch, self._last_seq), self.acked_below)
+        return Envelope(command, CommandId(self._member, self._epoch, self._last_seq), self.acked_below, after)
 
     def end(self, envelope: Envelope) -> None:
         """Records that this command's outcome will not be requested again."""
@@ -117,14 +117,14 @@ class Proposer:
         """See Numbers."""
         return self._numbers.acked_below
 
-    def submit(self, command: Command, timeout_s: float, done: Done) -> Submission:
+    def submit(self, command: Command, timeout_s: float, done: Done, after: int = 0) -> Submission:
         """Calls `done` exactly once with the command's outcome, possibly before returning. `done` must not raise.
 
         The command is applied only once, however often it has to be proposed. After `timeout_s`, `done` receives
         NoQuorum if the command will certainly never be applied, and OutcomeUnknown if it may be. It is not proposed
-        again after that.
+        again after that. For `after`, see Envelope.
         """
-        return Submission(self, command, timeout_s, done)
+        return Submission(self, command, timeout_s, done, after)
 
     async def execute(self, command: Command, *, timeout_s: float = 5.0) -> Outcome:
         """Returns or raises the result of `submit`. After cancellation, the outcome is unknown."""
@@ -137,7 +137,7 @@ class Submission:
 
     __slots__ = ("_proposer", "_deadline", "_done", "_attempts", "_envelope", "_proposal", "_waiting")
 
-    def __init__(self, proposer: Proposer, command: Command, timeout_s: float, done: Done) -> None:
+    def __init__(self, proposer: Proposer, command: Command, timeout_s: float, done: Done, after: int) -> None:
         self._proposer, self._deadline = proposer, proposer._now() + timeout_s
         self._done: Done | None = done
         self._attempts = Attempts()
@@ -148,10 +148,15 @@ class Submission:
             proposer._slots.acquire_nowait()
         except trio.WouldBlock:
             self._waiting = trio.CancelScope(deadline=self._deadline)
-            trio.lowlevel.spawn_system_task(self._wait_for_slot, command, self._waiting)
+            trio.lowlevel.spawn_system_task(self._wait_for_slot, command, after, self._waiting)
         else:
-            self._envelope = proposer._numbers.begin(command)
+            self._envelope = proposer._numbers.begin(command, after)
             self._attempt(self._envelope, timeout_s)
+
+    @property
+    def seq(self) -> int:
+        """The command's sequence number while it is being proposed, and otherwise 0."""
+        return self._envelope.id.seq if self._done and self._envelope and self._envelope.id else 0
 
     def withdraw(self) -> None:
         """Stops proposing the command. Unless it has already ended, it ends with OutcomeUnknown."""
@@ -161,7 +166,7 @@ class Submission:
             self._proposer._driver.withdraw(self._proposal)
         self._end(OutcomeUnknown("outcome unknown: the change was abandoned; it may have been applied"))
 
-    async def _wait_for_slot(self, command: Command, waiting: trio.CancelScope) -> None:
+    async def _wait_for_slot(self, command: Command, after: int, waiting: trio.CancelScope) -> None:
         proposer = self._proposer
         with waiting:
             await proposer._slots.acquire()
@@ -170,7 +175,7 @@ class Submission:
         elif self._done is None:  # withdrawn after the slot was granted
             proposer._slots.release()
         else:
-            self._envelope = proposer._numbers.begin(command)
+            self._envelope = proposer._numbers.begin(command, after)
             self._attempt(self._envelope, self._deadline - proposer._now())
 
     def _attempt(self, envelope: Envelope, left_s: float) -> None:

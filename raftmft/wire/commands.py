@@ -4,6 +4,7 @@ An envelope is the msgpack array [VERSION, kind, id, acked_below, fields]. `kind
 `id` is nil or [member, epoch, seq], and `fields` lists the command's fields in declaration order. Nested values are
 also arrays of their fields. Both encoding and decoding check every value against its field's annotation, because a
 command that members cannot decode must never reach the log. An outcome is [VERSION, index, value, nil or [code, text]].
+From feature level 14, an envelope with a predecessor has [acked_below, after] in the place of `acked_below`.
 
 The codec of a class is built from its annotations when it is first used. Every member decodes every entry, so one loop
 checks all fields of a value, and only nested values cost further calls. A command that needs another field is a new
@@ -74,6 +75,8 @@ def encode_envelope(envelope: Envelope) -> bytes:
         raise FrameError(f"{cls.__name__} is no command")
     kind = _KINDS[cls]
     identity, acked_below = _convert((envelope.id, envelope.acked_below), _HEADER_TO_WIRE)
+    if envelope.after:
+        acked_below = [acked_below, _int(envelope.after)]
     body = _pack([VERSION, kind, identity, acked_below, _command_encoder(kind)(envelope.command)])
     if len(body) > MAX_COMMAND:
         raise FrameError(f"a command of {len(body)} bytes is over the limit of {MAX_COMMAND}")
@@ -88,10 +91,13 @@ def decode_envelope(body: bytes | memoryview) -> Envelope:
         case [version, kind, identity, acked_below, fields] if type(version) is int:
             if version != VERSION:
                 raise FrameError(f"a command of format {version}; this program reads format {VERSION}")
+            after = 0
+            if type(acked_below) is list and len(acked_below) == 2 and _int(acked_below[1]):
+                acked_below, after = acked_below
             kind, identity, acked_below = _convert((kind, identity, acked_below), _HEADER_FROM_WIRE)
             if kind not in COMMANDS:
                 raise FrameError(f"no command has the number {kind}")
-            return Envelope(_command_decoder(kind)(fields), identity, acked_below)
+            return Envelope(_command_decoder(kind)(fields), identity, acked_below, after)
         case _:
             raise FrameError("a command of no known shape")
 

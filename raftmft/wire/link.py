@@ -1,6 +1,6 @@
 """The frames on the link between a node and one of its workers. The messages in them are defined in wire/worker/.
 
-    request        [0, id, name, fields, operation id, trace context]
+    request        [0, id, name, fields, operation id, trace context], and for an ordered change, its Order
     reply          [1, id, status, value]
     notification   [2, name, fields]
 
@@ -38,6 +38,9 @@ REFUSED, INTERRUPTED = "refused", "interrupted"
 RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
 """The possible results of a transfer."""
 
+Order = tuple[int, int]
+"""The number of a change, and that of its predecessor or 0 (node/runtime/ordering.py)."""
+
 _Reply = TypeVar("_Reply")
 _PACKER = msgpack.Packer()
 
@@ -58,6 +61,7 @@ class Call:
     """The client's operation that caused the request, or "". It is used only in the node's log."""
     trace: dict[str, object]
     """The sender's span as W3C Trace Context. Empty while traces are off."""
+    order: Order | None = None
 
     def message(self) -> Message:
         """Decodes the message, which consumes `fields`. Raises UnknownOperation or Malformed."""
@@ -91,9 +95,10 @@ class Failure:
 
 
 def request(number: int, message: Request[object], operation_id: str = "",
-            trace: dict[str, str] | None = None, max_bytes: int = MAX_FRAME) -> bytes:
+            trace: dict[str, str] | None = None, max_bytes: int = MAX_FRAME, order: Order | None = None) -> bytes:
     """Returns the frame of a request."""
-    return _frame((REQUEST, number, message.NAME, message.CODEC.encode(message), operation_id, trace or {}), max_bytes)
+    value = REQUEST, number, message.NAME, message.CODEC.encode(message), operation_id, trace or {}
+    return _frame(value if order is None else (*value, order), max_bytes)
 
 
 def notification(message: Notification, max_bytes: int = MAX_FRAME) -> bytes:
@@ -123,6 +128,8 @@ def parse(frame: object) -> Call | Success | Failure:
             return Success(number, value)
         case [2, str(name), fields]:
             return Call(None, name, fields, "", {})
+        case [0, int(number), str(name), fields, str(operation_id), dict(trace), [int(change), int(predecessor)]]:
+            return Call(number, name, fields, operation_id, trace, (change, predecessor))
         case [1, int(number), "rejected", [str(code), str(text)]]:
             return Failure(number, REJECTED, text, code)
         case [1, int(number), "no_quorum" | "unknown" | "failed" as status, str(text)]:

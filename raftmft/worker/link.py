@@ -47,7 +47,8 @@ class Link(asyncio.Protocol):
         self.on_notification: Callable[[Message], None] = lambda message: None
         """Called with each notification from the node, before any later message is handled."""
 
-    async def request(self, message: Request[_Reply], operation_id: str = "") -> _Reply:
+    async def request(self, message: Request[_Reply], operation_id: str = "",
+                      order: wire.Order | None = None) -> _Reply:
         """Sends a request and returns the node's reply.
 
         Raises Refused, NoQuorum (the request certainly had no effect), OutcomeUnknown or RaftmftError as the node
@@ -57,7 +58,7 @@ class Link(asyncio.Protocol):
             raise LinkLost("this node is shutting down: outcome unknown")
         number = self._next_id = self._next_id + 1
         trace = None if traces.tracer is None else traces.carried({})
-        frame = wire.request(number, message, operation_id, trace, wire.MAX_WORKER_FRAME)
+        frame = wire.request(number, message, operation_id, trace, wire.MAX_WORKER_FRAME, order)
         answer: asyncio.Future[wire.Success] = asyncio.get_running_loop().create_future()
         self._waiting[number] = answer
         try:

@@ -105,8 +105,12 @@ class LocalReads:
         """Takes the shared cache of chunk locations, which local opens need."""
         self._places = places
 
-    async def request(self, message: Request[Reply], operation_id: str = "") -> Reply:
+    async def request(self, message: Request[Reply], operation_id: str = "", order: wire.Order | None = None) -> Reply:
         """Returns the reply, normally without suspending the caller if it is computed here. Raises like the link."""
+        if order is not None:
+            if type(message) in _AFTER_REPORTS and self._has_uncollected:
+                self._ask_to_collect()
+            return await self._link.request(message, operation_id, order)
         if self._busy_s > SLICE_S:
             self._busy_s = 0.0
             await asyncio.sleep(0)

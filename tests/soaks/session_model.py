@@ -24,7 +24,12 @@ def main() -> int:
     parser.add_argument("--chunk", type=int, default=4096, help="bytes of a chunk; the product's is 1048576")
     parser.add_argument("--cluster", action="store_true", help="against three real nodes, which are started")
     parser.add_argument("--storm", action="store_true", help="all at once: what is published is whole")
+    parser.add_argument("--pipelined", action="store_true", help="batches of requests, compared with one at a time")
     options = parser.parse_args()
+    if options.pipelined:
+        from tests.support.session_model.pipelined import run_twins
+
+        return run(options, run_twins)
     if not options.cluster:
         from tests.support.session_model import chunks
 
@@ -56,6 +61,7 @@ def run(options: argparse.Namespace, run_seed: Callable[[int, int], Any]) -> int
         if report.failure:
             print("\n".join(report.trace[-TRACE_SHOWN:]))
             how = "--storm" if options.storm else "--cluster" if options.cluster else f"--chunk {options.chunk}"
+            how = "--pipelined" if options.pipelined else how
             print(f"\nseed {seed} failed after {len(report.trace)} operations: {report.failure}\nreplay it: "
                   f"./scripts/table --seed {seed} --steps {options.steps} {how}")
             return 1

@@ -79,6 +79,11 @@ class OutcomeCache:
                 member.mark = seq - MAX_KEPT + 1
         self._touched.add(identity.member)
 
+    def earlier(self, identity: CommandId, seq: int) -> bytes | None:
+        """Returns the outcome of another command of the same epoch, unless it is not applied or no longer kept."""
+        known = self.look_up(CommandId(identity.member, identity.epoch, seq), 0)
+        return known if isinstance(known, bytes) else None
+
     def peek(self, identity: CommandId) -> bytes | None:
         """Returns the stored outcome of a command, or None. Does not move the mark."""
         member = self._members.get(identity.member) or self._load(identity.member)

@@ -42,7 +42,7 @@ from raftmft.core.members.commands import (
     MemberReturn,
     Refound,
 )
-from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.outcome import FINAL_CODES, OUT_OF_ORDER, Code, Outcome, Rejection
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.sqlite_errors import describe, is_same_on_all_members, log_sql_error
 from raftmft.core.state import EARLIEST_MS, MAX_LEAD_MS, Mark, Refuse, State
@@ -276,7 +276,11 @@ class Machine(Domains):
                 return Outcome(entry.index)
             outcome, encoded = self._run(entry.index, command)
         elif (known := self._outcomes.look_up(identity, envelope.acked_below)) is None:
-            outcome, encoded = self._run(entry.index, command)
+            if envelope.after and not self._is_final(self._outcomes.earlier(identity, envelope.after)):
+                outcome = Outcome(entry.index, {}, OUT_OF_ORDER)
+                encoded = self._encode(outcome)
+            else:
+                outcome, encoded = self._run(entry.index, command)
             self._outcomes.store(identity, encoded)
         elif isinstance(known, Rejection):
             outcome = Outcome(entry.index, {}, known)
@@ -285,6 +289,13 @@ class Machine(Domains):
             outcome, encoded = self._decode(known), known
         state.extend_chain(encoded)
         return outcome
+
+    def _is_final(self, stored: bytes | None) -> bool:
+        """Returns whether a command with this outcome satisfies `Envelope.after`."""
+        if stored is None:
+            return False
+        rejection = self._decode(stored).rejection
+        return rejection is None or rejection.code in FINAL_CODES
 
     def _run(self, index: int, command: Command) -> tuple[Outcome, bytes]:
         """Applies one command in a series or a savepoint, and returns its outcome both as an object and encoded."""

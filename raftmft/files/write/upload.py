@@ -29,6 +29,7 @@ from raftmft.files import operation_ids
 from raftmft.files.attrs import MODE_BITS, FileAttrs
 from raftmft.files.errors import CannotResume, Refused
 from raftmft.files.node_link import NodeLink
+from raftmft.files.overlap import request_in_turn
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader, Content, places_of
 from raftmft.files.write.buffers import Budget, Prefix, Slot
@@ -405,7 +406,7 @@ class Upload:
             self.session, self.id, self.path, manifest, self._copied_digest or digest.hex(chunk_count(self.size)),
             Attrs(**self.attrs), base=self.version if self.appended_from is not None else 0, goes_on=goes_on,
             condition=self.condition)
-        published = await self.link.request(request, self._operation_id)
+        published = await request_in_turn(self.link, request, self._operation_id)
         if published is not None and not goes_on:
             self.published_version = published.version
         elif published is not None:
@@ -442,7 +443,7 @@ class Upload:
         """Ends the upload without publishing. Raises RaftmftError if the node does not confirm that."""
         if self.reservation is not None:
             await self.reservation.settle()
-        await self.link.request(EndUpload(self.session, self.id, self.path, keep), self._operation_id)
+        await request_in_turn(self.link, EndUpload(self.session, self.id, self.path, keep), self._operation_id)
 
     def release(self) -> None:
         """Ends an upload that has not changed its published file, without waiting for a reply."""

@@ -27,11 +27,12 @@ from raftmft.core.commands import Command, Envelope, ExpireMember, Login, Member
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.levels import BASELINE
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.outcome import OUT_OF_ORDER, Code, Outcome, Rejection
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import meters, oplog
 from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.ordering import ORDERED, Position
 from raftmft.node.runtime.space_gate import SpaceGate
 from raftmft.raft.callbacks import Reply
 from raftmft.raft.driver import RaftDriver
@@ -161,17 +162,24 @@ class Epoch:
 
     async def _propose(self, command: Command, timeout_s: float) -> Outcome:
         reply: Reply[Outcome] = Reply()
-        outcome = await reply.wait(self.submit(command, reply.set, timeout_s=timeout_s))
+        operation = oplog.CURRENT.get() if type(command) in ORDERED else None
+        position = None if operation is None else operation.position
+        outcome = await reply.wait(self.submit(command, reply.set, timeout_s=timeout_s, position=position))
         oplog.committed(outcome.index)
         return outcome
 
     def submit(self, command: Command, done: Done, *, timeout_s: float = OPERATION_LIMIT_S,
-               parent: traces.Span | None = None) -> Callable[[], None]:
+               parent: traces.Span | None = None, position: Position | None = None) -> Callable[[], None]:
         """Like `execute`, but calls `done` exactly once with the outcome or the error, possibly before returning.
 
         It does not wait for an epoch, so it is not for logins or for a node that is starting. `done` must not raise.
-        `parent` is the trace span of the request. Returns a function that abandons the command.
+        `parent` is the trace span of the request, and `position` its place among its client's changes. Returns a
+        function that abandons the command.
         """
+        after = 0 if position is None else position.after
+        if after is None:
+            done(Outcome(0, rejection=OUT_OF_ORDER))
+            return _nothing
         level = levels.CURRENT.level_of(type(command))
         if level > self._level():
             done(Outcome(0, rejection=Rejection(Code.CONFLICT, levels.not_yet(level, self._level()))))
@@ -197,7 +205,10 @@ class Epoch:
                 over.set()
             done(result)
 
-        return self._proposer.submit(command, timeout_s, ended).withdraw
+        submission = self._proposer.submit(command, timeout_s, ended, after)
+        if position is not None and submission.seq and self._level() >= levels.RELEASE_0_5:
+            position.proposed(submission.seq)  # otherwise, the next request waits for the end of this one
+        return submission.withdraw
 
     async def value(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> dict[str, Any]:
         """Like `execute`, but returns the outcome's value. Raises Rejected."""

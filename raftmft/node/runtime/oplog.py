@@ -17,6 +17,7 @@ from raftmft.core.names import path_text
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.ordering import Position
 from raftmft.text.display import clipped
 from raftmft.wire.worker.message import Message
 
@@ -48,6 +49,7 @@ class Operation(Protocol):
     index: int
     value: object
     error: Exception | None
+    position: Position | None
 
 
 CURRENT: ContextVar[Operation | None] = ContextVar("raftmft_operation", default=None)

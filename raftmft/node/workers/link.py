@@ -18,6 +18,7 @@ import logging
 import socket
 from collections import deque
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import trio
@@ -26,6 +27,7 @@ from raftmft.cluster.accepting import EXHAUSTED
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.ordering import RequestOrder
 from raftmft.node.workers.responder import Responder
 from raftmft.polling import Poller, Watch
 from raftmft.wire import frames
@@ -66,6 +68,7 @@ class Link:
         self._awaited: Responder[Any] | None = None  # a notification that has not ended
         self._starting = 0  # the tasks that have not run yet; trio would run them in any order
         self._unsent, self._has_unsent = bytearray(), trio.Event()
+        self._order = RequestOrder()
         self._next_id = 0
         self._lanes = Lanes(self._send)
         self._replies: dict[int, wire.Success | wire.Failure] = {}
@@ -208,7 +211,10 @@ class Link:
                 self._awaited = responder
             try:
                 responder.message = decode_message(arrived.name, arrived.fields)
-                self._handler(responder)
+                if arrived.order is None:
+                    self._handler(responder)
+                else:
+                    self._order.add(*arrived.order, partial(responder.start_at, self._handler))
             except Exception as error:
                 responder.fail(error)
         self._is_blocked = bool(backlog)

@@ -17,12 +17,13 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from raftmft import traces
 from raftmft.core.commands import Command
-from raftmft.core.outcome import Outcome
+from raftmft.core.outcome import OUT_OF_ORDER, Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import oplog
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.ordering import Position
 from raftmft.wire.link import Call
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.routing import Route
@@ -44,7 +45,7 @@ class Owner(Protocol):
 class Responder(Generic[_Reply]):
     """Answers one request or notification. Only the first result counts, and no method raises."""
 
-    __slots__ = ("call", "message", "value", "error", "index", "span", "is_over", "_owner", "_at_end")
+    __slots__ = ("call", "message", "value", "error", "index", "span", "position", "is_over", "_owner", "_at_end")
     message: Message
 
     def __init__(self, owner: Owner, call: Call) -> None:
@@ -54,6 +55,7 @@ class Responder(Generic[_Reply]):
         self.index = 0
         """The Raft index of the request's latest command, for the operation log."""
         self.span: traces.Span | None = None
+        self.position: Position | None = None
         self.is_over = False
         self._at_end: tuple[Callable[[], object], ...] = ()
 
@@ -68,6 +70,14 @@ class Responder(Generic[_Reply]):
                 self._end(route.handler(worker, self.message), None)
         except Exception as error:
             self.fail(error)
+
+    def start_at(self, handler: Callable[[Responder[Any]], object], position: Position) -> None:
+        """Calls the handler of an ordered request (runtime/ordering.py), unless its predecessor has failed."""
+        self.position = position
+        self.on_end(lambda: position.ended(self.error))
+        if position.after is None:
+            self.fail(Rejected(OUT_OF_ORDER.code, OUT_OF_ORDER.text))
+        self.resume(lambda: handler(self))
 
     def send(self, value: _Reply) -> None:
         """Ends the request with this reply."""
@@ -124,7 +134,7 @@ class Responder(Generic[_Reply]):
             except Exception as error:
                 self.fail(error)
 
-        epoch.submit(command, committed, parent=self.span)
+        epoch.submit(command, committed, parent=self.span, position=self.position)
 
     def in_task(self, work: Callable[..., Awaitable[Any]], *args: object,
                 then: Callable[[Any], object] | None = None) -> None:

@@ -77,10 +77,11 @@ class World:
             other.machine._reload()
         return other
 
-    def apply(self, command: c.Command, *, identity: c.CommandId | None = None, acked_below: int = 0) -> Outcome:
+    def apply(self, command: c.Command, *, identity: c.CommandId | None = None, acked_below: int = 0,
+              after: int = 0) -> Outcome:
         """One entry in its own batch."""
         self.index += 1
-        entry = Entry(self.index, self.now_ms, c.Envelope(command, identity, acked_below))
+        entry = Entry(self.index, self.now_ms, c.Envelope(command, identity, acked_below, after))
         self.entries.append(entry)
         (outcome,) = self.machine.apply_batch([entry])
         return outcome

@@ -9,7 +9,9 @@ synced. Nothing here takes time, and nothing ticks, so that a seed gives the sam
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
+from contextvars import ContextVar
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -17,6 +19,7 @@ from typing import Any
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, Manifest, split_ids
+from raftmft.core.outcome import OUT_OF_ORDER
 from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.read.content import ChunkReader
@@ -25,6 +28,7 @@ from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import Rejected, value_of
+from raftmft.node.runtime.ordering import ORDERED, Position, RequestOrder
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.staged_uploads import StagedUploads
@@ -52,6 +56,7 @@ from tests.support.worker.worker_changes import HANG_LIMIT_S
 SEGMENT_BYTES = 64 << 20
 PATIENT = WorkerTimings(checkpoints=CheckpointTimings(last_s=HANG_LIMIT_S))
 """A slow disk does not cost an upload its last checkpoint."""
+_POSITION: ContextVar[Position | None] = ContextVar("position", default=None)
 
 
 class TwoNodes:
@@ -72,15 +77,19 @@ class TwoNodes:
         for _ in range(self.delays.choice((0, 1, 1, 5, 30)) if self.delays is not None else 1):
             await asyncio.sleep(0)
 
+    async def round_trip(self) -> None:
+        """The wait for a barrier or a commit. A test may replace it."""
+        await self.pause()
+
     async def register_inline_uploads(self) -> None:
         """As if they were a second old: the contract lets an exclusive create miss younger ones."""
         await asyncio.gather(*(channel.begin_registration(handle) for node in self.nodes
                                for handles in node.connections.inline.by_session.values()
                                for handle, channel in handles.items()))
 
-    def apply(self, command: c.Command) -> dict[str, Any]:
+    def apply(self, command: c.Command, **envelope: Any) -> dict[str, Any]:
         """Commits a command, and tells who had an upload taken over."""
-        outcome = self.world.apply(command)
+        outcome = self.world.apply(command, **envelope)
         if outcome.rejection is None and "revoked" in outcome.value:
             for node in self.nodes:
                 node.connections.revoked(int(outcome.value["revoked"]))
@@ -116,7 +125,7 @@ class Node:
         self.worker = SimpleNamespace(name=name, sessions={})
         self.servers: set[Any] = set()
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
-        epoch = _Epoch(cluster)
+        epoch = _Epoch(cluster, f"id-{name}")
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
         self._routes = Routes(self.files, InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False),
                               StagedUploads(state, epoch, _Chunks(self), lambda: True))
@@ -280,12 +289,29 @@ class _Link:
     """Requests and replies pass through the real encoding, so that every value must have its declared type."""
 
     def __init__(self, node: Node) -> None:
-        self._node = node
+        self._node, self._order = node, RequestOrder()
 
-    async def request(self, message: Any, operation_id: str = "") -> Any:
-        await self._node.cluster.pause()
+    async def _serve_in_order(self, call: wire.Call) -> object:
+        started: asyncio.Future[Position] = asyncio.Future()
+        self._order.add(*call.order, started.set_result)
+        _POSITION.set(position := await started)
         try:
-            value = await self._node.serve(_arrived(wire.request(1, message)).message())
+            value = await self._node.serve(call.message())
+        except RaftmftError as error:
+            position.ended(error)
+            raise
+        finally:
+            _POSITION.set(None)
+        position.ended(None)
+        return value
+
+    async def request(self, message: Any, operation_id: str = "", order: wire.Order | None = None) -> Any:
+        delays = self._node.cluster.delays
+        if order is None or (delays and delays.random() < 0.1):  # only a full lane lets a successor overtake
+            await self._node.cluster.pause()
+        try:
+            call = _arrived(wire.request(1, message, order=order))
+            value = await (self._node.serve(call.message()) if order is None else self._serve_in_order(call))
             await self._node.cluster.pause()
             return _arrived(wire.success(1, message, value)).value(message)
         except Rejected as refusal:
@@ -308,15 +334,22 @@ def _arrived(frame: bytes) -> Any:
 class _Epoch(CallbackEpoch):
     """Commits at once."""
 
-    def __init__(self, cluster: TwoNodes) -> None:
-        self._cluster = cluster
+    def __init__(self, cluster: TwoNodes, member: str) -> None:
+        self._cluster, self._member, self._numbers = cluster, member, itertools.count(1)
 
     async def value(self, command: c.Command, timeout_s: float = 0) -> dict[str, Any]:
-        await self._cluster.pause()
-        return self._cluster.apply(command)
+        identity, after = None, 0
+        if (position := _POSITION.get()) is not None and type(command) in ORDERED:
+            if (after := position.after) is None:
+                raise Rejected(OUT_OF_ORDER.code, OUT_OF_ORDER.text)
+            epoch = self._cluster.world.machine.members.epoch(self._member)
+            identity = c.CommandId(self._member, epoch, next(self._numbers))
+            position.proposed(identity.seq)
+        await self._cluster.round_trip()
+        return self._cluster.apply(command, identity=identity, after=after)
 
     async def barrier(self) -> None:
-        await self._cluster.pause()
+        await self._cluster.round_trip()
 
 
 class _Reads:

@@ -6,6 +6,9 @@ runs in the background (at most MAX_BACKGROUND at a time), and is answered when 
 or MAX_QUEUED_BYTES, reading is paused and the SSH window (4 MiB) stops the client. No request is served while the
 client is not reading.
 
+If the client has sent several requests, those that wait for the cluster overlap (pipeline.py). They still start and are
+answered in order. When one times out without a quorum, the queued ones *expire*: they fail if they need the cluster.
+
 A reply is written immediately if no other request has arrived. Otherwise replies are collected, up to MAX_UNSENT_BYTES
 and until the next iteration of the event loop at the latest, so that they share an SSH packet and a system call. The
 reply to a WRITE may also have to wait for a checkpoint (held_replies.py).
@@ -28,6 +31,7 @@ from collections.abc import Callable, Coroutine
 from typing import TypeVar
 
 from raftmft import traces
+from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.files import operation_ids
 from raftmft.files.errors import FILE_ERRORS, FileError
 from raftmft.logs.lines import fields
@@ -38,10 +42,11 @@ from raftmft.protocols.ssh.sftp.early_close import ClosedEarly
 from raftmft.protocols.ssh.sftp.extended import OFFERED
 from raftmft.protocols.ssh.sftp.held_replies import HeldReplies
 from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations, StoredWrite
+from raftmft.protocols.ssh.sftp.pipeline import Pipeline
 
 log = logging.getLogger(__name__)
 
-MAX_QUEUED = 64
+MAX_QUEUED = 256
 MAX_QUEUED_BYTES = 1 << 20
 MAX_UNSENT_BYTES = 128 << 10
 MAX_BACKGROUND = 4
@@ -56,14 +61,21 @@ _Reply = TypeVar("_Reply", bound=Buffers | DataReply | StoredWrite)
 class Engine:
     """Serves one SFTP channel in its own task. `is_clear` is set while the SSH connection can send."""
 
+    max_wait_s = 0.4
+    """With the node's deadline of 4.5 s, a request that has waited less still fails within 5 s."""
+
     def __init__(self, channel: Channel, operations: Operations, is_clear: asyncio.Event) -> None:
         self._channel, self._operations, self._clear = channel, operations, is_clear
         self._loop = asyncio.get_running_loop()
         self._amid_reply = asyncio.Lock()
         self._packets = p.PacketReader()
-        self._queue: deque[tuple[p.Request, int, bool]] = deque()
-        """Each request with its size, and whether an attempt to serve it without waiting has already failed."""
+        self._queue: deque[tuple[p.Request, int, bool, float]] = deque()
+        """Each request with its size, whether an attempt to serve it without waiting has failed, and its arrival."""
         self._queued_bytes = 0
+        self._expired = 0
+        """How many of the first queued requests have expired."""
+        self._pipeline = Pipeline(operations, self._attempt,
+                                  lambda request: self._outcome(request, operations.serve(request)), self._progressed)
         self._held = HeldReplies(self._send_soon)
         self._unsent: Buffers = []
         self._unsent_bytes = 0
@@ -71,7 +83,7 @@ class Engine:
         self._attempts_left = 0
         """How many more requests the current call of `feed` may serve. A full batch of replies ends its turn too."""
         self._idle: asyncio.Future[None] | None = None
-        """What the task waits for while the queue is empty."""
+        """What the task waits for while it cannot start a request."""
         self._background: set[asyncio.Task[None]] = set()
         self._may_send = asyncio.Event()
         self._may_send.set()
@@ -140,11 +152,12 @@ class Engine:
 
     def _accept(self, request: p.Request, size: int) -> None:
         is_next = (self._attempts_left > 0 and not self._is_busy and not self._queue and self._can_send()
-                   and (self._held.task is None or self._held.allows(request)))
+                   and not self._pipeline.pending and (self._held.task is None or self._held.allows(request)))
         self._attempts_left -= 1
-        if is_next and self._try(request):
+        if is_next and (reply := self._attempt(request)) is not None:
+            self._reply(reply)
             return
-        self._queue.append((request, size, is_next))
+        self._queue.append((request, size, is_next, self.heard_s))
         self._queued_bytes += size
         self._wake()
 
@@ -153,25 +166,21 @@ class Engine:
         if idle is not None and not idle.cancelled():
             idle.set_result(None)
 
-    def _try(self, request: p.Request) -> bool:
-        """Serves a request if it needs no waiting, and returns whether it did."""
+    def _attempt(self, request: p.Request) -> Buffers | StoredWrite | None:
+        """Serves a request and returns its reply if that needs no waiting."""
         if type(request) is p.Init:
-            self._collect([p.version_reply(OFFERED)])
-            return True
+            return [p.version_reply(OFFERED)]
         began_ns = 0 if traces.tracer is None else time.time_ns()
         try:
             reply = self._operations.try_serve(request)
         except Exception as error:
             reply = self._failure(request, error)
-        if reply is None:
-            return False
-        if began_ns:
+        if began_ns and reply is not None:
             traces.passed(_span_name(request), began_ns, **self._operations.about)
-        self._reply(reply)
-        return True
+        return reply
 
     async def _run(self) -> None:
-        turns = 0
+        turns, pipeline = 0, self._pipeline
         while not self._is_lost:
             if not self._queue:
                 if self._is_ending:
@@ -183,11 +192,20 @@ class Engine:
                 await self._until_sendable()
             elif self._held.task is not None and not self._held.allows(self._queue[0][0]):
                 await self._held.wait()
+            elif pipeline.pending and (self._expired or not pipeline.add(*self._queue[0][:2])):
+                self._idle = self._loop.create_future()
+                await self._idle
             else:
-                request, size, is_tried = self._queue.popleft()
+                request, size, is_tried, _ = self._queue.popleft()
                 self._queued_bytes -= size
                 self._is_busy = True
-                if is_tried or not self._try(request):
+                if pipeline.pending:
+                    pass  # it was added above
+                elif self._expired:
+                    await self._serve_expired(request)
+                elif not is_tried and (reply := self._attempt(request)) is not None:
+                    self._reply(reply)
+                elif not ((self._queue or pipeline.expects_more) and pipeline.begin(request, size)):
                     await self._serve(request)
                 self._is_busy = False
                 if self._queue:
@@ -200,6 +218,21 @@ class Engine:
                 if self._is_paused:
                     self._resume()
         await self._end()
+
+    def _progressed(self, due: Buffers) -> None:
+        if due:
+            self._reply(due)
+            self._flush_soon()
+        if self._queue:
+            self._wake()
+
+    async def _serve_expired(self, request: p.Request) -> None:
+        if (reply := self._attempt(request)) is not None:
+            self._reply(reply)
+        else:
+            async with self._pipeline.expired_turn():
+                await self._serve(request)
+        self._expired -= 1
 
     async def _serve(self, request: p.Request) -> None:
         if (background_work := self._operations.background_work(request)) is not None:
@@ -238,10 +271,18 @@ class Engine:
             task.cancel()
 
     async def _outcome(self, request: p.Request, work: Coroutine[object, None, _Reply]) -> _Reply | Buffers:
+        began_s = time.monotonic() if self._queue else 0.0
         try:
             return await (work if traces.tracer is None else self._traced(request, work))
         except Exception as error:
+            if isinstance(error, NoQuorum | OutcomeUnknown):
+                self._expire_queued(began_s)
             return self._failure(request, error)
+
+    def _expire_queued(self, began_s: float) -> None:
+        """Expires the queued requests if they have waited too long for a failed one, which began at this time."""
+        if self._queue and not self._expired and time.monotonic() - max(began_s, self._queue[0][3]) >= self.max_wait_s:
+            self._expired = len(self._queue)
 
     def _failure(self, request: p.Request, error: Exception) -> Buffers:
         if isinstance(error, FILE_ERRORS):
@@ -268,6 +309,7 @@ class Engine:
         self._queue.clear()
         self._cancel_background()
         try:
+            await self._pipeline.wait()
             await self._held.wait()
             await self._operations.end()
         finally:

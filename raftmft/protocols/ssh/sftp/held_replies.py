@@ -45,11 +45,12 @@ class HeldReplies:
     async def _release(self) -> None:
         while self._replies:
             reply = self._replies.popleft()
-            self._send(await _outcome(reply) if isinstance(reply, StoredWrite) else reply)
+            self._send(await outcome_of(reply) if isinstance(reply, StoredWrite) else reply)
         self.task = None
 
 
-async def _outcome(write: StoredWrite) -> Buffers:
+async def outcome_of(write: StoredWrite) -> Buffers:
+    """Returns the reply to a WRITE once it may be sent."""
     try:
         await write.until_acknowledgeable()
     except FILE_ERRORS as error:

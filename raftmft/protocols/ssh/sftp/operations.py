@@ -1,6 +1,6 @@
 """Translates each SFTP request into an operation of the channel's FileSession, and its result into a reply.
 
-READ, WRITE, FSTAT and CLOSE have a first attempt that never waits (`try_serve`). The engine runs the rest in sequence.
+READ, WRITE, FSTAT and CLOSE have a first attempt that never waits (`try_serve`). The engine decides when the rest run.
 Methods raise one of FILE_ERRORS, which the engine turns into a status reply.
 """
 
@@ -9,13 +9,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import NamedTuple
 
+from raftmft.files.accesses import Accesses
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.digests import DigestRequest
 from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, acknowledgment_delay, check_readable
+from raftmft.files.overlap import Access
 from raftmft.files.paths import path_bytes
+from raftmft.files.read.paced_data import PacedData
 from raftmft.files.sender_view import Query
-from raftmft.files.session import FileSession, PacedData
+from raftmft.files.session import FileSession
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
@@ -28,6 +31,11 @@ Buffers = list[bytes | bytearray | memoryview]
 MAX_IDS_PER_REQUEST = 1024
 _WRITING = p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC
 """As with OpenSSH's server, APPEND alone opens for reading, and only WRITE makes a handle writable."""
+_FLAGS = _WRITING | p.FXF_READ | p.FXF_APPEND | p.FXF_EXCL
+_WRITE_MODES = [
+    WriteMode(read=bool(flags & p.FXF_READ), write=bool(flags & p.FXF_WRITE), append=bool(flags & p.FXF_APPEND),
+              create=bool(flags & p.FXF_CREAT), truncate=bool(flags & p.FXF_TRUNC), exclusive=bool(flags & p.FXF_EXCL))
+    if flags & _WRITING else None for flags in range(_FLAGS + 1)]
 
 
 class DataReply(NamedTuple):
@@ -54,6 +62,7 @@ class Operations:
     def __init__(self, files: FileSession, *, sends_link_first: bool = False) -> None:
         self._files, self._user, self._sends_link_first = files, files.user, sends_link_first
         self.about = files.user.about
+        self.overlap, self._accesses = files.overlap, Accesses(files.user, files.parts())
         self._handles = HandleNames()
         self._closing_early: Handle | None = None
         self._is_first_request = True
@@ -79,6 +88,38 @@ class Operations:
             if (handle := self._handles.get(request.handle)) is not None and self._files.try_commit(handle):
                 self._handles.take(request.handle)
                 return [p.ok_reply(request.id)]
+        return None
+
+    def access(self, request: p.Request) -> Access | None:
+        """Returns what a request touches, or None if it must not overlap others."""
+        accesses, handles = self._accesses, self._handles
+        match request:
+            case p.Write():
+                return accesses.write(handles.get(request.handle), request.offset)
+            case p.Read():
+                return accesses.read(handles.get(request.handle))
+            case p.Open():
+                return accesses.open(request.path, _WRITE_MODES[request.flags & _FLAGS])
+            case p.ByHandle(type=p.CLOSE) if self._closing_early is None:
+                return accesses.commit(handles.get(request.handle))
+            case p.ByHandle(type=p.FSTAT):
+                return accesses.read(handle := handles.get(request.handle)) or accesses.write(handle)
+            case p.ByPath(type=p.STAT | p.LSTAT | p.REALPATH | p.READLINK):
+                return accesses.look(request.path)
+            case p.ByPath(type=p.OPENDIR):
+                return accesses.open(request.path, None)
+            case p.ByPath(type=p.REMOVE | p.RMDIR):
+                return accesses.name(request.path)
+            case p.SetAttrs(type=p.MKDIR):
+                return accesses.name(request.target)
+            case p.SetAttrs(type=p.SETSTAT):
+                return accesses.set_attrs(request.target, request.attrs)
+            case p.SetAttrs(type=p.FSETSTAT) if request.attrs.size is None:
+                return accesses.write(handles.get(request.target))
+            case p.Rename() | x.HardLink():
+                return accesses.name(request.source, request.target)
+            case p.Symlink():
+                return accesses.name(request.target if self._sends_link_first else request.link)
         return None
 
     def background_work(self, request: p.Request) -> tuple[Coroutine[object, None, Buffers], Callable[[], None]] | None:
@@ -151,12 +192,9 @@ class Operations:
         await self._files.close()
 
     async def _open(self, request: p.Open) -> Handle:
-        flags = request.flags
-        if not flags & _WRITING:
+        how = _WRITE_MODES[request.flags & _FLAGS]
+        if how is None:
             return await self._files.open_read(request.path)
-        how = WriteMode(read=bool(flags & p.FXF_READ), write=bool(flags & p.FXF_WRITE),
-                        append=bool(flags & p.FXF_APPEND), create=bool(flags & p.FXF_CREAT),
-                        truncate=bool(flags & p.FXF_TRUNC), exclusive=bool(flags & p.FXF_EXCL))
         return await self._files.open_write(request.path, how, request.attrs.mode)
 
     async def _by_path(self, request: p.ByPath) -> bytes:
