@@ -1,8 +1,8 @@
 """The leader's side of log replication: which follower is sent what and when, and the commit rule.
 
-Most entries are *routine*: the file commands of sessions (stamped.py). Only the member that proposed one waits for it,
-and every other member passes a read barrier before it answers from its state. The leader therefore sends a routine
-entry immediately only to
+Most entries are *routine*: logins, logouts and the file commands of sessions (stamped.py). Only the member that
+proposed one waits for it, and every other member passes a read barrier before it answers from its state. The leader
+therefore sends a routine entry immediately only to
 
 - the followers that forwarded it, and those that hold a read lease,
 - *active* followers, whose sessions have just waited for the log and are likely to read next, and
@@ -15,7 +15,7 @@ The others receive it with the next heartbeat, so they pay for one message and o
 acknowledgment is late is replaced in the next round, and in the next tick everybody is sent the entries. Likewise, a
 new commit index is sent on its own only to a follower that waits for it. The others learn it with their next message.
 
-All other entries, such as bans, logins and changes of membership, are *urgent*: they and their commit are sent to
+All other entries, such as bans, options and changes of membership, are *urgent*: they and their commit are sent to
 everybody immediately. None of this affects safety, because Raft tolerates any delay of a message.
 """
 

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 import msgpack
 
 from raftmft.core.commands import FILE_COMMANDS, Command, Envelope
+from raftmft.core.identity.commands import SESSION_COMMANDS
 from raftmft.core.machine.state_machine import Entry
 from raftmft.raft import configuration
 from raftmft.raft.messages import LogEntry
@@ -28,11 +29,11 @@ def prefixes(kinds: Iterable[type[Command]]) -> tuple[bytes, ...]:
     return tuple(sorted(b"\x95" + msgpack.packb(VERSION) + msgpack.packb(kind.wire_number) for kind in kinds))
 
 
-ROUTINE = prefixes(FILE_COMMANDS)
+ROUTINE = prefixes(FILE_COMMANDS | SESSION_COMMANDS)
 
 
 def is_routine(command: bytes) -> bool:
-    """Whether the entry is file traffic, which a member may receive and apply late unless it waits for it."""
+    """Whether the entry is client traffic, which a member may receive and apply late unless it waits for it."""
     return command[0] == 0 and command.startswith(ROUTINE, _HEAD.size)
 
 
