@@ -44,7 +44,9 @@ class BruteForceProtection:
         host, always = parse_host(address), self._options.get(ALWAYS_KEY)
         if host is None or not self._options.get(BAN_AFTER_KEY) or any(covers(one, host) for one in always):
             return ""
-        wide = ipaddress.ip_network((host, 32 if host.version == 4 else 64), strict=False)
+        if host.version == 4:
+            return f"{host}/32"
+        wide = ipaddress.ip_network((host, 64), strict=False)
         spared = always + self._options.get(HTTPS_PROXIES_KEY)
         return str(ipaddress.ip_network(host) if any(map(wide.overlaps, spared)) else wide)
 

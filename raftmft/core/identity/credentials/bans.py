@@ -11,7 +11,7 @@ import ipaddress
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -32,6 +32,8 @@ MAX_REASON_CHARS = 200
 MAX_UNTIL_MS = 253_370_764_800_000
 """The start of the year 9999, so that every expiry can be formatted as a date."""
 EXPIRE_AT_ONCE = 256
+MAX_CACHED_HOSTS, _MAX_ADDRESS_CHARS = 4096, 64
+"""Parsed addresses are cached, because every member needs that of each login several times."""
 _MAPPED = ipaddress.IPv6Network("::ffff:0:0/96")
 _LOOPBACK = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
 
@@ -75,8 +77,14 @@ def parse_host(text: str) -> Address | None:
         text = text[1:].partition("]")[0]
     elif text.count(":") == 1:
         text = text.partition(":")[0]
+    text = text.partition("%")[0]
+    return _parse_address(text) if len(text) <= _MAX_ADDRESS_CHARS else None
+
+
+@lru_cache(maxsize=MAX_CACHED_HOSTS)
+def _parse_address(text: str) -> Address | None:
     try:
-        address = ipaddress.ip_address(text.partition("%")[0])
+        address = ipaddress.ip_address(text)
     except ValueError:
         return None
     mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
