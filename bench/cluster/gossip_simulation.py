@@ -65,7 +65,7 @@ class Network:
     def announce(self, name: str) -> None:
         member = self.members[name]
         member.set_load(self.load_of(name))
-        self._post(name, [(other, member.ping(other)) for other in self.names if other != name])
+        self._post(name, member.announcement())
 
     def _post(self, sender: str, outgoing: Outgoing) -> None:
         for to, message in outgoing:

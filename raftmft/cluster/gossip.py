@@ -106,7 +106,10 @@ class Gossip:
     def announce(self, load: Load) -> None:
         """Sets this member's load and sends it to every member immediately."""
         self.set_load(load)
-        self._send([(member, self._membership.ping(member)) for member in self._addresses])
+        for to, message in self._membership.announcement():
+            self._send_datagram(to, self._codec.encode(to, message))
+            if to in self._unanswered:
+                self._by_link(to, self._codec.encode(to, message))
 
     def without_udp(self) -> list[str]:
         """Returns the members that respond over their control link but not over UDP."""

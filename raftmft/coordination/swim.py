@@ -428,6 +428,14 @@ class Membership:
         self._number += 1
         return self._say(target, Kind.PING, self._number, target, news)
 
+    def announcement(self) -> Outgoing:
+        """Returns messages that give every member this member's own record, and are not answered.
+
+        Each asks its recipient to ping itself. All versions take the record of such a request and do nothing else.
+        """
+        own = (Rumour(self.me, State.ALIVE, self.incarnation, self._load_seq, self._load),)
+        return [(member, Message(Kind.PING_REQUEST, 0, member, own)) for member in self._peers]
+
     # --- probing ----------------------------------------------------------------------------------
     def _advance(self, now: float) -> None:
         step = 0.0 if self._last_now is None else now - self._last_now
