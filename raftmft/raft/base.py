@@ -52,6 +52,8 @@ class BaseEngine(SyncObj):
         self.progress: dict[str, Progress] = {}
         self.urgent_index = journal.last_index
         """All entries after this index are routine (replication.py)."""
+        self.unpaced_index = journal.last_index
+        """All entries after this index may wait for the end of a paced round."""
         self.heard_leader_at = float("-inf")
         self.durable_term = self._taken_term = journal.getCurrentTerm()
         self._rng, self._on_append, self._on_uncertain = rng, on_append, on_uncertain
@@ -139,6 +141,8 @@ class BaseEngine(SyncObj):
         for command, index, _ in entries:
             if not stamped.is_routine(command):
                 self.urgent_index = index
+                if not stamped.is_among(command, stamped.RULE_STEPS):
+                    self.unpaced_index = index
                 if command[:1] == configuration.KIND:
                     self._configurations.append((index, configuration.decode(command)))
                     self._adopt()

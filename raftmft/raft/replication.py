@@ -16,7 +16,8 @@ acknowledgment is late is replaced in the next round, and in the next tick every
 new commit index is sent on its own only to a follower that waits for it. The others learn it with their next message.
 
 All other entries, such as bans, options and changes of membership, are *urgent*: they and their commit are sent to
-everybody immediately. None of this affects safety, because Raft tolerates any delay of a message.
+everybody immediately. Only the steps of rules wait for the end of a paced round (pacing.py), because a busy site has
+one in most rounds. None of this affects safety, because Raft tolerates any delay of a message.
 """
 
 from __future__ import annotations
@@ -186,7 +187,7 @@ class Replication(Elections):
         if is_urgent:
             for progress in self.progress.values():
                 progress.awaits(first, self.urgent_index)
-        if is_urgent or now < self._sends_to_all_until:
+        if (is_urgent and (not self.is_paced or self.unpaced_index >= first)) or now < self._sends_to_all_until:
             self._widen()
             return
         if self.is_paced:

@@ -15,6 +15,8 @@ import msgpack
 from raftmft.core.commands import FILE_COMMANDS, Command, Envelope
 from raftmft.core.identity.commands import SESSION_COMMANDS
 from raftmft.core.machine.state_machine import Entry
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt
+from raftmft.core.rules.commands import EventAttempt, EventProgress
 from raftmft.raft import configuration
 from raftmft.raft.messages import LogEntry
 from raftmft.wire.commands import VERSION, decode_envelope, encode_envelope
@@ -30,6 +32,8 @@ def prefixes(kinds: Iterable[type[Command]]) -> tuple[bytes, ...]:
 
 
 ROUTINE = prefixes(FILE_COMMANDS | SESSION_COMMANDS)
+RULE_STEPS = prefixes([EventAction, EventAttempt, EventEntry, EventFileAttempt, EventProgress])
+"""These are frequent but not routine, because the next event in an order may belong to another member."""
 
 
 def is_routine(command: bytes) -> bool:

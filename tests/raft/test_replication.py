@@ -8,6 +8,7 @@ import msgpack
 import pytest
 
 from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Command, Envelope, OpenRead, PlanStep, Rmdir
+from raftmft.core.identity.commands import SESSION_COMMANDS
 from raftmft.raft import patches, proposals, replica, stamped
 from raftmft.raft.messages import (
     AppendEntries,
@@ -60,12 +61,12 @@ def notified(bench: Bench, acknowledging: str) -> str:
     return "".join(out.member for out in bench.replica.hurry())
 
 
-def test_exactly_the_file_commands_are_routine() -> None:
+def test_exactly_the_commands_of_files_and_sessions_are_routine() -> None:
     assert stamped.is_routine(stamped.command_of(Envelope(Rmdir(1, (b"d",))), 5))
     assert not stamped.is_routine(stamped.command_of(URGENT, 5)) and not stamped.is_routine(stamped.NO_OP)
     for number, kind in COMMANDS.items():
         command = stamped.head(5) + msgpack.packb([VERSION, number, None, 0, []])
-        assert stamped.is_routine(command) == (kind in FILE_COMMANDS)
+        assert stamped.is_routine(command) == (kind in FILE_COMMANDS | SESSION_COMMANDS)
 
 
 def test_a_routine_entry_goes_to_the_quickest_majority_and_to_the_others_with_the_heartbeat(leader: Bench) -> None:
