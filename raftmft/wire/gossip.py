@@ -28,7 +28,7 @@ import hmac
 import math
 import os
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
 from typing import Any, TypeGuard
 
@@ -303,7 +303,7 @@ def _load_in(value: Any) -> Load:
     """Decodes a load report. Additional fields are ignored. In version 0.1.0, the last field is has_quorum."""
     match value:
         case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *more] if (
-            all(_count(n) for n in (sessions, rate, disk_free, applied, missing)) and _text(mode, MAX_MODE)
+            _counts((sessions, rate, disk_free, applied, missing)) and _text(mode, MAX_MODE)
             and _text(version, MAX_VERSION_TEXT) and isinstance(has_quorum, bool)
             and isinstance(cpu, int | float) and math.isfinite(cpu)
         ):
@@ -320,7 +320,7 @@ def _load_in(value: Any) -> Load:
 def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
     """Decodes the disk fields of a load report. Returns the defaults if they are missing or invalid."""
     match more:
-        case [disk, size, room, live, reclaimable, copied] if all(map(_count, more)):
+        case [disk, size, room, live, reclaimable, copied] if _counts(more):
             return Disk(min(disk, max(Disk))), size, room, live, reclaimable, copied
     return Disk.FINE, 0, 0, 0, 0, 0
 
@@ -342,7 +342,7 @@ def _activity_in(more: list[Any]) -> Activity | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     size = len(Activity._fields)
     match more:
-        case [list(numbers), *_] if len(numbers) >= size and all(map(_count, numbers[:size])):
+        case [list(numbers), *_] if len(numbers) >= size and _counts(numbers[:size]):
             return Activity(*numbers[:size])
     return None
 
@@ -350,7 +350,7 @@ def _activity_in(more: list[Any]) -> Activity | None:
 def _work_in(more: list[Any]) -> Work | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
-        case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and all(map(_count, numbers[:_WORK_FIELDS])):
+        case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and _counts(numbers[:_WORK_FIELDS]):
             return Work(SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7], numbers[8])
     return None
 
@@ -386,6 +386,11 @@ def _text(value: Any, limit: int) -> TypeGuard[str]:
 def _bytes(value: Any, size: int) -> TypeGuard[bytes]:
     """Whether `value` is a bytes object that is empty or has exactly `size` bytes."""
     return isinstance(value, bytes) and len(value) in (0, size)
+
+
+def _counts(values: Iterable[Any]) -> bool:
+    """Whether all values pass `_count`. A datagram has about 200 numbers, so this avoids a call for each."""
+    return not [value for value in values if type(value) is not int or not 0 <= value < _BIG]
 
 
 def _count(value: Any) -> TypeGuard[int]:

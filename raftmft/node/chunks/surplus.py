@@ -149,13 +149,12 @@ class Surplus:
     async def _candidates(self, ids: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
         """Returns those of the chunks that are stored more than once, and those that are stored but not owned."""
         _, storing, replicas = self._placed()
-        may_have_strays = self._may_have_strays()
+        may_have_strays, owns = self._may_have_strays(), placement.ownership(self._me, storing, replicas)
 
         def select() -> tuple[list[bytes], list[bytes]]:
             places = dict(zip(ids, map(self._storage.index.all, ids), strict=True))
             return ([chunk_id for chunk_id, found in places.items() if found[1:]],
-                    [chunk_id for chunk_id, found in places.items()
-                     if may_have_strays and found and self._me not in placement.owners(chunk_id, storing, replicas)])
+                    [chunk_id for chunk_id, found in places.items() if may_have_strays and found and not owns(chunk_id)])
 
         return await trio.to_thread.run_sync(select) if ids else ([], [])
 

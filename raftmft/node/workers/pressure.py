@@ -16,7 +16,7 @@ from raftmft.coordination.swim import Activity
 from raftmft.node.host.cpu_limits import CpuLimits, Usage
 from raftmft.node.runtime.meters import LOOP_LAG
 from raftmft.node.workers.workers import Worker
-from raftmft.wakeups import next_beat
+from raftmft.wakeups import beat, next_beat
 
 SAMPLE_EVERY_S = 0.25
 """Half of the shortest election timeout, so that a stall that can cause an election is never missed."""
@@ -49,7 +49,7 @@ class PressureMeter:
         limits = CpuLimits()
         for number in itertools.count():
             began, cpu_s, due = trio.current_time(), time.thread_time(), next_beat(SAMPLE_EVERY_S)
-            await trio.sleep_until(due)
+            await beat(SAMPLE_EVERY_S)
             now, workers = trio.current_time(), self._workers()
             lag_s, count = max(0.0, now - due), max(1, len(workers))
             LOOP_LAG.observe(lag_s)
