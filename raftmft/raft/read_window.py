@@ -2,7 +2,8 @@
 
 With one at a time, a read that just misses a round waits for two round trips. Between near members that is short, and
 the reads that gather meanwhile share their messages. Between distant members, rounds overlap instead. The distance is
-the duration of the quickest recent round, so a busy cluster, which needs the sharing most, does not look distant.
+the duration of the quickest recent round. Whatever the average round takes longer is spent in the queues of busy
+members, which need the sharing most, so rounds are spaced by that time as well.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ SPACING_S = 0.002
 MAX_ROUNDS = 32
 PERIOD_S = 1.0
 LATE_S, MAX_LATE_S = 0.04, 0.5
-"""A round is late after LATE_S plus two round trips."""
+"""A round is late after LATE_S plus twice the average duration."""
+SMOOTHING = 0.125
 
 
 class ReadWindow:
@@ -24,14 +26,19 @@ class ReadWindow:
         self.rounds = 1
         self.late_s = LATE_S
         self._best_s = self._previous_s = math.inf
-        self._period_ends_at = 0.0
+        self._period_ends_at = self._average_s = 0.0
 
     def record(self, began_at: float, now: float) -> None:
         """Records a round that has just been answered."""
         if now >= self._period_ends_at:
             self._previous_s, self._best_s, self._period_ends_at = self._best_s, math.inf, now + PERIOD_S
-        if now - began_at < self._best_s:
-            self._best_s = now - began_at
-            round_trip_s = min(self._best_s, self._previous_s)
-            self.rounds = max(1, min(int(round_trip_s / SPACING_S), MAX_ROUNDS))
-            self.late_s = min(LATE_S + 2 * round_trip_s, MAX_LATE_S)
+        took_s = now - began_at
+        if took_s < self._best_s:
+            self._best_s = took_s
+        # This runs for every read, so the common case makes no calls.
+        round_trip_s = self._best_s if self._best_s < self._previous_s else self._previous_s
+        average_s = self._average_s + SMOOTHING * (took_s - self._average_s)
+        self._average_s = average_s = average_s if average_s > round_trip_s else round_trip_s
+        rounds, late_s = round_trip_s / (SPACING_S + average_s - round_trip_s), LATE_S + 2 * average_s
+        self.rounds = min(int(rounds), MAX_ROUNDS) if rounds > 1 else 1
+        self.late_s = late_s if late_s < MAX_LATE_S else MAX_LATE_S
