@@ -11,6 +11,7 @@ from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.raft.base import LEADER
 from raftmft.raft.journal import Journal, JournalFailed
+from raftmft.raft.read_window import ReadWindow
 from raftmft.raft.replica import Replica, Work
 from raftmft.raft.transport import Outgoing
 from tests.sim.disk import SimDisk, tear
@@ -27,6 +28,13 @@ HAND_OVER_EVERY_S = 0.25
 PACE_INTERVALS_S, PACE_CHANGE_SHARE = (0.0, 0.001, 0.01, 0.05), 0.1
 """Instead of the Governor, this share of the ticks chooses one of these intervals."""
 CAUGHT_UP_ENTRIES = 5
+
+
+class WideWindow(ReadWindow):
+    """Lets read rounds overlap as between distant members, although most simulated messages are quick."""
+
+    def record(self, began_at: float, now: float) -> None:
+        self.rounds = 4
 
 
 class SimJournal(Journal):
@@ -104,6 +112,8 @@ class Member:
         self.syncing, self._woken, self.stall_s = None, False, 0.0
         is_at_level_8 = cluster.rng.random() < cluster.level_8_share
         self.replica.reads.may_confirm_itself = lambda: is_at_level_8
+        if self.replica.reads._last_asked % 2:  # a random number
+            self.replica.reads._window = WideWindow()
         if cluster.is_leased:
             self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
         self.frontend = Frontend(self)
