@@ -187,3 +187,14 @@ def test_content_that_is_stored_unencrypted_never_bypasses_tls(check) -> None:
         assert blake3(owner.peers.accepted[1].seen).digest() == encrypted
 
     check(scenario)
+
+
+def test_a_near_owner_is_asked_even_if_it_is_busier_than_distant_ones(check) -> None:
+    async def scenario(here: Host, owners: list[Host]) -> None:
+        peers = here.peers.view.peers
+        peers.update({name: peers[name]._replace(tier=1) for name in "bc"})
+        ids = [put(owners, bytes([number]) * 100) for number in range(12)]
+        assert all(await asyncio.gather(*(here.remote.fetch(chunk_id, 100) for chunk_id in ids)))
+        assert [bool(owner.peers.accepted) for owner in owners] == [False, False, True]
+
+    check(scenario)

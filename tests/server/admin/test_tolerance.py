@@ -9,13 +9,14 @@ from typing import Any
 import pytest
 
 from raftmft.coordination.health import Condition, Health
-from raftmft.coordination.swim import Disk, Share
+from raftmft.coordination.swim import CopyLag, Disk, Share
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.commit_watch import CommitWatch
 from raftmft.node.members.facts import Facts
 from raftmft.node.members.faults import why_not
 from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import describe
+from raftmft.server.attention.copy_lag import copy_lag_attention
 from raftmft.server.autoscaling.policy import Pods, why_not_fewer
 
 
@@ -94,3 +95,14 @@ def test_when_commits_count_as_blocked(able, pending, commits_per_sample, times,
         watch.observe(SimpleNamespace(configuration=SimpleNamespace(voters="abc"), commit_index=index,
                                       last_index=index + pending), now)
     assert watch.is_blocked(index) == is_blocked and not watch.is_blocked(index + 1)
+
+
+@pytest.mark.parametrize("is_growing", [False, True])
+def test_lagging_copies_are_reported_and_do_not_count(is_growing: bool) -> None:
+    known = facts("ok ok ok ok ok")
+    known.loads["n-4"].update(copy_lag=CopyLag(3 << 30, 1200, is_growing), missing_chunks=3072)
+    status = describe(known)
+    assert status["members"][4]["copy_lag"] == {"bytes": 3 << 30, "seconds": 1200, "is_growing": is_growing}
+    assert "n-4 have lagged for 20 min because of its line, now by 3.0 GiB" in status["member_problems"][0]
+    assert status["can_lose"] == {"members": 1, "disks": 1} and not any(zone["can_lose"] for zone in status["zones"])
+    assert [entry.name for entry in copy_lag_attention(known)] == ["n-4"] * is_growing
