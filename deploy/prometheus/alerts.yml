@@ -105,6 +105,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been waiting for some copies for more than a day"
           runbook: docs/operations/runbook.md#raftmftrepairbacklog
+      - alert: RaftmftCopyLagGrowing
+        expr: raftmft_copy_lag_seconds > 900 and delta(raftmft_copy_lag_bytes[15m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The copies on {{ $labels.instance }} are falling further and further behind"
+          runbook: docs/operations/runbook.md#raftmftcopylaggrowing
       - alert: RaftmftDeletionBacklog
         expr: raftmft_deletion_queue_length > 0 and raftmft_deletion_queue_age_seconds > 86400
         for: 15m

@@ -153,6 +153,17 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftRepairBacklog",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftCopyLagGrowing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_copy_lag_seconds{job="raftmft-ill"}', values: 0+60x200}
+      - {series: 'raftmft_copy_lag_seconds{job="raftmft-well"}', values: 0+60x200}
+      - {series: 'raftmft_copy_lag_bytes{job="raftmft-ill"}', values: 0+1000x200}
+      - {series: 'raftmft_copy_lag_bytes{job="raftmft-well"}', values: 900000-1000x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftCopyLagGrowing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftDeletionBacklog
     interval: 1m
     input_series:
