@@ -27,6 +27,8 @@ class Flow:
 
     sending_bytes: int = 0
     acknowledged_at: float = -math.inf
+    acknowledged_start_at: float = -math.inf
+    """When the copy began that was acknowledged last. Those in progress are normally younger."""
     cleared_at: float = -math.inf
     full_at: float = -math.inf
     deferred_chunks: int = 0
@@ -48,7 +50,7 @@ class CopyFlows:
         flow = self.to[member]
         if size >= PROBE_BYTES and now - flow.acknowledged_at < TOGETHER_S:
             flow.cleared_at = now
-        flow.acknowledged_at = now
+        flow.acknowledged_at, flow.acknowledged_start_at = now, started_at
         if now - started_at >= LATE_S and now - started_at >= LATE_S + self.meter.map.line(member).round_trip_s:
             self.waits_for(member, now)
 

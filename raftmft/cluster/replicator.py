@@ -74,6 +74,8 @@ BEHIND_BYTES = 4 << 20
 ROOM_WAIT_S = 2.0
 """How long a put waits for a member's backlog to shrink, if that member made progress within STALL_S."""
 CHAIN_PATIENCE_S = 1.0
+REMOTE_PATIENCE = 3
+"""The patience is this many times as long if the copies would cross a worse line for a second time."""
 SLOW_FIRST_S = 5.0
 """How long a member is not used to start a chain after it was silent for CHAIN_PATIENCE_S."""
 USUAL_COPY_S, MAX_SLOWDOWN = 0.25, 4.0
@@ -333,13 +335,16 @@ class Replicator:
 
     def _look_at_chains(self, job: _Job, now: float, patience_s: float) -> None:
         """Sends copies directly to the later members of any chain whose first member is silent or proves slow."""
-        slow = self.flows.meter.map.slow
+        lines = self.flows.meter.map
         for route in {copy.route for copy in job.copies.values() if copy.running}:
             first, *then = route.members
             if now - route.started_at >= LATE_S:
                 self.flows.waits_for(next(m for m in route.members if m in route.left), now)
-            if then and first in route.left and (self.flows.silent_s(first, route.started_at, now) >= patience_s
-                                                 or first in slow and not slow.issuperset(then)):
+            if not then or first not in route.left:
+                continue
+            factor = REMOTE_PATIENCE if lines.tier(then[0]) > lines.tier(first) else 1
+            blocks_faster = first in lines.slow and not lines.slow.issuperset(then)
+            if blocks_faster or self.flows.silent_s(first, route.started_at, now) >= factor * patience_s:
                 self._slow_until[first] = now + SLOW_FIRST_S
                 for member in [m for m in then if m in route.left]:
                     self._leave(job, member)

@@ -212,3 +212,10 @@ def test_a_lag_keeps_growing_if_repair_is_slower_than_the_uploads(fetched_per_s,
         meter.update(RepairState(second * fetched_per_s), second)
         assert meter.lag.is_growing == (is_growing and second >= 900)
     assert len(meter._open) <= MAX_ANNOUNCEMENTS
+
+
+async def test_a_pause_of_the_near_member_sends_nothing_across_the_long_line_again(autojump_clock):
+    network = Network(b=DISTANT, c=NEAR)
+    network.lines["c"] = Line(1.5, zone="paused")
+    await network.upload(8)
+    assert network.routes == {"cb": 8}

@@ -31,6 +31,7 @@ log = logging.getLogger(__name__)
 
 NOTICE = "copies.deferred"
 LOOK_EVERY_S = 0.5
+LATE_COPY_S = 1.0
 HOLD_S = 2.0
 """How long repair pauses after a notice that copies are still on their way."""
 BUSY_BYTES_PER_S, LATE_LOG_S, LEADER_LOOKS = 64 << 10, 1.0, 40
@@ -51,6 +52,7 @@ class LaggingCopies:
         self._meter, self._flows = view.lines, replicator.flows
         self._notifying: set[str] = set()
         self._busy_looks = 0
+        self._reported_slow: frozenset[str] = frozenset()
         self.own = LagMeter()
         self._flows.lag_bytes = self._lag_bytes
         links.handle(NOTICE, self._noticed)
@@ -90,15 +92,15 @@ class LaggingCopies:
         for member in meter.rates.keys() - zones.keys():
             del meter.rates[member]
         # Any member may forward copies over a line that another one has found to be slow.
-        for member in zones if self._me in distances.slow else distances.slow:
-            if member not in meter.rates:
-                meter.suspect(member)
+        reported, self._reported_slow = distances.slow - self._reported_slow, distances.slow
+        for member in zones if self._me in reported else reported:
+            meter.suspect(member)
         before, meter.map = meter.map, map_lines(zones, distances.round_trips_s, meter.rates)
         if meter.map == before:
             return
         for row in self._view.members():
             if row.id in meter.map.slow - before.slow:
-                log.info("the line to member %s carries only about %s/s, so its copies may lag", row.name,
+                log.info("the line to member %s is slow (%s/s for one connection), so its copies may lag", row.name,
                          size_text(int(meter.rates[row.id])), extra=fields(member=row.id))
             elif row.id in before.slow - meter.map.slow:
                 log.info("the line to member %s is no longer slower than others", row.name, extra=fields(member=row.id))
@@ -132,10 +134,10 @@ class LaggingCopies:
                         size_text(lag.size))
 
     def _is_sending(self, member: str) -> bool:
-        """Returns whether copies of acknowledged chunks wait for a slow line, and no further ones follow them."""
-        meter = self._meter
-        return self._replicator.background_bytes(member) > 0 and (member == meter.undecided or (
-            member in meter.map.tiers and meter.map.line(member).chunk_s > 0))
+        """Returns whether copies of acknowledged chunks may have waited so long for a line that repair misses them."""
+        return (self._replicator.background_bytes(member) > 0
+                and (member == self._meter.undecided or member in self._meter.map.tiers)
+                and trio.current_time() - self._flows.to[member].acknowledged_start_at >= LATE_COPY_S)
 
     async def _notify(self, member: str) -> None:
         flow = self._flows.to[member]
