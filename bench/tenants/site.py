@@ -16,8 +16,8 @@ In `kinds` and `mix`, visits arrive at random with the average --rate, and laten
 Figures are per visit, and sums over all members, except `entries` and the audit columns, which count one copy. CPU
 times exclude the idle load; `node_cpu_ms` is the part of the main processes, and `client_ms` that of the generator.
 `audit_bytes` is compressed as in a pack, so it is too high for a few visits. Terminating the pooled HTTPS sessions
-after each row stands in for their logouts, at one more entry each. `written_kb` counts pages that become dirty, so it
-varies with the kernel's writeback. Counting syncs needs a C compiler.
+after each row stands in for their logouts, which adds an entry and an admin request to each. `written_kb` counts pages
+that become dirty, and each measurement begins with clean ones. Counting syncs needs a C compiler.
 
 sshd needs root, and gets its accounts in a private mount namespace. It stores one copy, syncs nothing and has no rules
 or trash. In `mix` and `rush`, it serves the visits of FTPS and HTTPS by SFTP.
@@ -84,6 +84,7 @@ class Meter:
     def running(self) -> Iterator[None]:
         """Measures the block, and the logouts and rules that follow it."""
         cluster = self.subject.site.cluster
+        self.subject.write_back()
         index = commit_index(cluster) if cluster else 0
         before, began, client_began = self.subject.counters(), time.monotonic(), time.process_time()
         yield

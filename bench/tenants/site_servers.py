@@ -12,7 +12,7 @@ import subprocess
 import sys
 import zlib
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
@@ -47,6 +47,13 @@ class Subject:
     pids: list[int]
     logs: list[Path]
     sync_counter: Path | None = None
+
+    def write_back(self) -> None:
+        """Syncs a cluster's files. Writes to pages that an earlier row has left dirty would not be counted."""
+        for directory, _, names in os.walk(self.site.cluster.folder) if self.site.cluster else ():
+            for name in names:
+                with suppress(OSError), open(Path(directory, name), "rb") as file:  # a socket, or deleted meanwhile
+                    os.fdatasync(file)
 
     def counters(self) -> dict[str, float]:
         """Returns sums over all members. Reading them costs the server nothing."""
