@@ -23,7 +23,7 @@ from pathlib import Path
 from bench.common.processes import family
 from bench.common.servers import dev_cluster
 from tests.support.clients.https import demo_login
-from tests.support.cluster.harness import Cluster
+from tests.support.cluster.harness import Cluster, wait_for
 
 PROTOCOLS = ("sftp", "scp", "overwrite", "ftps", "put", "tus")
 WRITES_PER_S = 10
@@ -75,13 +75,20 @@ def measure(cluster: Cluster, folder: Path, protocol: str, uploads: int, rate: i
     for file in files:
         file.write_bytes(os.urandom(size))
     if protocol == "overwrite":
-        cluster.sftp("n1", *(f"put {__file__} {file.name}" for file in files))
+        cluster.sftp("n1", "\n".join(f"put {__file__} {file.name}" for file in files))
     cluster.settle()
     before = written_bytes(cluster)
     with ThreadPoolExecutor(uploads) as clients:
         list(clients.map(partial(upload, cluster, protocol, rate), files))
     cluster.settle()
     return [round((now - then) / (uploads * size), 2) for then, now in zip(before, written_bytes(cluster), strict=True)]
+
+
+def _warm_up(cluster: Cluster) -> None:
+    """Has the members create the files that they need for their first content."""
+    cluster.sftp("n1", f"put {__file__} first\nput {__file__} second\nrm first")
+    wait_for("the reference counts", lambda: all(
+        (cluster.folder / name / "state/references.db").exists() for name in cluster.names), 120)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -100,6 +107,7 @@ def run(options: argparse.Namespace) -> None:
     for release in dict.fromkeys(["", options.release]):
         with tempfile.TemporaryDirectory() as name, dev_cluster(
                 Path(name) / "cluster", options.nodes, release=release, workers=1) as cluster:
+            _warm_up(cluster)
             for protocol, kb_per_s, uploads in product(options.protocols, options.kb_per_s, options.uploads):
                 rate = 1000 * kb_per_s
                 rows.append({"version": release or "current", "protocol": protocol, "kb_per_s": kb_per_s,

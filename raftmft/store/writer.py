@@ -30,8 +30,9 @@ MAX_CHUNKS = 1 << 16
 """The most chunks in a segment. This limits the work of scanning it after a crash, and of reclaiming it."""
 PREALLOCATE_STEP = 16 << 20
 """Space is preallocated in steps of this size, so that fdatasync rarely has to write a new file size."""
-SMALL = 128 << 10
-"""For records up to this size, it is faster to fill the page cache before writing (files.fill_cache)."""
+SMALL = 16 << 10
+"""For records up to this size, it is faster to fill the page cache before writing (files.fill_cache). Larger ones
+would dirty its large pages again after each sync."""
 MAX_WRITE_BUFFERS = 192
 """A write with more parts than this joins them first."""
 NAME_TRIES = 1000

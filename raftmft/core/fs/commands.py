@@ -149,7 +149,7 @@ class NoteSentName(Command):
     sent: bytes
 
 
-@command(33, BASELINE)
+@command(33, BASELINE, Frees.RARELY)
 class Checkpoint(Command):
     """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value: {}.
     """

@@ -15,7 +15,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.permissions import charge
-from raftmft.core.manifest import Manifest
+from raftmft.core.manifest import IN_PIECES, Manifest
 from raftmft.core.protocols import FTPS
 from raftmft.core.state import State
 
@@ -74,17 +74,35 @@ class Partials:
         `get` for that name.
         """
         state = self._state
-        state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
-        state.db.execute("INSERT INTO partials (uid, parent, name, upload, begun, size, depth, ids, mode, version, "
-                         "touched_ms) VALUES (?,?,?,?,?,?,?,?,?,?,?)",
-                         (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
-                          state.index, state.now_ms))
+        if manifest.depth == IN_PIECES and before is not None and (before.upload, before.mode) == (upload, mode):
+            self._update(uid, parent, name, upload, manifest)
+        else:
+            self._replace(uid, parent, name, upload, manifest, mode)
+        if before is not None and before.upload != upload:  # an upload's own chunks stay in use until it ends
+            self._namespace.releases += 1
         if self._knows_short:
             state.db.execute(
                 "UPDATE partials SET is_short = EXISTS (SELECT 1 FROM uploads u JOIN sessions s ON s.id = u.session "
                 "WHERE u.id = ? AND protocol = ?) WHERE uid=? AND parent=? AND name=?",
                 (upload, FTPS, uid, parent, name))
         charge(state, self._namespace.tree_of(parent), partial_bytes=manifest.size - (before.size if before else 0))
+
+    def _update(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest) -> None:
+        """Has the effect of `_replace` and its triggers on the upload's own row, but writes three fewer index pages."""
+        state = self._state
+        state.db.execute(
+            "UPDATE partials SET size=?, depth=?, ids=?, version=?, touched_ms=? WHERE uid=? AND parent=? AND name=?",
+            (manifest.size, manifest.depth, manifest.ids, state.index, state.now_ms, uid, parent, name))
+        state.db.execute("UPDATE reservations SET saved = ?1, size = max(size, ?1), allowed = max(allowed, ?1) "
+                         "WHERE upload = ?2", (manifest.size, upload))
+
+    def _replace(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int) -> None:
+        state = self._state
+        state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
+        state.db.execute("INSERT INTO partials (uid, parent, name, upload, begun, size, depth, ids, mode, version, "
+                         "touched_ms) VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+                         (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
+                          state.index, state.now_ms))
 
     def take_over(self, uid: int, parent: int, name: bytes, upload: int) -> None:
         """Transfers a partial upload to the upload that resumes it."""

@@ -10,9 +10,11 @@ from typing import Any, NamedTuple
 
 from raftmft.core.command import WEB_ACCESS
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
-from raftmft.core.manifest import Manifest
+from raftmft.core.manifest import IN_PIECES, Manifest
 from raftmft.core.state import State
 
+TOUCH_EVERY_MS = 10_000
+"""How often the checkpoints of a slow upload restart its expiry period, which writes two further index pages."""
 MAX_COMPLETED = 1000
 """How many completed uploads are remembered for each owner."""
 
@@ -123,7 +125,11 @@ class ResumableStore:
 
     def set_content(self, row: Resumable, content: Manifest) -> None:
         """Stores a checkpoint."""
-        self.touch(row, size=content.size, depth=content.depth, ids=content.ids, version=self._state.index)
+        if content.depth == IN_PIECES and self._state.now_ms - row.touched_ms < TOUCH_EVERY_MS:
+            self._state.db.execute("UPDATE resumable SET size = ?, depth = ?, ids = ?, version = ? WHERE id = ?",
+                                   (content.size, content.depth, content.ids, self._state.index, row.id))
+        else:
+            self.touch(row, size=content.size, depth=content.depth, ids=content.ids, version=self._state.index)
 
     def complete(self, row: Resumable) -> Resumable:
         """Marks an upload as complete, and releases its content."""

@@ -24,7 +24,7 @@ import time
 from dataclasses import dataclass
 from typing import Protocol
 
-from raftmft.core.manifest import CHUNK_SIZE, chunk_count
+from raftmft.core.manifest import CHUNK_SIZE, IN_PIECES, chunk_count
 from raftmft.errors import RaftmftError
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.node_link import NodeLink
@@ -39,6 +39,8 @@ EVERY_BYTES = 8 << 20
 EVERY_S = 1.0
 """Measured from the first byte that no checkpoint covers. With TICK_S and the commit, the total stays below 2 s."""
 TICK_S = 0.2
+SLOW_FACTOR = 1.3
+"""Lengthens EVERY_S after a checkpoint in pieces that took less than TICK_S. Another such one ends before LATE_S."""
 MAX_BEHIND_BYTES = 16 << 20
 MAX_UNACKNOWLEDGED_BYTES = 16 << 20
 """As much as OpenSSH's client sends without waiting for a reply. These bytes are in the store, not in memory."""
@@ -90,6 +92,7 @@ class Checkpoints:
         self._written_at: float | None = None
         self._running: asyncio.Task[None] | None = None
         self._late_at = math.inf
+        self._every_factor = 1.0
         self._is_stopped = False
         self._unacknowledged_bytes = 0
         self._interval_bytes = EVERY_BYTES
@@ -141,7 +144,7 @@ class Checkpoints:
     def tick(self) -> None:
         """Starts a checkpoint if the oldest uncovered byte is EVERY_S old. Called every TICK_S."""
         if self._may_run() and self._written_at is not None and (
-                time.monotonic() - self._written_at >= self.timings.every_s):
+                time.monotonic() - self._written_at >= self.timings.every_s * self._every_factor):
             self._start(with_tail=True)
 
     def is_behind(self) -> bool:
@@ -243,6 +246,8 @@ class Checkpoints:
                     await self.store_copies(only_prefix=upload.writer.stores_pieces)
                 await self._saved_up_to(end)
             await self._commit(with_tail and self._stored_prefix() < end, is_asked)
+            if time.monotonic() - began >= TICK_S:
+                self._every_factor = 1.0
             if self._written_at is not None:
                 is_next_late = time.monotonic() >= self._written_at + self.timings.late_s
             elif upload.prefix.end > self._done:
@@ -299,6 +304,7 @@ class Checkpoints:
         await upload.writer.sync()
         await upload.link.request(Checkpoint(upload.session, upload.id, upload.path, manifest), upload.begun_by)
         self._adapt_interval(size)
+        self._every_factor = SLOW_FACTOR if manifest.depth == IN_PIECES else 1.0
         self._done = size
 
     def _adapt_interval(self, committed: int) -> None:

@@ -14,6 +14,7 @@ import asyncio
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES, MAX_PIECES
 from raftmft.errors import RaftmftError
@@ -43,15 +44,15 @@ class Pieces:
 def next_start(starts: Sequence[int], stored: int, length: int) -> int:
     """Returns where the next piece begins, for a slot that has grown from `stored` to `length` bytes.
 
-    `starts` is as in Pieces. At MAX_PIECES, the new piece replaces as many of the last ones as costs the fewest bytes
-    for each of them. A result of 0 means that the slot is stored as one chunk.
+    `starts` is as in Pieces. At MAX_PIECES, the new piece replaces the longest run of last ones whose first is not
+    far above their average length. A result of 0 means that the slot is stored as one chunk.
     """
     if not stored < length <= CHUNK_SIZE - _HEADER.size:
         return 0
     if len(starts) + 1 < MAX_PIECES:
         return stored
-    costs = [((length - start) / freed, start) for freed, start in enumerate(reversed([0, *starts])) if freed]
-    return min(costs)[1]
+    return next(start for number, (start, end) in enumerate(pairwise([0, *starts, stored]))
+                if (end - start) * (MAX_PIECES - number) <= 2 * (stored - start))
 
 
 def encode(slot: Buffer, start: int) -> bytes:

@@ -172,6 +172,8 @@ class Sweeper:
         self._releases = self._turn = 0
         self._has_spared = False
         """Whether the last pass kept copies that the state does not reference, or the current one may do so."""
+        self._has_checkpoints = False
+        """Whether an upload has made a checkpoint since the last pass began."""
         self.dropped_chunks = self.dropped_bytes = 0
         """Totals since this node started."""
         self.last_error = ""
@@ -180,6 +182,7 @@ class Sweeper:
         state.subscribe(lambda *_: self._changed.set(), _commands(Frees.OFTEN))
         state.subscribe(self._reads_ended, _commands(Frees.ENDS_READS))
         state.subscribe(self._notice_releases)
+        state.subscribe(self._notice_checkpoints, [c.Checkpoint])
         state.on_installed(self._installed)
         counts.on_work = lambda: self._changed.set()
         links.handle(OPERATION, self._answer)
@@ -198,6 +201,9 @@ class Sweeper:
             self._changed = trio.Event()
             quiet, has_surplus = 0, True
             while self._may_delete() and quiet < QUIET_PASSES:
+                if not has_surplus and self._would_only_count_checkpoints():
+                    break
+                self._has_checkpoints = False
                 began, self._waited_s = trio.current_time(), 0.0
                 try:
                     with suppress(CountsUnavailable):
@@ -219,6 +225,14 @@ class Sweeper:
                 took = trio.current_time() - began - self._waited_s
                 await trio.sleep(max(0.0 if self._has_more else self.pause_s, took / WORK_SHARE - took))
             note_run()
+
+    def _would_only_count_checkpoints(self) -> bool:
+        """Returns whether repeating a pass would write to the counts, but find nothing that the last one has missed."""
+        return self._has_checkpoints and self._counts.is_active and not (
+            self._has_more or self.last_error or self._changed.is_set())
+
+    def _notice_checkpoints(self, *_: object) -> None:
+        self._has_checkpoints = True
 
     @property
     def is_paused(self) -> bool:
