@@ -43,6 +43,7 @@ BENCHMARKS = {
     "cluster": {
         "scaling": "Throughput and CPU time by process with 3, 5 and 9 nodes that have equal CPU quotas",
         "failover": "How long writes pause when the leader is killed",
+        "round-trips": "Consecutive round trips between members for each operation, beside the latest release",
         "slow-disk": "Pause and rate of the other members' clients while one member's disk is slow or hung",
         "distance": "Rate of near clients while one member is 100 ms away, or on a line of 10 Mbit/s",
         "overload": "Changes of leader and of health during ten minutes of overload without a fault",

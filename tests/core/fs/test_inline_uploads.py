@@ -31,6 +31,14 @@ def put_inline(world, name, size=10, **options):
     return world.ok(put_file(world, prepare(world, name), size, **options))
 
 
+def publish_staged(world, target, size, attrs=None, placement=None):
+    return c.PublishStaged(world.ann, target, content(size), placement or world.placement, "digest", attrs or c.Attrs())
+
+
+def put_staged(world, name, size=10, attrs=None):
+    return world.ok(publish_staged(world, prepare(world, name), size, attrs))
+
+
 def put_ordinary(world, name, size=10, attrs=None):
     upload = world.begin(world.ann, name, truncate=True, mode=0o640)["upload"]
     world.publish(world.ann, upload, size, digest="digest", attrs=attrs or c.Attrs())
@@ -45,11 +53,12 @@ def effects(world, since):
 
 
 @pytest.mark.parametrize("has_rule", [False, True])
-def test_one_entry_has_the_effects_of_two(r, has_rule):
+@pytest.mark.parametrize("put_once", [put_inline, put_staged])
+def test_one_entry_has_the_effects_of_two(r, has_rule, put_once):
     other = Ruled(":memory:")
     other.ok(c.ConfigSet("upload.inline", "on"))
     found = []
-    for world, put in ((r, put_inline), (other, put_ordinary)):
+    for world, put in ((r, put_once), (other, put_ordinary)):
         if has_rule:
             world.rule()
         since = world.index
@@ -61,6 +70,20 @@ def test_one_entry_has_the_effects_of_two(r, has_rule):
         found.append(effects(world, since))
     assert found[0] == found[1]
     assert len(r.events()) == 3 * has_rule and other.index - r.index == 4 - has_rule
+
+
+def test_a_staged_chunk_of_another_placement_is_refused(r):
+    assert r.refused(publish_staged(r, prepare(r, "a"), 10, placement=r.placement + 1)) == Code.STALE_PLACEMENT
+
+
+def test_an_overwrite_that_an_outdated_node_proposes_is_checked_again(r):
+    r.put(r.ann, "a")
+    file = prepare(r, "a").file
+    r.ok(r.move("a", "b"))
+    assert c.UploadTarget(*r.ok(c.PrepareOverwrite(r.ann, path("a"), 0o640))["target"]) == prepare(r, "a")
+    r.ok(c.UserSet("ann", read_only=True))
+    assert r.ok(c.PrepareOverwrite(r.ann, path("b"), None)) == {}
+    assert not r.machine.uploads.overwrites.has_any(file)
 
 
 def test_a_retried_put_is_applied_once(r):
