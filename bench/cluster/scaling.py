@@ -1,17 +1,20 @@
-"""Measures how throughput grows with the number of hosts. Requires root, and takes about an hour.
+"""Measures how throughput grows with the number of hosts. Requires root, and takes about half an hour.
 
 Each node has one worker, and runs in a cgroup of its own with the same CPU quota. The quota is small enough that the
 largest cluster and its clients leave part of this machine idle. Each round starts a new cluster of every size, one at a
 time and in rotating order. The release is measured at the smallest and the largest size, on the same Python.
 
-The clients are OpenSSH's `sftp`, with a fixed number of sessions per node. They connect to the nodes round
-robin, and the cluster routes them. Small files have 4 KiB and large files 16 MiB. Every upload has unique content, and
-each download is a random file among the uploaded ones. Timing starts when every session has transferred a file.
+Every size gets the same load, because more sessions alone would make batches larger and files cheaper. OpenSSH's `sftp`
+transfers files of 4 KiB in 72 sessions, and of 16 MiB in 36. Every upload has unique content, and each download is a
+random file among the uploaded ones. The site's mix is that of the benchmark `site`, with 72 visits at a time. Clients
+connect to the nodes round robin, and the cluster routes them.
 
-The figures are medians. CPU time is in milliseconds per file or per MB, and in parentheses without the idle load, which
-is measured for each process before the first session:
+A row is marked as not saturated if no host has used 90% of its quota. The clients or this machine were then the limit.
 
-  per s     files or MB per second
+The figures are medians. CPU time is in milliseconds per file, MB or visit, and in parentheses without the idle load,
+which is measured for each process before the first session:
+
+  per s     files, MB or visits per second
   gain      the ratio to the smallest cluster of the same version
   busiest   CPU time of the busiest host
   leader    CPU time of the leader's main process
@@ -34,13 +37,13 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from bench.cluster import scaling_plot
-from bench.cluster.scaling_load import Load, Workload
+from bench.cluster.scaling_load import Load, Sessions, Workload, await_progress, prepared_site, visiting
 from bench.common import cgroups, processes, servers
 from bench.common.sftp import MIB
 from raftmft import __version__
@@ -48,14 +51,17 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.released import LATEST, VERSIONS
 
 WORKLOADS = [
-    Workload("small uploads", is_upload=True, size=4096, batch=4, sessions_per_node=8),
-    Workload("small downloads", is_upload=False, size=4096, batch=4, sessions_per_node=8),
-    Workload("large uploads", is_upload=True, size=16 * MIB, batch=1, sessions_per_node=2),
-    Workload("large downloads", is_upload=False, size=16 * MIB, batch=1, sessions_per_node=2),
+    Workload("small uploads", 72, 4096, is_upload=True),
+    Workload("small downloads", 72, 4096),
+    Workload("large uploads", 36, 16 * MIB, is_upload=True),
+    Workload("large downloads", 36, 16 * MIB),
+    Workload("site mix", 72),  # last, because its rules would apply to the others
 ]
 MACHINE_SHARE = 0.54
 """The default share of this machine for the largest cluster. Clients that download need most of the rest."""
-WARM_UP_S = 1.0
+IDLE_S, WARM_UP_S, MAX_WARM_UP_S = 2.0, 2.0, 10.0
+"""Timing starts after WARM_UP_S and one more file, MB or visit for each session."""
+SATURATED = 0.9
 CPU_COLUMNS = ("busiest", "leader", "main", "workers")
 MEDIANS = ("per_s", "busiest_quota", "mean_quota", "machine",
            *(f"{column}_{kind}" for column in CPU_COLUMNS for kind in ("ms", "net_ms")))
@@ -66,10 +72,8 @@ Cores = dict[str, dict[str, float]]
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """The CPU usage between two monotonic times. `machine` is the busy share of all cores."""
+    """The CPU usage during a measurement. `machine` is the busy share of all cores."""
 
-    began: float
-    ended: float
     cores: Cores
     machine: float
 
@@ -89,7 +93,7 @@ def usage_during(cluster: Cluster, seconds: float) -> Usage:
     used = {pid: max(0.0, processes.cpu_ms(pid) - ms) / 1e3 / (ended - began) for pid, ms in before_ms.items()}
     cores = {name: {"main": used[main], "workers": sum(used[pid] for pid in others)}
              for name, (main, *others) in families.items()}
-    return Usage(began, ended, cores, 1 - (_idle_machine_s() - idle_s) / (ended - began))
+    return Usage(cores, 1 - (_idle_machine_s() - idle_s) / (ended - began))
 
 
 def figures(per_s: float, busy: Usage, idle: Usage, leader: str, quota: float) -> dict[str, float]:
@@ -114,27 +118,52 @@ def _has_final_voters(cluster: Cluster) -> bool:
     return not voting or not voting["limit"] or len(voting["voters"]) <= voting["limit"]
 
 
+def _throttled(cluster: Cluster, cores: float) -> ExitStack:
+    with ExitStack() as quotas:
+        for name in cluster.names:
+            quotas.enter_context(cgroups.cpu_quota(cluster.pid(name), cores))
+        return quotas.pop_all()
+
+
+def measure(cluster: Cluster, workload: Workload, running: AbstractContextManager[Load], idle: Usage,
+            options: argparse.Namespace) -> dict[str, Any]:
+    """Times one workload. The quotas end before it does, so that its last transfers finish quickly."""
+    with _throttled(cluster, options.cores) as quotas, running as load:
+        time.sleep(WARM_UP_S)
+        await_progress(load, workload.sessions, MAX_WARM_UP_S)
+        before, began = load.progress(), time.monotonic()
+        busy = usage_during(cluster, options.seconds)
+        per_s = (load.progress() - before) / (time.monotonic() - began)
+        quotas.close()
+    for failure in sorted(set(load.failures)):
+        print(f"warning: {failure}", file=sys.stderr)
+    leader = cluster.leader()
+    return {"workload": workload.name, "unit": workload.unit, "nodes": len(cluster.names),
+            "sessions": workload.sessions, "failed_sessions": len(load.failures), "leader": leader,
+            **figures(per_s, busy, idle, leader, options.cores), "cores": busy.cores, "idle_cores": idle.cores}
+
+
 def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
-    """Starts a cluster, and yields the result of each workload on it."""
+    """Starts a cluster, and yields the result of each workload on it. The set-up runs without quotas."""
+    workloads = [replace(workload, sessions=options.sessions or workload.sessions) for workload in WORKLOADS
+                 if workload.name.startswith(tuple(options.only))]
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).absolute()
         cluster = stack.enter_context(servers.dev_cluster(folder / "cluster", nodes, release=release, workers=1,
                                                           settings=() if release else options.set))
+        stack.callback(cluster.destroy)
         wait_for("the choice of voters", lambda: _has_final_voters(cluster))
-        server, stored = servers.server_of(cluster), defaultdict[int, list[str]](list)
-        for pid in server.pids:
-            stack.enter_context(cgroups.cpu_quota(pid, options.cores))
-        time.sleep(WARM_UP_S)
-        idle = usage_during(cluster, options.seconds / 2)
-        for workload in (workload for workload in WORKLOADS if workload.name.startswith(options.only)):
-            sessions = options.sessions or workload.sessions_per_node
-            load = Load(server, replace(workload, sessions_per_node=sessions), stored[workload.size])
-            with load.running():
-                busy = usage_during(cluster, options.seconds)
-            per_s, leader = load.units_between(busy.began, busy.ended) / (busy.ended - busy.began), cluster.leader()
-            yield {"workload": workload.name, "unit": workload.unit, "version": version_of(release), "nodes": nodes,
-                   "sessions": sessions * nodes, "failed_sessions": load.failed_sessions, "leader": leader,
-                   **figures(per_s, busy, idle, leader, options.cores), "cores": busy.cores, "idle_cores": idle.cores}
+        idle = usage_during(cluster, IDLE_S)
+        clients = stack.enter_context(ExitStack())
+        sessions = Sessions(servers.server_of(cluster), clients)
+        for workload in workloads:
+            if workload.size:
+                sessions.open(workload.sessions)
+                running = sessions.transferring(workload)
+            else:
+                clients.close()
+                running = visiting(stack.enter_context(prepared_site(cluster)), workload)
+            yield {"version": version_of(release), **measure(cluster, workload, running, idle, options)}
 
 
 def version_of(release: str) -> str:
@@ -170,17 +199,19 @@ def print_row(row: dict[str, Any]) -> None:
     print(f"{row['workload']:16}{row['version']:>9}{row['nodes']:6}{row['per_s']:7.1f}{gain:>6}",
           *(f"{row[f'{name}_ms']:.2f} ({row[f'{name}_net_ms']:.2f})".rjust(13) for name in CPU_COLUMNS),
           f"{row['busiest_quota']:5.0%}{row['mean_quota']:5.0%}{row['machine']:8.0%}",
+          "not saturated" if row["busiest_quota"] < SATURATED else "",
           f"{row['failed_sessions']} sessions failed" if row["failed_sessions"] else "", file=sys.stderr)
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--dir", type=Path, help="directory for the data, with 10 GB free")
+    parser.add_argument("--dir", type=Path, help="directory for the data, on a disk with 10 GB free")
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 5, 9], help="sizes of the cluster (default: 3 5 9)")
-    parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
-    parser.add_argument("--seconds", type=float, default=6.0, help="how long each workload is timed")
+    parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
+    parser.add_argument("--seconds", type=float, default=10.0, help="how long each workload is timed")
     parser.add_argument("--cores", type=float, help="CPU quota per node (default: 0.12 for nine nodes on two cores)")
-    parser.add_argument("--sessions", type=int, help="sessions per node (default: 8 for small files, 2 for large ones)")
-    parser.add_argument("--only", choices=["small", "large"], default="", help="transfer only these files")
+    parser.add_argument("--sessions", type=int, help="sessions in total (default: 72, and 36 for large files)")
+    parser.add_argument("--only", choices=["small", "large", "site"], nargs="+", default=[""],
+                        help="run only these workloads")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="an option for this checkout")
     parser.add_argument("--release", default=LATEST, metavar="COMMIT",
                         help=f'the commit to compare with, or "" for none (default: version {VERSIONS[LATEST]})')

@@ -275,7 +275,8 @@ def test_scaling(tmp_path: Path) -> None:
     (line,) = run("scaling", "--nodes", "1", "3", "--rounds", "1", "--seconds", "2", "--sessions", "2", "--release", "",
                   "--dir", str(tmp_path), "--plot", str(tmp_path / "plot.svg"))
     rows = json.loads(line)["rows"]
-    assert len(rows) == (tmp_path / "plot.svg").read_text().count("<circle") == 8
+    assert len(rows) == (tmp_path / "plot.svg").read_text().count("<circle") == 10
+    assert {row["sessions"] for row in rows} == {2}, "every size gets the same load"
     assert all(row["per_s"] > 0 == row["failed_sessions"] and 0 < row["busiest_quota"] < 1.1 for row in rows)
 
 
