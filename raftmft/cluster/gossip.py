@@ -73,7 +73,7 @@ class Gossip:
             me, incarnation=time.time_ns() // 1_000_000 if incarnation is None else incarnation,
             chance=chance or random.SystemRandom(), timing=timing,
             round_trip_s=lambda member: self.round_trips.known_s.get(member, 0.0))
-        self._codec = GossipCodec(me, key)
+        self._codec = GossipCodec(me, key, is_new_load=self._membership.is_new_load)
         self.round_trips = RoundTrips()
         self._addresses: dict[str, tuple[str, int]] = {}
         self._resolved: dict[tuple[str, int], tuple[str, int]] = {}

@@ -379,6 +379,10 @@ class Membership:
         peer = self._peers.get(member)
         return None if peer is None else peer.load
 
+    def is_new_load(self, member: str, incarnation: int, load_seq: int) -> bool:
+        """Returns whether `receive` would use a rumor's load report. In a large cluster, many are already known."""
+        return member in self._peers and (incarnation, load_seq) > self._peers[member].load_version
+
     def take_events(self) -> list[Event]:
         """Returns the events since the last call, in order."""
         events, self._events = self._events, []

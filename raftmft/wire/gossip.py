@@ -72,6 +72,9 @@ _SPACE_FIELDS, _WORK_FIELDS = 6, 9
 _SMALL = (1 << 32) - 1
 """Limits the disk figures so that five load reports fit in a datagram. As a number of MiB, it is 4 PiB."""
 
+IsNewLoad = Callable[[str, int, int], bool]
+"""See Membership.is_new_load. Other load reports are not decoded."""
+
 
 @dataclass(slots=True)
 class _Session:
@@ -123,9 +126,10 @@ NOTHING = Received()
 class GossipCodec:
     """Encodes and decodes one member's datagrams. It never raises because of data from the network."""
 
-    def __init__(self, me: str, key: bytes, *, random_bytes: Callable[[int], bytes] = os.urandom) -> None:
+    def __init__(self, me: str, key: bytes, *, random_bytes: Callable[[int], bytes] = os.urandom,
+                 is_new_load: IsNewLoad = lambda member, incarnation, load_seq: True) -> None:
         """`key` is the cluster's secret, of any length. The MAC key is derived from it."""
-        self._me = me
+        self._me, self._is_new_load = me, is_new_load
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
         self._random = random_bytes
         self._boot = random_bytes(BOOT_SIZE)
@@ -159,7 +163,7 @@ class GossipCodec:
         if not hmac.compare_digest(datagram[len(_PREFIX):_HEAD], self._mac(body)):
             return self._drop("mac")
         try:
-            parsed = _parse(body)
+            parsed = _parse(body, self._is_new_load)
         except (FrameError, ValueError):
             return self._drop("malformed")
         if parsed.to != self._me:
@@ -249,7 +253,7 @@ class _Parsed:
     held_us: int
 
 
-def _parse(body: bytes) -> _Parsed:
+def _parse(body: bytes, is_new_load: IsNewLoad) -> _Parsed:
     """Returns the validated fields of a body. Raises FrameError or ValueError."""
     match unpack(body):
         case [sender, to, boot, to_boot, seq, issued, echo, kind, number, subject, rumours] if (
@@ -262,7 +266,7 @@ def _parse(body: bytes) -> _Parsed:
             if kind not in (_HELLO, _WELCOME):
                 Kind(kind)
             return _Parsed(sender, to, boot, to_boot, seq, issued, echo, kind, number, subject,
-                           tuple([_rumour_in(rumour) for rumour in rumours]),
+                           tuple([_rumour_in(rumour, is_new_load) for rumour in rumours]),
                            _number_in(rumours[0][5:]) if rumours else 0)
     raise FrameError("a malformed gossip body")
 
@@ -288,14 +292,15 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         None if load.copy_lag is None else list(map(_clamp, load.copy_lag)))
 
 
-def _rumour_in(value: Any) -> Rumour:
+def _rumour_in(value: Any, is_new_load: IsNewLoad) -> Rumour:
     """Decodes a rumor. Additional fields from a later version are ignored."""
     match value:
         case [member, state, incarnation, load_seq, load, *_] if (
             _text(member, MAX_ID) and member and _count(state) and _count(load_seq)
             and _count(incarnation) and incarnation <= MAX_INCARNATION
         ):
-            return Rumour(member, State(state), incarnation, load_seq, None if load is None else _load_in(load))
+            is_wanted = load is not None and is_new_load(member, incarnation, load_seq)
+            return Rumour(member, State(state), incarnation, load_seq, _load_in(load) if is_wanted else None)
     raise FrameError("a malformed rumor")
 
 

@@ -333,3 +333,17 @@ def test_rumours_end_and_the_network_falls_quiet():
     assert world.sent - before <= 6 * 2 * (30 / 0.3) * 1.05
     _, message = world.nodes["m0"].receive("m1", Message(Kind.PING, 1, "m0"), world.now)[0]
     assert [r.member for r in message.rumours] == ["m0"]
+
+
+def test_an_announcement_costs_each_member_one_load_report_and_no_reply():
+    members = {name: Membership(name, incarnation=1, chance=random.Random(0)) for name in "abcdefghi"}
+    for member in members.values():
+        member.set_members(set(members) - {member.me})
+    for name, member in members.items():
+        member.set_load(Load(sessions=7))
+        for to, message in member.announcement():
+            (rumor,) = message.rumours
+            assert members[to].is_new_load(name, 1, rumor.load_seq)
+            assert members[to].receive(name, message, 0.0) == []
+            assert not members[to].is_new_load(name, 1, rumor.load_seq) and members[to].is_new_load(name, 2, 0)
+        assert all(other.load_of(name) == Load(sessions=7) for other in members.values())

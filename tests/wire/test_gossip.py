@@ -411,3 +411,11 @@ def test_members_of_the_first_version_say_nothing_of_their_disks() -> None:
     assert gossip._load_in([*load, 99, 10, 4, 3, 1, 60]).disk is Disk.STUCK, "worse than any that is known"
     for nonsense in ([-1, 1, 1, 1, 1, 1], [2], [2, 10, 4, 3, 1, "x"]):
         assert gossip._load_in([*load, *nonsense]) == wanted
+
+
+def test_a_known_load_report_is_not_decoded_but_its_rumor_is():
+    net = Net()
+    net.at["b"] = GossipCodec("b", KEY, is_new_load=lambda *report: report != ("a", 5, 2))
+    net.send("a", "b")
+    ((_, _, message),) = net.send("a", "b")
+    assert message.rumours == (Rumour("a", State.ALIVE, 5, 2), PING.rumours[1])
