@@ -39,6 +39,9 @@ SLACK_S = 0.005
 """A follower that is sent entries anyway replaces a quicker one in the majority if it is at most this much slower."""
 FAST_S = 0.002
 """A follower whose best latency is below this may be left to catch up when it reads."""
+DISTANT_S = 0.008
+"""If the quickest majority has a higher latency, rounds overlap. With more than MIN_ACTIVE active followers, the
+latency may be caused by load, so they do not."""
 MIN_ACTIVE = 2
 """This many active followers are always sent entries immediately, so that none has to catch up in a cluster of three.
 """
@@ -62,6 +65,8 @@ class Replication(Elections):
     """The connected voters, quickest first."""
     _quick_s = 0.0
     """The highest latency with which a follower is relied on for a majority, as long as enough others are on time."""
+    _overlaps = False
+    """Whether a round may begin before the last one is committed, however many voters there are."""
     _sends_to_all_until = float("-inf")
 
     # --- rounds ------------------------------------------------------------------------------------------------------
@@ -79,7 +84,7 @@ class Replication(Elections):
         if self.state() == LEADER:
             # With more than three voters, a round costs several messages. New commands therefore wait until the last
             # round is committed or the next tick, so that they share one.
-            if self.followers_needed <= 1 or self.commit_index() == self.journal.last_index:
+            if self.followers_needed <= 1 or self._overlaps or self.commit_index() == self.journal.last_index:
                 self._on_append()
             self.replicate()
         elif self.is_election_due:
@@ -169,6 +174,8 @@ class Replication(Elections):
         self._ranked = tuple(sorted(voters, key=attrgetter("latency_s")))
         on_time = [progress for progress in self._ranked if progress.late_at > now]
         self._quick_s = on_time[:needed][-1].latency_s + SLACK_S if on_time and needed else 0.0
+        self._overlaps = (self._quick_s > DISTANT_S + SLACK_S
+                          and sum(now < one.active_until for one in self.progress.values()) <= MIN_ACTIVE)
         last = self.journal.last_index
         if self.commit_index() < last and sum(one.due >= last and not one.is_held for one in on_time) < needed:
             self._widen()

@@ -154,7 +154,8 @@ class Surplus:
         def select() -> tuple[list[bytes], list[bytes]]:
             places = dict(zip(ids, map(self._storage.index.all, ids), strict=True))
             return ([chunk_id for chunk_id, found in places.items() if found[1:]],
-                    [chunk_id for chunk_id, found in places.items() if may_have_strays and found and not owns(chunk_id)])
+                    [chunk_id for chunk_id, found in places.items()
+                     if may_have_strays and found and not owns(chunk_id)])
 
         return await trio.to_thread.run_sync(select) if ids else ([], [])
 
