@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 import trio
 
-from raftmft.core.commands import Command, CommandId, Envelope
+from raftmft.core.commands import Checkpoint, Command, CommandId, Envelope
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.raft.callbacks import Reply
@@ -23,6 +23,8 @@ ATTEMPT_S = 1.5
 PAUSE_S = 0.02
 """The first pause between attempts. It doubles up to MAX_PAUSE_S."""
 MAX_PAUSE_S = 0.2
+CHECKPOINTS_PER_MARK = 16
+"""Only one of this many upload checkpoints reports `acked_below`, which costs every member a page of its state."""
 
 Done = Callable[[Outcome | RaftmftError], None]
 
@@ -59,7 +61,8 @@ class Numbers:
         """Returns an envelope with the command and the next id. The caller must pass it to `end` later."""
         self._last_seq += 1
         self._open.append(self._last_seq)
-        return Envelope(command, CommandId(self._member, self._epoch, self._last_seq), self.acked_below, after)
+        mark = 0 if type(command) is Checkpoint and self._last_seq % CHECKPOINTS_PER_MARK else self.acked_below
+        return Envelope(command, CommandId(self._member, self._epoch, self._last_seq), mark, after)
 
     def end(self, envelope: Envelope) -> None:
         """Records that this command's outcome will not be requested again."""

@@ -28,7 +28,7 @@ from blake3 import blake3
 from raftmft.core.fs import reference_log
 from raftmft.core.fs.reference_log import Change, Cursor, LogGap
 from raftmft.core.machine.database import open_reader
-from raftmft.core.manifest import Manifest
+from raftmft.core.manifest import IN_PIECES, Manifest
 from raftmft.core.sqlite_errors import InvalidContent, read_failure
 from raftmft.node.host.clock import now_ms
 
@@ -50,6 +50,17 @@ WEIGHT = f"((key & {_MASK}) % {_MODULUS} + 1)"
 def keys_in(ids: bytes) -> list[int]:
     """Returns the first 64 bits of each id, signed as in SQLite. Chunks with the same key share a count."""
     return [key for key, in struct.iter_unpack(">q24x", ids)]
+
+
+def _without_replaced_checkpoints(changes: Sequence[Change]) -> list[Change]:
+    """Omits the checkpoints in pieces that are both added and removed. Each repeats most ids of the previous one."""
+    kept, added = dict(enumerate(changes)), dict[tuple[int, int, str], int]()
+    for number, (delta, owner, _, _, size, depth, _, ids) in enumerate(changes):
+        if depth == IN_PIECES and delta > 0:
+            added[owner, size, ids] = number
+        elif depth == IN_PIECES and (owner, size, ids) in added:
+            del kept[added.pop((owner, size, ids))], kept[number]
+    return list(kept.values())
 
 
 def _weight(chunk_id: bytes) -> int:
@@ -217,10 +228,11 @@ class Tally:
         """Called in the transaction in which these chunks lose a reference."""
 
     def _stage_changes(self, changes: Sequence[Change]) -> None:
+        self._released(bytes.fromhex("".join([ids for delta, *_, ids in changes if delta < 0])))
+        changes = _without_replaced_checkpoints(changes)
         keys = keys_in(bytes.fromhex("".join([ids for *_, ids in changes])))
         origins = [(delta, owner, position) for delta, owner, position, *_, count, _ in changes for _ in range(count)]
         self._stage([(key, *origin) for key, origin in zip(keys, origins, strict=True)])
-        self._released(bytes.fromhex("".join([ids for delta, *_, ids in changes if delta < 0])))
         for delta, owner, position, _, size, depth, _, ids in changes:
             for index_id in Manifest(size, depth, bytes.fromhex(ids)).index_ids() if depth else ():
                 self._add_unexpanded(index_id, owner, delta, position)
