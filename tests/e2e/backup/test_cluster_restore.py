@@ -24,6 +24,7 @@ from tests.support.cluster.hosts import Done, Host, Hosts, port_options, refused
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.keys import host_key
 from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
+from tests.support.worker.raw_client import PUT, RESUME, RawSftp
 
 FAST_COPY = {"features.backup.restore.copier.FIRST_RETRY_S": 0.1, "features.backup.restore.copier.LAST_RETRY_S": 0.3,
              "features.backup.restore.copier.LOOK_EVERY_S": 0.1}
@@ -47,9 +48,25 @@ class Backup:
     host_key: str
 
 
+def connect(host: Host) -> Any:
+    return asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
+                            config=None, client_keys=None)
+
+
+async def resume(host: Host) -> None:
+    async with connect(host) as connection:
+        sftp = await RawSftp.open(None, connection)
+        await sftp.write(handle := await sftp.open_file("partial", RESUME), 3, b"3")
+        await sftp.close_handle(handle)
+
+
 async def fill(host: Host) -> None:
-    async with asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
-                                config=None, client_keys=None) as connection, connection.start_sftp_client() as sftp:
+    async with connect(host) as connection, connection.start_sftp_client() as sftp:
+        slow = await RawSftp.open(None, connection)
+        handle = await slow.open_file("partial", PUT)
+        for offset in range(3):
+            await slow.write(handle, offset, b"%d" % offset)
+            await slow.checkpoint("partial")
         for name, content in FILES.items():
             async with sftp.open(name, "wb") as file:
                 await file.write(content)
@@ -181,6 +198,9 @@ def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(host
     assert hosts.json(b, "check", "sync")["lacking"] == []
     assert get(b, "small") == FILES["small"] and get(b, "medium") == FILES["medium"]
     assert hosts.json(b, "file", "show", "/ann/indexed")["depth"] == 1
+    assert len(hosts.json(b, "file", "show", "/ann/partial")["chunks"]) == 3
+    asyncio.run(resume(b))
+    assert get(b, "partial") == b"0123"
     with pytest.raises(asyncssh.SFTPNoSuchFile):
         get(b, "later")
     assert restore_records(hosts, b) == [f"restore of content {what}: snapshot {backup.first} from {copied}"
