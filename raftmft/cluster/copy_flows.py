@@ -15,6 +15,8 @@ LATE_S = 0.25
 """A copy that takes this much longer than a round trip has its line measured."""
 TOGETHER_S, CLEARED_S = 0.005, 1.0
 """Two large copies that are acknowledged within the first time clear their line of suspicion for the second."""
+STUCK_BYTES = 16 << 20
+"""A member that pauses with this much on its way is holding uploads up, so its line is measured again soon."""
 SENT_AHEAD_S = 0.5
 """How much traffic may wait for a slow line. It must arrive before the owner's repairer looks for it."""
 OVERFLOW_S, MAX_LAG_S = 1.0, 5.0
@@ -58,7 +60,8 @@ class CopyFlows:
         """Records that the member's copies are late."""
         flow = self.to[member]
         if flow.sending_bytes >= PROBE_BYTES and now - flow.cleared_at >= CLEARED_S:
-            self.meter.suspect(member)
+            is_stuck = flow.sending_bytes >= STUCK_BYTES and now - flow.acknowledged_at >= LATE_S
+            self.meter.suspect(member, is_urgent=is_stuck)
 
     def silent_s(self, member: str, started_at: float, now: float) -> float:
         """Returns the age of a copy, without the time that a slow line explains."""

@@ -26,8 +26,12 @@ PROBE_BYTES, PROBES = 128 << 10, 2
 MIN_TRAINS, MIN_SLOW_S = 3, 0.6
 """A line counts as slow only after this many trains and this much time."""
 LIMIT_S = 60.0
-SUSPECT_AGAIN_S, CHECK_AGAIN_S, MAX_CHECK_AGAIN_S = 3.0, 15.0, 300.0
-"""The shortest pause between measurements of a fast and of a slow line. Without traffic, the latter doubles."""
+SUSPECT_AGAIN_S, MAX_SUSPECT_AGAIN_S = 3.0, 120.0
+"""The shortest pause between measurements of a fast line. It grows, because all copies are late under overload."""
+CHECK_AGAIN_S, MAX_CHECK_AGAIN_S = 15.0, 300.0
+"""The pause between measurements of a slow line. It doubles without traffic."""
+LOOP_TURNS = 4
+"""A train may need this many turns of both event loops. If their lag explains its time, the line counts as fast."""
 SILENT_CHUNKS, UNDECIDED_S = 16, 3.0
 """The connections on a slow line share it, so it may carry this many chunks before one of them is complete."""
 
@@ -41,14 +45,19 @@ class LineMeter:
         self.rates: dict[str, float] = {}
         self.map = LineMap()
         self._measured_at: dict[str, float] = {}
+        self._pauses_s: dict[str, float] = {}
+        self.loop_lag_s: Callable[[str], float] = lambda member: 0.0
+        """Returns the lag of this member's event loop plus that of another's."""
         self._due_at: dict[str, float] = {}
         self._wake = trio.Event()
         self.undecided = ""
         """The member that is connected for a measurement, if any."""
 
-    def suspect(self, member: str) -> None:
+    def suspect(self, member: str, *, is_urgent: bool = False) -> None:
         """Has the line to a member measured, unless that was done recently."""
-        now, pause_s = trio.current_time(), CHECK_AGAIN_S if self._is_limited(member) else SUSPECT_AGAIN_S
+        now, pause_s = trio.current_time(), SUSPECT_AGAIN_S if is_urgent else self._pauses_s.get(member, 0.0)
+        if self._is_limited(member):
+            pause_s = CHECK_AGAIN_S
         if self._measured_at.get(member, -math.inf) + pause_s <= now < self._due_at.get(member, math.inf):
             self._due_at[member] = now
             self._wake.set()
@@ -80,6 +89,7 @@ class LineMeter:
                 pause_s = 2 * (now - self._measured_at[member]) if was_limited else CHECK_AGAIN_S
                 self._due_at[member] = now + min(pause_s, MAX_CHECK_AGAIN_S)
             self._measured_at[member] = now
+            self._pauses_s[member] = min(4 * self._pauses_s.get(member, 0.0) or SUSPECT_AGAIN_S, MAX_SUSPECT_AGAIN_S)
             if self._is_limited(member) != was_limited:  # the cause may be at this end
                 self._due_at.update({other: now for other in linked() if self._is_limited(other) == was_limited})
             on_change()
@@ -94,7 +104,10 @@ class LineMeter:
                 self.undecided, stream.uses_threads, began = member, False, trio.current_time()
                 while not (rate := conclude(samples, trio.current_time() - began, self.rates.get(member, math.inf))):
                     samples.append(await _send_train(stream))
-                self.rates[member] = rate
+                if rate >= FAST_BYTES_PER_S or PROBES * PROBE_BYTES / rate > LOOP_TURNS * self.loop_lag_s(member):
+                    self.rates[member] = rate
+                elif not self._is_limited(member) or rate > SLOW_FACTOR * self.rates[member]:
+                    self.rates[member] = FAST_BYTES_PER_S
         except (RaftmftError, FrameError, trio.BrokenResourceError) as error:
             log.debug("cannot measure the line to %s: %s", member, error, extra=fields(member=member))
         finally:

@@ -10,6 +10,7 @@ import pytest
 import trio
 from blake3 import blake3
 
+from raftmft.cluster import line_meter
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.line_meter import LineMeter, conclude
 from raftmft.cluster.repair_pipeline import RateBudget, RepairPipeline
@@ -219,3 +220,18 @@ async def test_a_pause_of_the_near_member_sends_nothing_across_the_long_line_aga
     network.lines["c"] = Line(1.5, zone="paused")
     await network.upload(8)
     assert network.routes == {"cb": 8}
+
+
+async def test_an_overloaded_member_is_rarely_measured_and_its_line_is_not_slow(autojump_clock, monkeypatch, nursery):
+    async def train(_: object) -> float:
+        await trio.sleep(0.05)
+        return 5e6
+
+    monkeypatch.setattr(line_meter, "_send_train", train)
+    meter, dial = LineMeter(), AsyncMock(return_value=Mock())
+    meter.loop_lag_s = lambda _: 0.02
+    nursery.start_soon(meter.run, dial, lambda: ["b"], lambda: None)
+    for _ in range(300):
+        meter.suspect("b")
+        await trio.sleep(1)
+    assert dial.await_count <= 6 and not Line(0, meter.rates["b"]).chunk_s

@@ -55,6 +55,7 @@ class LaggingCopies:
         self._reported_slow: frozenset[str] = frozenset()
         self.own = LagMeter()
         self._flows.lag_bytes = self._lag_bytes
+        self._meter.loop_lag_s = self._loop_lag_s
         links.handle(NOTICE, self._noticed)
 
     @property
@@ -86,6 +87,10 @@ class LaggingCopies:
         load = self._gossip.load_of(member)
         return 0 if load is None else load.missing_bytes
 
+    def _loop_lag_s(self, member: str) -> float:
+        loads = map(self._gossip.load_of, (self._me, member))
+        return sum(load.activity.lag_ms for load in loads if load and load.activity) / 1000
+
     def _map(self) -> None:
         meter, distances = self._meter, self._view.distances
         zones = {member.id: member.zone for member in self._view.members() if member.id != self._me}
@@ -94,7 +99,7 @@ class LaggingCopies:
         # Any member may forward copies over a line that another one has found to be slow.
         reported, self._reported_slow = distances.slow - self._reported_slow, distances.slow
         for member in zones if self._me in reported else reported:
-            meter.suspect(member)
+            meter.suspect(member, is_urgent=True)
         before, meter.map = meter.map, map_lines(zones, distances.round_trips_s, meter.rates)
         if meter.map == before:
             return

@@ -37,13 +37,13 @@ def test_copies_on_a_slow_line_lag_until_the_quorum_needs_them(clusters, tmp_pat
         cluster.settle()
 
         before = lines.tcp_bytes(receiver=far)
-        upload(20)
+        upload(16)
         status = wait_for("the lag", lambda: lag_in(status := cluster.status(other)) and status)
         assert sum(metric(cluster, name, "deferred_copies_total") for name in (near, other))
         assert any(f"copies on member {far} have lagged" in problem for problem in status["member_problems"])
         assert status["can_lose"]["disks"] < 2
         wait_for("all copies", lambda: cluster.status(far)["verdict"] == "ok", 180)
-        assert 20 < (lines.tcp_bytes(receiver=far) - before) / MIB < 28
+        assert 16 < (lines.tcp_bytes(receiver=far) - before) / MIB < 22
 
         cluster.kill(other)
         upload(3)
