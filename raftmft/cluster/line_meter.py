@@ -119,8 +119,8 @@ def conclude(samples: list[float], took_s: float, known: float) -> float | None:
     if len(samples) == 1:
         if min(samples[0], SLOW_FACTOR * known) >= SLOW_FACTOR * FAST_BYTES_PER_S:
             return samples[0]
-        if known / SLOW_FACTOR <= samples[0] <= 1.25 * known:  # the train may have shared the line with content
-            return known
+        if known < FAST_BYTES_PER_S and known / SLOW_FACTOR <= samples[0] <= 1.25 * known:
+            return known  # the train may have shared the line with content
     if len(samples) < MIN_TRAINS:
         return None
     rate = sorted(samples)[-2]  # a pause of either process makes one train look fast
