@@ -2,7 +2,7 @@
 
 Each case starts a three-node cluster with default settings, whose members talk through a proxy. Four OpenSSH clients
 connect to one near member, and the cluster may route them anywhere. They run each workload twice: while all members
-are near, and 10 seconds after the third has moved 100 ms away (`far`) or onto a line of 10 Mbit/s (`slow`). That member
+are near, and 15 seconds after the third has moved 100 ms away (`far`) or onto a line of 10 Mbit/s (`slow`). That member
 is a follower, or the leader at first.
 
 The workloads are uploads of 4 KiB and of 8 MiB, downloads of 1 MiB, and logins. Each begins with a warm-up in other
@@ -34,9 +34,9 @@ from tests.support.cluster.released import LATEST, VERSIONS
 
 CASES = ("far-follower", "far-leader", "slow-follower", "slow-leader")
 WORKLOADS = ("small-uploads", "large-uploads", "downloads", "logins")
-UPLOAD_BYTES = {"small-uploads": 4096, "large-uploads": 8 * MIB}
+UPLOAD_BYTES = {"small-uploads": 4096, "inline-uploads": 60_000, "large-uploads": 8 * MIB}
 ROUND_TRIP_S, LINE_BYTES_PER_S = 0.1, 10e6 / 8
-CLIENTS, SETTLE_S, TARGET_RATIO = 4, 10.0, 0.8
+CLIENTS, SETTLE_S, TARGET_RATIO = 4, 15.0, 0.8
 CHECKOUT = "checkout"
 
 
@@ -105,7 +105,8 @@ def measure(folder: Path, case: str, release: str, options: argparse.Namespace) 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="+", choices=CASES, default=CASES, help="the cases to run")
-    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS, help="the workloads, in order")
+    parser.add_argument("--workloads", nargs="+", choices=[*WORKLOADS, "inline-uploads"], default=WORKLOADS,
+                        help="the workloads, in order; inline-uploads have 60 KB, and fill the Raft log")
     parser.add_argument("--seconds", type=float, default=3, help="how long each rate is measured")
     parser.add_argument("--no-release", action="store_true", help=f"omit version {VERSIONS[LATEST]}")
     parser.add_argument("--dir", default=None,

@@ -11,6 +11,7 @@ import pytest
 
 from raftmft.coordination.distance import Distances, assess, locate
 from raftmft.coordination.leader_placement import PATIENCE_S, LeaderPlacement
+from raftmft.coordination.relay_lines import RelayLines
 from raftmft.coordination.round_trips import RoundTrips
 from raftmft.coordination.routing import choose, standing
 from raftmft.coordination.swim import Activity, Load, Membership, Position
@@ -129,6 +130,15 @@ def test_a_distant_member_serves_only_if_the_near_ones_cannot(near, is_used):
     loads = {"a": load, "b": load, "c": IDLE}
     offers = {me: standing(MEMBERS, loads, me, "a", seen_by(me, "xxy").gateway_delays_s(loads, "a")) for me in loads}
     assert (min(filter(offers.get, offers), key=offers.get) == "c") == is_used
+
+
+def test_a_line_is_measured_at_its_first_relay_and_again_only_with_traffic():
+    lines, loads, measured = RelayLines(), {"a": IDLE, "b": replace(IDLE, bytes_per_s=1 << 20), "c": IDLE}, {}
+    for now_s in range(30):
+        lines.used.update("ab")
+        if member := lines.take_due(measured.values(), loads, now_s):
+            measured[now_s] = member
+    assert measured == {0: "a", 3: "b", 13: "b", 23: "b"}
 
 
 def attempts(placement, seconds=60, term=1, sites="xxy", working="abc", **near):

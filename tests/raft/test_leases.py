@@ -86,6 +86,14 @@ def test_a_follower_that_cannot_sync_loses_its_lease_for_a_while(start: Start) -
     assert cluster.run(2 * LEASE_S, lambda: slow.name in holders(cluster))
 
 
+def test_a_distant_follower_gets_no_lease(start: Start) -> None:
+    cluster = start()
+    leader, distant, near = roles(cluster)
+    leader.replica.engine.distant = frozenset({distant.name})
+    cluster.run(2 * LEASE_S)
+    assert set(holders(cluster)) == {leader.name, near.name}
+
+
 def test_a_leader_without_a_majority_renews_no_lease(start: Start) -> None:
     cluster = start(5)
     minority = [member.name for member in roles(cluster)[:2]]

@@ -56,6 +56,8 @@ class DistanceMonitor:
             self.position = locate(round_trips_s, members, self._replica.engine.configuration.voters, view.slow_lines())
             positions = {member: load.position for member, load in loads.items()} | {self._me: self.position}
             self._adopt(assess(view.distances, round_trips_s, positions))
+            if used := view.relay_lines.take_due(view.lines.rates, loads, trio.current_time()):
+                view.lines.suspect(used)
             if self._replica.engine.state() == LEADER:
                 await self._place_leader(loads)
             note_run()

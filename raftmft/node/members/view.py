@@ -14,6 +14,7 @@ from raftmft.cluster.line_meter import LineMeter
 from raftmft.coordination import routing
 from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Assessment, Condition, Health
+from raftmft.coordination.relay_lines import RelayLines
 from raftmft.coordination.swim import Disk, Load, MemberView
 from raftmft.core.members import placement
 from raftmft.core.members.registry import MemberRow
@@ -47,6 +48,7 @@ class ClusterView:
         """Returns whether the cluster has been unable to commit for some seconds. assurance.py sets it."""
         self.assessment = Assessment()
         """The members' health, which health_monitor.py keeps current."""
+        self.relay_lines = RelayLines()
         self.distances = Distances(seed.me)
         """The members' distances, which distance_monitor.py keeps current."""
         self.lines = LineMeter()
@@ -265,8 +267,11 @@ class ClusterView:
         delays_s = self.distances.relay_delays_s(loads, leader)
         reached = [member for member in joined if self.reaches(member.id)]
         # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
-        return (self._router.route(reached, loads, leader, now, delays_s)
-                or self._router.route(joined, loads, leader, now, delays_s))
+        chosen = (self._router.route(reached, loads, leader, now, delays_s)
+                  or self._router.route(joined, loads, leader, now, delays_s))
+        if chosen is not None and chosen != self._seed.me:
+            self.relay_lines.used.add(chosen)
+        return chosen
 
     def standing(self) -> routing.Standing | None:
         """Returns how a gateway should rate this member, or None if it cannot serve a session."""
