@@ -52,7 +52,8 @@ class RuleScheduler:
     """
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
-                 ends_s: Callable[[], Mapping[str, float]], is_distant: Callable[[str], bool] = lambda _: False) -> None:
+                 ends_s: Callable[[], Mapping[str, float]],
+                 is_distant: Callable[[str], bool] = lambda _: False) -> None:
         self._machine, self._epoch, self._driver, self._dead, self._ends_s = machine, epoch, driver, dead, ends_s
         self._ends_at = float("-inf")
         self._is_distant = is_distant
