@@ -66,7 +66,7 @@ class Accesses:
         if handle is None:
             return None
         if not isinstance(handle, InlineHandle | WriteHandle):
-            return Access(Kind.LOOK, handle.path)
+            return Access(Kind.LOOK, handle.path, may_wait=not isinstance(handle, ReadFile))  # downloads end in order
         if (written := self.write(handle)) is None:
             return None
         ordinary = handle.ordinary if isinstance(handle, InlineHandle) else handle

@@ -199,6 +199,8 @@ class Epoch:
             if span is not None:
                 traces.end(span, result)
             if isinstance(result, Outcome):
+                if position is not None:
+                    position.applied(result)
                 if result.rejection is not None and result.rejection.code == Code.STALE_EPOCH:
                     over.set()
             elif isinstance(result, EpochOver):

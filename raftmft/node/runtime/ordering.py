@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from raftmft.core import commands as c
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
-from raftmft.core.outcome import FINAL_CODES
+from raftmft.core.outcome import FINAL_CODES, Outcome
 from raftmft.node.runtime.errors import Rejected
 
 ORDERED = frozenset({c.BeginUpload, c.PutFile, c.PublishStaged, c.Publish, ScreenedPublish, c.Mkdir, c.Rmdir,
@@ -48,10 +48,14 @@ class Position:
         """Records the sequence number of the request's latest command."""
         self._release(seq)
 
+    def applied(self, outcome: Outcome) -> None:
+        """Records the command's outcome. The state machine may now drop it, so a successor must not refer to it."""
+        self._seq = 0 if outcome.rejection is None or outcome.rejection.code in FINAL_CODES else None
+
     def ended(self, error: Exception | None) -> None:
         """Records the result of the request."""
         is_final = error is None or (isinstance(error, Rejected) and error.code in FINAL_CODES)
-        seq = 0 if self._seq else self.after  # without a command, the result proves nothing about the predecessor
+        seq = self.after if self._seq is None else 0  # only a command proves anything about the predecessor
         self._predecessor = None
         self._release(seq if is_final else None)
 

@@ -123,6 +123,6 @@ def test_what_was_asked_before_junk_is_done_however_it_comes(junk: bytes) -> Non
 
 def test_more_requests_than_are_queued_are_answered_all_the_same() -> None:
     """The channel is not read meanwhile, and goes on."""
-    stream = stream_of([INIT, *(packet for _ in range(8) for session in examples() for packet in session[1:])])
-    assert len(asked(stream).ids) > 5 * MAX_QUEUED
+    stream = stream_of([INIT, *(packet for _ in range(13) for session in examples() for packet in session[1:])])
+    assert len(asked(stream).ids) > 2 * MAX_QUEUED
     both_ways(stream, list(range(0, len(stream), 500)))
