@@ -27,6 +27,7 @@ from dataclasses import dataclass, field
 from raftmft.core.fs import downloads
 from raftmft.errors import RaftmftError
 from raftmft.files import closing, copying, operation_ids, sharing
+from raftmft.files.accesses import Accesses
 from raftmft.files.attrs import MODE_BITS, DiskSpace, FileAttrs
 from raftmft.files.changing_attrs import AttrSetter
 from raftmft.files.digests import DigestRequest, DigestService
@@ -55,7 +56,7 @@ from raftmft.files.overlap import MAX_WORKER_FILES, Allowance, Overlap, current_
 from raftmft.files.pacing import Pacer
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader
-from raftmft.files.read.paced_data import PacedData
+from raftmft.files.read.paced_data import PacedData as PacedData
 from raftmft.files.sender_view import Query, SenderView
 from raftmft.files.session_parts import SessionParts
 from raftmft.files.traffic import Traffic
@@ -520,6 +521,10 @@ class FileSession:
     def count_request(self) -> None:
         """Counts a request that is answered without the node, and therefore gets no operation id."""
         self._traffic.operations += 1
+
+    def accesses(self) -> Accesses:
+        """Returns the descriptions of operations that `overlap` needs."""
+        return Accesses(self.user, self.parts())
 
     def parts(self) -> SessionParts:
         """Returns the session's internals, for other modules of the file layer."""

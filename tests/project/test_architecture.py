@@ -232,7 +232,8 @@ def test_protocols_reach_files_only_through_a_file_session() -> None:
     """
     public = ("session", "user_session", "handles", "attrs", "paths", "errors", "limits", "digests.DigestRequest",
               "operation_ids", "write.buffers", "failures.LOST", "failures.message_of", "failures.reason_of",
-              "checksums", "whole_files", "whole_upload", "resumable", "stream_upload", "sender_view.Query")
+              "checksums", "whole_files", "whole_upload", "resumable", "stream_upload", "sender_view.Query",
+              "overlap.Access", "overlap.Kind", "overlap.Turn")
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").rglob("*.py")
                          for line, name in imports(path) if name.startswith("raftmft.files.")
                          and not name.removeprefix("raftmft.files.").startswith(public))

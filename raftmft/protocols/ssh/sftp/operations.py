@@ -9,16 +9,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import NamedTuple
 
-from raftmft.files.accesses import Accesses
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.digests import DigestRequest
 from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, acknowledgment_delay, check_readable
 from raftmft.files.overlap import Access
 from raftmft.files.paths import path_bytes
-from raftmft.files.read.paced_data import PacedData
 from raftmft.files.sender_view import Query
-from raftmft.files.session import FileSession
+from raftmft.files.session import FileSession, PacedData
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
@@ -62,7 +60,7 @@ class Operations:
     def __init__(self, files: FileSession, *, sends_link_first: bool = False) -> None:
         self._files, self._user, self._sends_link_first = files, files.user, sends_link_first
         self.about = files.user.about
-        self.overlap, self._accesses = files.overlap, Accesses(files.user, files.parts())
+        self.overlap, self._accesses = files.overlap, files.accesses()
         self._handles = HandleNames()
         self._closing_early: Handle | None = None
         self._is_first_request = True

@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
+from raftmft.files.errors import FILE_ERRORS
 from raftmft.files.overlap import Access, Kind, Turn
-from raftmft.files.write.saves import SessionOver
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.held_replies import outcome_of
 from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations, StoredWrite
@@ -92,7 +92,7 @@ class Pipeline:
                 reply = stored or self._attempt(request) or await self._serve(request)
                 assert not isinstance(reply, DataReply)
                 pending.reply = await outcome_of(reply) if isinstance(reply, StoredWrite) else reply
-        except SessionOver:
+        except FILE_ERRORS:  # the connection was lost before its turn
             pending.reply = []
         due: Buffers = []
         while self.pending and (first := self.pending[0].reply) is not None:
