@@ -163,6 +163,13 @@ groups:
         annotations:
           summary: "The cluster is refusing more than one login per second"
           runbook: docs/operations/runbook.md#raftmftloginsrefused
+      - alert: RaftmftLoginsTurnedAway
+        expr: sum by (job, stage) (increase(raftmft_turned_away_logins_total[30m])) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The login queue is turning clients away at the stage {{ $labels.stage }}"
+          runbook: docs/operations/runbook.md#raftmftloginsturnedaway
       - alert: RaftmftCertificateEnding
         expr: (raftmft_certificate_end_timestamp_seconds > 0) - time() < 21 * 86400
         for: 1h

@@ -235,6 +235,15 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftLoginsRefused",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftLoginsTurnedAway
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_turned_away_logins_total{job="raftmft-ill",stage="password"}', values: 0x60 200x140}
+      - {series: 'raftmft_turned_away_logins_total{job="raftmft-well",stage="password"}', values: 0x60 2x140}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftLoginsTurnedAway",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftCertificateEnding
     interval: 1m
     input_series:

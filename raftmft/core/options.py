@@ -232,13 +232,16 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            lambda networks: ",".join(map(str, networks))),
     Option("login.max_startups", "startups", "100:30:300",
            f"start:rate:full with 1 <= start <= full <= {MAX_STARTUPS} and a rate of 1 to 100 percent",
-           "limit on each node's unauthenticated connections, like sshd's MaxStartups: from `start` connections on, "
-           "`rate` percent of new ones are dropped, rising to all of them at `full`",
+           "limit on each node's unauthenticated connections: at most `start` begin their handshakes at once, at most "
+           "`full` are open, and others wait in the login queue; at `full`, stalled connections are dropped, at most "
+           "`rate` percent at a time",
            _startups, lambda s: f"{s.start}:{s.rate}:{s.full}"),
     Option("login.rate_per_address", "int", "30", f"a whole number, 1 to {MAX_RATE}",
-           "maximum number of new connections per second from one address to one node", _whole(1, MAX_RATE)),
+           "maximum number of new connections per second from one address to one node; others wait in the login queue",
+           _whole(1, MAX_RATE)),
     Option("login.limit_s", "int", "30", "a whole number, 1 to 3600",
-           "seconds that a client has to log in before it is disconnected", _whole(1, 3600)),
+           "seconds that a client has to log in before it is disconnected, not counting the login queue",
+           _whole(1, 3600)),
     Option(KEEPALIVE_KEY, "int", "0", "a whole number, 0 to 86400",
            "seconds of inactivity after which a client is sent a keepalive request; a client that misses three is "
            "disconnected; 0 disables keepalives", _whole(0, 86_400), level=ENCRYPTION),

@@ -9,12 +9,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from raftmft.coordination.fair_queue import FairQueue
 from raftmft.core.identity.credentials.bans import Address, Network, covers
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import Overloaded
 from raftmft.node.listener.throttle import HTTPS_RATE_FACTOR, AddressRates, address_key
 from raftmft.protocols.login_queue import turn
+from raftmft.wire.fair_queue import FairQueue
 from raftmft.wire.gateway import Rules
 
 MAX_ROUTING = 64

@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import lru_cache
 
-from raftmft.coordination.fair_queue import MAX_WAIT_S, FairQueue, Waiter, key_of
 from raftmft.errors import Overloaded
+from raftmft.wire.fair_queue import MAX_WAIT_S, FairQueue, Waiter, key_of
 
 LEAST_STEPS = 4
 CPU_PER_STEP_S = 0.004

@@ -20,10 +20,10 @@ from raftmft.core.commands import Envelope
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import RaftmftError
-from raftmft.node.auth.login_queue import LoginQueue
 from raftmft.node.chunks.chunks import _id, _location
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.login_queue import LoginQueue
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.failures import Failures

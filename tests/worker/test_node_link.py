@@ -191,9 +191,10 @@ def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
         logins, others = [CheckKey("ann", b"", "")] * LOGINS.slots, [OfferChunk(1, bytes(32)), ASK]
         asked = [asyncio.create_task(link.request(message)) for message in (*logins, *logins[:100], *others)]
         await asyncio.sleep(0)
+        sent = [(await node.next()).message() for _ in (*logins, *others)]
+        assert [message for message in sent if message != logins[0]] == others
         link.notify(LOAD)
-        for expected in (*logins, *others, LOAD):
-            assert (await node.next()).message() == expected
+        assert (await node.next()).message() == LOAD
         assert not any(task.done() for task in asked)
     run(test)
 

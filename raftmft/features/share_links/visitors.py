@@ -26,7 +26,6 @@ from raftmft.errors import RaftmftError
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links.codes import CodeIssuer, CodeRequest
 from raftmft.features.share_links.proofs import Proofs, code_hash, email_of, identity_of, token_hash
-from raftmft.node.auth.login_queue import Stage
 from raftmft.node.auth.logins import verify
 from raftmft.node.auth.recent_passwords import RecentPasswords
 from raftmft.node.auth.session_policy import denial_reason
@@ -35,6 +34,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.login_queue import Stage
 from raftmft.node.services.files import own_session
 from raftmft.node.services.https.logins import Verified
 from raftmft.node.workers.workers import Worker

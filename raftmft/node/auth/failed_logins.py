@@ -11,10 +11,10 @@ from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
 from raftmft.core.identity.ftp_logins import FOREIGN_CERTIFICATE, NO_CERTIFICATE, NO_TLS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
-from raftmft.node.auth.login_queue import Stage
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.login_queue import Stage
 
 NO_SECOND_FACTOR, MALFORMED_CODE = "password without second factor", "no one-time code"
 UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})

@@ -1,4 +1,4 @@
-"""Authenticates users. This module checks passwords (argon2id, through login_queue.py); workers verify signatures.
+"""Authenticates users. This module checks passwords (argon2id, in the login queue); workers verify signatures.
 
 Credentials are checked against the local state after a read barrier, so that a new user can log in on any node
 immediately. The Login command carries the credential number that was checked, and is rejected if that has changed
@@ -41,7 +41,6 @@ from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.accounts import REMOVED, Directories, Vouched
 from raftmft.node.auth.failed_logins import BY_DIRECTORY, FailedLogins
-from raftmft.node.auth.login_queue import LoginQueue
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, chosen_password_problem, password_requirements
 from raftmft.node.auth.recent_passwords import RecentPasswords
 from raftmft.node.auth.session_policy import denial_reason
@@ -55,6 +54,7 @@ from raftmft.node.runtime import meters
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.login_queue import LoginQueue
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import clipped
 from raftmft.wire.worker.logins import Verdict

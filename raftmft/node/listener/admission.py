@@ -10,15 +10,15 @@ from contextlib import asynccontextmanager
 import trio
 
 from raftmft.cluster.accepting import has_left
-from raftmft.coordination.fair_queue import MAX_WAITING, FairQueue
 from raftmft.core.identity.credentials.bans import Address
 from raftmft.errors import Overloaded
-from raftmft.node.auth.login_queue import PendingLogins, Stage
 from raftmft.node.listener.handshakes import FRESH_S, Handshakes
 from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.throttle import AddressRates
+from raftmft.node.runtime.login_queue import PendingLogins, Stage
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
+from raftmft.wire.fair_queue import MAX_WAITING, FairQueue
 
 DECIDE_EVERY_S = 0.05
 

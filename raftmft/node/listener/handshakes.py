@@ -18,8 +18,8 @@ from collections import Counter
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 
-from raftmft.coordination.fair_queue import key_of
 from raftmft.core.options import Startups
+from raftmft.wire.fair_queue import key_of
 
 ROUND_S = 0.25
 """Also the time for which a new connection counts as active."""

@@ -104,8 +104,8 @@ def test_300_that_never_log_in_keep_nobody_out_and_are_cut_in_time(lone: Cluster
             tiers.assert_within(max(took), LOGIN_WITHIN_S, "an honest login")
             _, left = await asyncio.wait(tasks, timeout=60)
             assert not left, f"{len(left)} are still connected"
-            # The door lets one address wait for up to 4 s, which counts, too.
-            tiers.assert_within(time.monotonic() - begun, LIMIT_S + 7, "the end of the last besieger")
+            # At its rate, the last connection of a single address waits for 8 s, which does not count.
+            tiers.assert_within(time.monotonic() - begun, LIMIT_S + 11, "the end of the last besieger")
     asyncio.run(main())
 
 

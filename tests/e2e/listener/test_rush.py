@@ -1,13 +1,15 @@
-"""Hundreds of clients connect or disconnect at once. Some may be refused, but no process and no running upload ends."""
+"""Hundreds of clients connect or disconnect at once. They wait, and no process and no running upload ends."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import signal
+import socket
 import ssl
 from base64 import b64encode
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, asynccontextmanager, suppress
 
 import asyncssh
@@ -15,7 +17,7 @@ import pytest
 
 from raftmft.cli.common.client import Client
 from tests.support import tiers
-from tests.support.clients.ftps import relay
+from tests.support.clients.ftps import curl, relay
 from tests.support.clients.https import demo_login
 from tests.support.cluster.gateways import HOST, gateway
 from tests.support.cluster.harness import Cluster, wait_for
@@ -30,8 +32,9 @@ PIECE = os.urandom(200_000)
 class Partners:
     """Clients of the first node. Each has a number, which selects its own address."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._node, self._login = cluster.node("n1"), demo_login(cluster)
+    def __init__(self, cluster: Cluster, user: str = "demo") -> None:
+        self._node, self._login = cluster.node("n1"), (user, demo_login(cluster)[1])
+        self.answer = b""
         self._tls = ssl.create_default_context(cafile=cluster.ca)
         self._key = asyncssh.read_private_key(cluster.about["users"][0]["key"])
 
@@ -44,6 +47,12 @@ class Partners:
             **self.route("sftp", number), username="demo", client_keys=[self._key], known_hosts=None, config=None,
             agent_path=None, gss_host=None, x509_trusted_certs=None, kex_algs=["curve25519-sha256"])
 
+    async def password(self, number: int, method: str = "password") -> bool:
+        async with asyncssh.connect(
+                **self.route("sftp", number), username=self._login[0], password=self._login[1], preferred_auth=method,
+                client_keys=None, known_hosts=None, config=None, gss_host=None, x509_trusted_certs=None):
+            return True
+
     async def sftp(self, number: int) -> bool:
         async with await self.ssh(number) as connection, connection.start_sftp_client() as sftp:
             return bool(await sftp.listdir("."))
@@ -53,7 +62,8 @@ class Partners:
         try:
             basic = b64encode(":".join(self._login).encode()).decode()
             writer.write(f"GET /files/ HTTP/1.1\r\nHost: {HOST}\r\nAuthorization: Basic {basic}\r\n\r\n".encode())
-            return b" 200 " in await reader.readline()
+            self.answer = await reader.readuntil(b"\r\n\r\n")
+            return self.answer.startswith(b"HTTP/1.1 200")
         finally:
             writer.transport.abort()
 
@@ -62,7 +72,8 @@ class Partners:
 
         async def ask(command: str) -> bytes:
             writer.write(f"{command}\r\n".encode())
-            return (await reader.readline())[:3]
+            self.answer = await reader.readline()
+            return self.answer[:3]
 
         try:
             if not (await reader.readline()).startswith(b"220") or await ask("AUTH TLS") != b"234":
@@ -74,8 +85,7 @@ class Partners:
 
     async def is_served(self, protocol: str, number: int) -> bool:
         with suppress(asyncssh.Error, OSError):
-            async with asyncio.timeout(60):  # a connection that overflows the backlog may never get a greeting
-                return await getattr(self, protocol)(number)
+            return await getattr(self, protocol)(number)
         return False
 
 
@@ -118,23 +128,63 @@ def test_a_busy_worker_survives_the_orders_to_drop_many_connections(lone: Cluste
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("protocol", "way"), [
-    pytest.param(protocol, way, marks=() if (protocol, way) == ("sftp", "direct") else pytest.mark.soak)
-    for protocol in ("sftp", "ftps", "https") for way in ("direct", "relayed", "gateway")])
-def test_an_upload_outlasts_a_rush_of_logins(clusters, protocol: str, way: str) -> None:
+@pytest.mark.parametrize("way", ["direct", "relayed", "gateway"])
+def test_a_rush_is_served_on_all_protocols_beside_an_upload(clusters, way: str) -> None:
     async def main(partners: Partners) -> None:
         async with running_upload(cluster, partners) as file:
-            rush = asyncio.gather(*(partners.is_served(protocol, number) for number in range(tiers.scaled(250, 800))))
+            rush = asyncio.gather(*(partners.is_served(protocol, number) for protocol in ("sftp", "ftps", "https")
+                                    for number in range(tiers.scaled(40, 500))))
             while not (await asyncio.wait([rush], timeout=0.25))[0]:
                 await file.write(PIECE)
-            print(f"{sum(rush.result())} clients were served")
-            assert any(rush.result())
+            assert all(rush.result())
 
-    cluster = clusters(3 if way == "relayed" else 1)
+    cluster, server = (clusters(3), "n2") if way == "relayed" else (clusters(1), "n1")
+    cluster.run("config", "set", "login.max_startups", "4:30:1000")
     with ExitStack() as stack:
         if way == "relayed":
-            relay(cluster, "n1", "n2")
+            relay(cluster, "n1", server)
         asyncio.run(main(Partners(stack.enter_context(gateway(cluster)).front if way == "gateway" else cluster)))
+    assert metric(cluster, server, "login_wait_seconds_count") and not metric(cluster, server, "refused_logins_total")
+
+
+def queued(cluster: Cluster, stage: str, node: str = "n1") -> float:
+    return metric(cluster, node, f'queued_logins{{stage="{stage}"}}')
+
+
+@pytest.mark.timings(STEADY_GOSSIP, STEADY_LEADER, {"node.listener.handshakes.FRESH_S": 3600})
+def test_a_relayed_ftps_client_transfers_files_after_it_has_waited(cluster: Cluster) -> None:
+    relay(cluster, "n1", "n2")
+    cluster.run("config", "set", "login.max_startups", "1:100:1")
+    cluster.settle()
+    with ThreadPoolExecutor(1) as thread:
+        with socket.create_connection((HOST, cluster.ftp_port("n1"))) as idle:
+            assert idle.recv(3) == b"220"
+            upload = thread.submit(curl, cluster, "n1", "/waited", "-T", __file__)
+            wait_for("the wait", lambda: queued(cluster, "handshake", "n2") == 1)
+        upload.result()
+
+
+@pytest.mark.timings(STEADY_GOSSIP, STEADY_LEADER, {"node.runtime.login_queue.HASH_THREADS": 0,
+                                                    "node.runtime.login_queue.MAX_WAITING_PASSWORDS": 1})
+def test_a_full_queue_says_try_again_and_a_client_that_leaves_frees_its_place(lone: Cluster) -> None:
+    async def main(partners: Partners) -> None:
+        for protocol in ("password", "ftps", "https"):
+            waiting = asyncio.create_task(getattr(Partners(lone, protocol), protocol)(1))
+            await asyncio.to_thread(wait_for, "the wait", lambda: queued(lone, "password") == 1)
+            for method in ("password", "keyboard-interactive"):
+                with pytest.raises(asyncssh.ServiceNotAvailable, match="too many clients"):
+                    await partners.password(2, method)
+            assert not await partners.ftps(2) and partners.answer.startswith(b"421")
+            assert not await partners.https(2) and b" 503 " in partners.answer
+            assert b"retry-after" in partners.answer.lower()
+            assert await partners.sftp(2), "a key needs no hash"
+            waiting.cancel()
+            await asyncio.to_thread(wait_for, "an empty queue", lambda: not queued(lone, "password"))
+
+    asyncio.run(main(Partners(lone)))
+    assert metric(lone, "n1", 'abandoned_logins_total{stage="password"}') == 3
+    assert metric(lone, "n1", 'turned_away_logins_total{stage="password"}') == 12
+    assert not metric(lone, "n1", "refused_logins_total")
 
 
 @pytest.mark.soak

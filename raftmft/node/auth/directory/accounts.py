@@ -30,10 +30,10 @@ from raftmft.errors import NotApplied, Overloaded, RaftmftError
 from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
 from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, sealed_as
 from raftmft.node.auth.directory.servers import Health, Servers
-from raftmft.node.auth.login_queue import Stage
 from raftmft.node.keys.vault import Vault
 from raftmft.node.keys.verified_passwords import VerifiedPasswords
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.login_queue import Stage
 from raftmft.node.runtime.state import ReplicatedState
 
 LOGIN_LIMIT_S = 25.0

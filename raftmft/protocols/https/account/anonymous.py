@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from raftmft.coordination.fair_queue import FairQueue
 from raftmft.errors import RaftmftError
 from raftmft.protocols.https.account.answers import ask
 from raftmft.protocols.https.common.errors import RETRY_AFTER
 from raftmft.protocols.https.common.site import Reply, Site
 from raftmft.protocols.https.http.messages import HttpError, Request
 from raftmft.protocols.login_queue import turn
+from raftmft.wire.fair_queue import FairQueue
 from raftmft.wire.worker import message
 from raftmft.wire.worker.accounts import SignInByPassword
 

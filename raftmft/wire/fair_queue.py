@@ -2,7 +2,7 @@
 
 Each address has its own line. A free place goes to the first waiter of the address whose turn it is, so a client waits
 for at most one login of each other address. A full queue turns away the newest waiter of the longest line.
-node/auth/login_queue.py adapts it to trio, and protocols/login_queue.py to asyncio.
+node/runtime/login_queue.py adapts it to trio, and protocols/login_queue.py to asyncio.
 """
 
 from __future__ import annotations

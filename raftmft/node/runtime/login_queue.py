@@ -18,15 +18,17 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.coordination.fair_queue import MAX_WAIT_S, FairQueue, Waiter, key_of
 from raftmft.errors import Overloaded
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.node.runtime import meters
+from raftmft.wire.fair_queue import MAX_WAIT_S, FairQueue, Waiter, key_of
 
 log = logging.getLogger(__name__)
 _Result = TypeVar("_Result")
 
+HASH_THREADS = 2
+MAX_WAITING_PASSWORDS = 1024
 LONG_WAIT_S = 5.0
 RUSH_WAITING = 16
 RUSH_NICENESS = 5
@@ -148,7 +150,7 @@ class LoginQueue:
     def __init__(self) -> None:
         self.pending = pending = PendingLogins()
         self.penalty = Stage("penalty", FairQueue(96, 16, max_waiting=512), pending)
-        self.password = Stage("password", FairQueue(2, max_waiting=1024), pending)
+        self.password = Stage("password", FairQueue(HASH_THREADS, max_waiting=MAX_WAITING_PASSWORDS), pending)
         self.directory = Stage("directory", FairQueue(64, 16, max_waiting=1024), pending)
         self.link = Stage("link", FairQueue(16, 2, max_waiting=512), pending)
         self.commit = Stage("commit", FairQueue(128, max_waiting=1024))

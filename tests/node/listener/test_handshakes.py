@@ -1,0 +1,49 @@
+"""Slow or silent clients block nobody, and a busy host is not mistaken for them."""
+
+from raftmft.core.options import Startups
+from raftmft.node.listener.handshakes import Handshakes
+
+LIMITS = Startups(10, 30, 30)
+
+
+def clients(count: int) -> dict[str, float]:
+    return {f"192.0.2.{number}:1": 0.0 for number in range(count)}
+
+
+def test_only_new_connections_and_those_being_checked_count_toward_start():
+    assert Handshakes().decide(clients(10), (), 99, LIMITS, 0.1) == (0, [])
+    assert Handshakes().decide(clients(10), (), 99, LIMITS, 9) == (10, [])
+    assert Handshakes().decide(clients(10), clients(7), 99, LIMITS, 9) == (3, [])
+    assert Handshakes().decide(clients(28), (), 99, LIMITS, 9) == (2, [])
+
+
+def test_without_any_progress_drops_double_up_to_the_rate():
+    handshakes, admitted, counts = Handshakes(), clients(30), []
+    for step in range(1, 10):
+        admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.01)
+        counts.append(admit)
+        for client in drop:
+            del admitted[client]
+            admitted[client + "1"] = step / 4
+    assert counts == [0, 0, 0, 1, 2, 4, 8, 9, 9]
+
+
+def test_the_oldest_of_the_address_with_the_most_is_dropped_first():
+    admitted = clients(28) | {"[2001:db8::1]:1": 2.0, "[2001:db8::2]:1": 1.0}
+    assert Handshakes().decide(admitted, (), 1, LIMITS, 9) == (1, ["[2001:db8::2]:1"])
+
+
+def test_a_client_that_waits_for_the_node_is_never_dropped():
+    assert Handshakes().decide(clients(30), clients(30), 99, LIMITS, 99) == (0, [])
+
+
+def test_on_a_slow_host_only_an_overtaken_client_is_dropped():
+    handshakes, admitted, dropped = Handshakes(), clients(30), []
+    silent = next(iter(admitted))
+    for step in range(100):  # each handshake takes about 15 s
+        for client in handshakes.decide(admitted, (), 99, LIMITS, step / 2).drop:
+            dropped.append(client)
+            admitted["198.51.100.1:1"] = admitted.pop(client) + step / 2
+        del admitted[next(client for client in admitted if client != silent)]
+        admitted[f"203.0.113.{step}:1"] = step / 2
+    assert dropped == [silent]
