@@ -62,11 +62,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class Startups:
-    """A limit on unauthenticated connections, like sshd's MaxStartups.
-
-    Below `start` connections, all new ones are accepted. From there on, `rate` percent are dropped, rising to all of
-    them at `full`.
-    """
+    """A limit on unauthenticated connections, in the format of sshd's MaxStartups (node/listener/handshakes.py)."""
 
     start: int
     rate: int

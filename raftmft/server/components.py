@@ -384,7 +384,7 @@ class Components:
             log_fd, (self.board.descriptor,), self.poller)
         self.worker_settings: WorkerSettings = WorkerSettings(
             self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
-        self.ports: ClientPorts = ClientPorts(self)
+        self.ports: ClientPorts = ClientPorts(self, self.logins.queue.pending)
         self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
                                  self.is_leader, self.ports.check_names, now_ms, self.driver.cluster_time_ms)
         limit_waiter: SessionLimitWaiter = SessionLimitWaiter(

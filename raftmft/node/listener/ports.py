@@ -21,7 +21,6 @@ from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import RaftmftError
-from raftmft.node.auth.logins import Logins
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.keys.authority import Authority
@@ -36,6 +35,7 @@ from raftmft.node.listener.https_listener import HttpsListener
 from raftmft.node.listener.policy import ReplicatedPolicy
 from raftmft.node.listener.relays import Relays
 from raftmft.node.members.copies import WITNESS
+from raftmft.node.runtime.login_queue import PendingLogins
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.text.addresses import https_url, with_port
 from raftmft.wakeups import next_beat
@@ -57,14 +57,13 @@ class Parts(RoutingParts, Protocol):
     authority: Authority
     vault: Vault
     relays: Relays
-    logins: Logins
     worker_settings: WorkerSettings
 
 
 class ClientPorts:
     """Serves the ports. `certificate` is the one that the workers use for HTTPS and FTPS, or None if there is none."""
 
-    def __init__(self, node: Parts) -> None:
+    def __init__(self, node: Parts, pending: PendingLogins) -> None:
         self._node = node
         policy = ReplicatedPolicy(node.state)
         self.sftp = ClientListener(node.me, node.workers, policy, node.view.choose, node.relays.relay,
@@ -78,7 +77,7 @@ class ClientPorts:
         self.ftp_members = FtpMembers(node.me, node.settings, node.links, node.view, self.ftp_routing.refusal)
         self._listeners = [self.sftp, self.https, *self.ftp.values()]
         for listener in self._listeners:
-            listener.admission.pending = node.logins.queue.pending
+            listener.admission.pending = pending
         if self.ftp:
             node.worker_settings.ftp_config = partial(ftp_config, node.settings, node.state.machine.options,
                                                       next(iter(self.ftp)).getsockname()[0])

@@ -20,7 +20,7 @@ def test_only_new_connections_and_those_being_checked_count_toward_start():
 def test_without_any_progress_drops_double_up_to_the_rate():
     handshakes, admitted, counts = Handshakes(), clients(30), []
     for step in range(1, 10):
-        admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.01)
+        admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.125)
         counts.append(admit)
         for client in drop:
             del admitted[client]

@@ -88,9 +88,9 @@ def test_each_request_of_a_proxy_has_the_last_address_that_is_no_proxy(site):
 
 async def test_the_connection_rate_and_bans_apply_to_the_clients_of_a_proxy(autojump_clock):
     listener = Member("a", rate=1, proxies=(parse_network(PROXY),)).https
-    assert all([await listener._apply_rate_limit(f"{PROXY}:1") for _ in range(50)]) and not trio.current_time()
+    assert all([await listener._apply_rate_limit(None, f"{PROXY}:1") for _ in range(50)]) and not trio.current_time()
     admit = partial(HttpsClients(FakeRules(rate=1, banned=(parse_network(BANNED),)), None, None)._admit, None)
-    assert [await admit(m.AdmitForwarded("127.0.0.5:0", True)) for _ in range(24)][-1] == 4
+    assert [await admit(m.AdmitForwarded("127.0.0.5:0", True)) for _ in range(40)][-1] == 8
     for address, text in (("127.0.0.5:0", "too many"), (f"{BANNED}:0", "banned")):
         with pytest.raises(Rejected, match=text):
             await admit(m.AdmitForwarded(address, True))

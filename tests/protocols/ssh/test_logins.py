@@ -11,7 +11,9 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.protocols.ssh.server import MAX_PASSWORDS, assert_patched_names
+from raftmft.protocols.host import Client, ProtocolTimings
+from raftmft.protocols.ssh.options import ServerOptions
+from raftmft.protocols.ssh.server import MAX_PASSWORDS, Connection, assert_patched_names
 from tests.support import tiers
 from tests.support.process_tree import open_files
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, wait_for
@@ -167,6 +169,37 @@ def test_the_login_has_a_time_limit(tmp_path: Path) -> None:
         asyncio.run(main())
     finally:
         node.close()
+
+
+def test_waiting_for_the_node_does_not_use_up_the_time_to_log_in() -> None:
+    async def main() -> None:
+        loop, now_s = asyncio.get_running_loop(), 0
+        loop.time = lambda: now_s
+        options = ServerOptions(server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")], gss_host=None)
+        connection = Connection(loop, options, Client("192.0.2.1:1", 1, 30), ProtocolTimings())
+        connection._transport, first = asyncio.Transport(), connection._login_timer
+        now_s = 10
+        with connection.awaiting_node():
+            assert first.cancelled()
+            now_s = 70
+        assert connection._login_timer.when() == 90
+
+    asyncio.run(main())
+
+
+def test_unknown_keys_are_no_failed_login_if_the_client_gives_up_waiting(own_node: FakeNode) -> None:
+    async def main() -> None:
+        connecting = asyncio.create_task(own_node.connect(
+            client_keys=[asyncssh.generate_private_key("ssh-ed25519")], password="anna-secret",
+            preferred_auth="publickey,password"))
+        await asyncio.to_thread(wait_for, "the request", lambda: own_node.ops("auth.password"))
+        connecting.cancel()
+        refusals = await asyncio.to_thread(
+            wait_for, "the report", lambda: [args.reason for op, args in own_node.notes if op == "auth.refused"])
+        assert refusals == ["no answer"]
+
+    own_node.gate("auth.password")
+    asyncio.run(main())
 
 
 def _connections(node: FakeNode) -> int:
