@@ -12,7 +12,8 @@ from raftmft.core import commands as c
 from raftmft.raft import patches, stamped
 from raftmft.raft.messages import AppendEntries, decode
 from raftmft.raft.read_window import MAX_ROUNDS, ReadWindow
-from tests.support.core.machine_world import World, content, path
+from tests.support.core.machine_world import content, path
+from tests.support.core.rules_world import Ruled
 from tests.support.raft.single_replica import Bench, Sent, step, with_entries
 
 pytestmark = pytest.mark.slow
@@ -87,9 +88,9 @@ def test_reads_overlap_for_distance_but_not_for_load(round_trip_s: float, queued
 
 @pytest.mark.parametrize(("files", "most_statements", "most_calls"), [(0, 19, 240), (8, 33, 980)])
 def test_the_cost_of_applying_a_visit(files: int, most_statements: int, most_calls: int) -> None:
-    world, visits = World(":memory:"), 20
-    world.rise()
-    world.user("ann")
+    world, visits = Ruled(":memory:"), 20
+    if not files:
+        world.rule(on=["upload"])  # which must not make a poll more expensive
     world.ok(c.ConfigSet("upload.inline", "on"))
     bystander, first = world.copied(":memory:").machine, len(world.entries)
     for _ in range(2 * visits):

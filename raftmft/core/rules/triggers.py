@@ -127,6 +127,8 @@ class Triggers:
         """Creates the events for a new audit record. The change that it describes has already been applied."""
         if fields[2] not in _OF_RECORD or not (self._registry.exist or self.observer):
             return
+        if fields[2] == "login" and not self._registry.has("login"):  # the most frequent record, and it has no file
+            return
         record = dict(zip(FIELDS, fields, strict=True))
         trigger, facts = self.read(record)
         if trigger in (UPLOAD_FAILED, LINK_USED):  # no file has changed: no quota to check, no order to keep
