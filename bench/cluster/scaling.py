@@ -61,6 +61,8 @@ MACHINE_SHARE = 0.54
 """The default share of this machine for the largest cluster. Clients that download need most of the rest."""
 IDLE_S, WARM_UP_S, MAX_WARM_UP_S = 2.0, 2.0, 10.0
 """Timing starts after WARM_UP_S and one more file, MB or visit for each session."""
+MIX_FACTOR = 2
+"""The mix is timed this many times as long, because its visits are few and unequal."""
 SATURATED = 0.9
 CPU_COLUMNS = ("busiest", "leader", "main", "workers")
 MEDIANS = ("per_s", "busiest_quota", "mean_quota", "machine",
@@ -132,7 +134,7 @@ def measure(cluster: Cluster, workload: Workload, running: AbstractContextManage
         time.sleep(WARM_UP_S)
         await_progress(load, workload.sessions, MAX_WARM_UP_S)
         before, began = load.progress(), time.monotonic()
-        busy = usage_during(cluster, options.seconds)
+        busy = usage_during(cluster, options.seconds * (1 if workload.size else MIX_FACTOR))
         per_s = (load.progress() - before) / (time.monotonic() - began)
         quotas.close()
     for failure in sorted(set(load.failures)):
@@ -153,6 +155,7 @@ def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator
                                                           settings=() if release else options.set))
         stack.callback(cluster.destroy)
         wait_for("the choice of voters", lambda: _has_final_voters(cluster))
+        time.sleep(WARM_UP_S)
         idle = usage_during(cluster, IDLE_S)
         clients = stack.enter_context(ExitStack())
         sessions = Sessions(servers.server_of(cluster), clients)
@@ -207,7 +210,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dir", type=Path, help="directory for the data, on a disk with 10 GB free")
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 5, 9], help="sizes of the cluster (default: 3 5 9)")
     parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
-    parser.add_argument("--seconds", type=float, default=10.0, help="how long each workload is timed")
+    parser.add_argument("--seconds", type=float, default=10.0, help="how long each workload is timed; the mix, twice")
     parser.add_argument("--cores", type=float, help="CPU quota per node (default: 0.12 for nine nodes on two cores)")
     parser.add_argument("--sessions", type=int, help="sessions in total (default: 72, and 36 for large files)")
     parser.add_argument("--only", choices=["small", "large", "site"], nargs="+", default=[""],
