@@ -5,7 +5,7 @@ largest cluster and its clients leave part of this machine idle. Each round star
 time and in rotating order. The release is measured at the smallest and the largest size, on the same Python.
 
 Every size gets the same load, because more sessions alone would make batches larger and files cheaper. OpenSSH's `sftp`
-transfers files of 4 KiB in 72 sessions, and of 16 MiB in 36. Every upload has unique content, and each download is a
+transfers files of 4 KiB in 72 sessions, and of 16 MiB in 18. Every upload has unique content, and each download is a
 random file among the uploaded ones. The site's mix is that of the benchmark `site`, with 72 visits at a time. Clients
 connect to the nodes round robin, and the cluster routes them.
 
@@ -53,8 +53,8 @@ from tests.support.cluster.released import LATEST, VERSIONS
 WORKLOADS = [
     Workload("small uploads", 72, 4096, is_upload=True),
     Workload("small downloads", 72, 4096),
-    Workload("large uploads", 36, 16 * MIB, is_upload=True),
-    Workload("large downloads", 36, 16 * MIB),
+    Workload("large uploads", 18, 16 * MIB, is_upload=True),
+    Workload("large downloads", 18, 16 * MIB),
     Workload("site mix", 72),  # last, because its rules would apply to the others
 ]
 MACHINE_SHARE = 0.54
@@ -162,6 +162,8 @@ def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator
         for workload in workloads:
             if workload.size:
                 sessions.open(workload.sessions)
+                with sessions.transferring(workload) as first_files:  # the members' workers connect to each other
+                    await_progress(first_files, workload.sessions, MAX_WARM_UP_S)
                 running = sessions.transferring(workload)
             else:
                 clients.close()
@@ -212,7 +214,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=3, help="number of rounds")
     parser.add_argument("--seconds", type=float, default=10.0, help="how long each workload is timed; the mix, twice")
     parser.add_argument("--cores", type=float, help="CPU quota per node (default: 0.12 for nine nodes on two cores)")
-    parser.add_argument("--sessions", type=int, help="sessions in total (default: 72, and 36 for large files)")
+    parser.add_argument("--sessions", type=int, help="sessions in total (default: 72, and 18 for large files)")
     parser.add_argument("--only", choices=["small", "large", "site"], nargs="+", default=[""],
                         help="run only these workloads")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="an option for this checkout")
