@@ -187,7 +187,7 @@ class _Webhook(BaseHTTPRequestHandler):
 
 @contextmanager
 def configured(cluster: Cluster, partners: Sequence[Partner]) -> Iterator[Site]:
-    """Gives a running cluster the accounts, a trash for each home, and the rule, and runs the webhook's receiver."""
+    """Gives a running cluster the accounts, trash policies and the rule, and runs the webhook's receiver."""
     ports = {protocol: [int(node[key].rpartition(":")[2]) for node in cluster.about["nodes"]]
              for protocol, key in {"sftp": "sftp", "scp": "sftp", "ftps": "ftp", "https": "https"}.items()}
     site = Site(partners, ports, cluster, ssl.create_default_context(cafile=cluster.ca))
@@ -210,7 +210,7 @@ def _document(partners: Sequence[Partner], receiver: str) -> dict[str, Any]:
         "folders": {"orders": {}},
         "users": {one.name: {"password_hash": {"env": one.name}} if one.password_hash
                   else {"keys": [one.key.export_public_key().decode().strip()]} for one in partners},
-        "retention": {f"/{one.name}": {"trash_s": "14d"} for one in partners},
+        "retention": {f"/{one.name}": {"trash_s": "14d"} for one in partners_for(GET, partners)},
         "rules": {"orders": {"on": ["upload"], "names": "*.edi",
                              "actions": ["move to=/:orders/", f"webhook url=http://{receiver}/"]}}}
 
