@@ -36,8 +36,6 @@ from tests.support.cluster.released import LATEST, VERSIONS
 SMALL_BYTES, MEDIUM_BYTES = 4000, 100_000
 SIMULTANEOUS, IN_FLIGHT, EMPTY_FILES = 16, 200, 10_000
 MAX_LOGINS = 30
-LONG_S = 2.0
-"""Simultaneous puts that take longer are not repeated."""
 OTHER_CLIENTS = ("openssh", "scp", "ftps", "https")
 
 Operation = Callable[[str], Awaitable[object]]
@@ -72,6 +70,12 @@ class Clients:
         self._ftps.prot_p()
         address = cluster.https_url(self._member).removeprefix("https://")
         self._https = stack.enter_context(closing(http.client.HTTPSConnection(address, context=tls)))
+        for _ in range(MAX_LOGINS):
+            await self._put_https("probe", 0)
+            if cluster.audit("--kind", "publish", "--path", "/probe")[-1]["member"] == self._member:
+                return
+            self._https.close()
+        raise RuntimeError(f"{self._member} serves no request")
 
     def operations(self, others: list[str]) -> dict[str, Operation]:
         """Returns the operations, in an order in which each finds the files that it needs."""
@@ -82,8 +86,8 @@ class Clients:
             "stat beside a busy session": self._stat_beside_s, "small put with rename": self._put_and_rename,
             "open for reading": self._open, "rename": lambda name: sftp.rename(name, f"{name}.old"),
             "delete": lambda name: sftp.remove(f"{name}.old"),
-            f"{SIMULTANEOUS} simultaneous puts": lambda name: asyncio.gather(
-                *(self._put(f"{name}.{number}", SMALL_BYTES) for number in range(SIMULTANEOUS)))}
+            f"{SIMULTANEOUS} simultaneous puts": self._put_many,
+            f"{SIMULTANEOUS} simultaneous overwrites": self._put_many}
         puts = {"openssh": self._put_openssh, "scp": self._put_scp, "ftps": self._put_ftps, "https": self._put_https}
         for client in others:
             rows |= self._uploads(client, puts[client])
@@ -149,6 +153,9 @@ class Clients:
         async with self._sftp.open(name, "wb") as file:
             await file.write(os.urandom(size))
 
+    async def _put_many(self, name: str) -> None:
+        await asyncio.gather(*(self._put(f"{name}.{number}", SMALL_BYTES) for number in range(SIMULTANEOUS)))
+
     async def _put_and_rename(self, name: str) -> None:
         await self._put(f"{name}.part", SMALL_BYTES)
         await self._sftp.rename(f"{name}.part", name)
@@ -172,10 +179,11 @@ class Clients:
 
     async def _put_https(self, name: str, size: int) -> None:
         login = base64.b64encode(f"{self._user['name']}:{self._user['password']}".encode()).decode()
-        with closing(self._https):
-            self._https.request("PUT", f"/files/{name}", os.urandom(size), {"Authorization": f"Basic {login}"})
-            if (status := self._https.getresponse().status) >= 300:
-                raise RuntimeError(f"PUT failed with status {status}")
+        self._https.request("PUT", f"/files/{name}", os.urandom(size), {"Authorization": f"Basic {login}"})
+        response = self._https.getresponse()
+        body = response.read()
+        if response.status >= 300:
+            raise RuntimeError(f"PUT failed with status {response.status}: {body!r}")
 
 
 async def _duration_s(operation: Operation, name: str) -> float:
@@ -189,10 +197,8 @@ async def measure(cluster: Cluster, lines: Lines, member: str, options: argparse
     async def fastest_s(label: str, operation: Operation, delay_s: float) -> float:
         lines.set_round_trip(delay_s)
         times = []
-        for attempt in range(options.attempts):
+        for attempt in range(1 if "simultaneous" in label else options.attempts):
             times.append(await _duration_s(operation, f"{member}-{delay_s}-{attempt}"))
-            if "simultaneous" in label and times[-1] > LONG_S:
-                break
         return min(times)
 
     async with AsyncExitStack() as stack:
@@ -209,7 +215,7 @@ async def measure(cluster: Cluster, lines: Lines, member: str, options: argparse
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--delay-ms", type=float, default=50, help="the round trip between members")
     parser.add_argument("--attempts", type=int, default=2, help="how often each operation is measured")
-    parser.add_argument("--seconds", type=float, default=8, help=f"the time limit for {EMPTY_FILES} empty files")
+    parser.add_argument("--seconds", type=float, default=5, help=f"the time limit for {EMPTY_FILES} empty files")
     parser.add_argument("--clients", nargs="*", choices=OTHER_CLIENTS, default=OTHER_CLIENTS,
                         help="the clients that upload besides asyncssh's SFTP client")
     parser.add_argument("--quota", action="store_true", help="give the user a quota")

@@ -66,7 +66,7 @@ MAY_FOLLOW: dict[Kind, frozenset[Kind]] = {
 _LOCKED = frozenset({uploads.PutFile, uploads.PublishStaged})
 """Their sender holds a lock that earlier operations may need, so it waits for its turn and repeats them by itself."""
 _CHANGES = _LOCKED | {uploads.BeginUpload, uploads.Publish, names.MakeDirectory, names.RemoveDirectory, names.Remove,
-                      names.Rename, names.SetAttrs, names.Symlink, names.HardLink}
+                      names.Rename, names.SetAttrs, names.Symlink, names.HardLink, uploads.PublishInline}
 """The requests that complete their operation if they succeed. The node keeps their order (node/runtime/ordering.py)."""
 _PREPARATIONS = frozenset({uploads.PrepareUpload, uploads.NoteOverwrite, uploads.StagingLimit})
 """The requests that do not wait for earlier operations. An open is repeated if `Turn.confirm` fails."""

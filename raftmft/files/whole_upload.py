@@ -143,7 +143,8 @@ class WholeUpload:
 
     async def _check(self, size: int, condition: Precondition | None) -> None:
         path = await self._lookup.resolve(self._path)
-        self._space_bytes = await self._lookup.ask(CheckUpload(self._files.user.id, path, size, condition))
+        is_current = self._how.follows_barrier and not self._is_open
+        self._space_bytes = await self._lookup.ask(CheckUpload(self._files.user.id, path, size, condition, is_current))
 
     def _ordinary(self) -> Upload | None:
         handle = self._handle.ordinary if isinstance(self._handle, InlineHandle) else self._handle

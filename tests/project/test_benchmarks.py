@@ -330,6 +330,12 @@ def test_distance(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_round_trips() -> None:
+    (printed,) = run("round-trips", "--no-release", "--delay-ms", "5", "--attempts", "1", "--seconds", "1")
+    assert list(json.loads(printed)) == ["leader", "follower"]
+
+
+@pytest.mark.soak
 def test_slow_disk(tmp_path: Path) -> None:
     """Ignores the exit code, which depends on the machine's other work."""
     words = "slow-disk", "--only", "hung-follower", "--seconds", "3", "--dir", tmp_path

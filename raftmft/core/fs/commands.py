@@ -251,6 +251,18 @@ class PublishStaged(Command):
     attrs: Attrs
 
 
+@command(672, RELEASE_0_5)
+class PublishInline(Command):
+    """Publishes a live upload that replaces a file, with content as in PutFile. Value: that of Publish."""
+
+    session: int
+    upload: int
+    manifest: Manifest
+    stored: bytes
+    digest: str
+    attrs: Attrs
+
+
 @command(671, RELEASE_0_5, Frees.NEVER)
 class PrepareOverwrite(Command):
     """Checks an open with CREAT and TRUNC, and acts like NoteOverwrite if that is an inline upload to an existing file.

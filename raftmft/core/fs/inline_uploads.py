@@ -12,7 +12,8 @@ Until one of these is applied, other sessions cannot know of the upload. That is
 it (docs/contract.md). Wherever else a live upload has an effect, the open is not inline:
 
 - A partial upload at the name would have to be dropped or resumed.
-- Rules and retention treat a file that is being overwritten differently, for example by not expiring it.
+- Rules and retention treat a file that is being overwritten differently, for example by not expiring it. The
+  content of such a live upload may still be part of its entry, PublishInline.
 - Inspection reads the content from the chunk store before the file is published.
 - The upload of a link's visitor reserves a free name.
 """
@@ -21,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import astuple
+from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core.command import RELEASE_0_5, Handler, Handlers, Path
@@ -29,6 +31,7 @@ from raftmft.core.fs.commands import (
     NoteOverwrite,
     PrepareOverwrite,
     Publish,
+    PublishInline,
     PublishStaged,
     PutFile,
     RegisterUpload,
@@ -59,7 +62,7 @@ class Prepared(NamedTuple):
     max_size: int
 
 
-def check_length(command: PutFile) -> None:
+def check_length(command: PutFile | PublishInline) -> None:
     """Raises Refuse(INVALID) if the content is too large, or does not match the size in the manifest."""
     size = command.manifest.size
     if size > MAX_INLINE_BYTES or len(command.stored) not in (size, size + ENCRYPTION_BYTES):
@@ -81,7 +84,7 @@ class InlineUploads:
         self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
         self._publish, self._has_rules, self._is_inspected = publish, has_rules, is_inspected
         self._is_observed = is_observed
-        self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register,
+        self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register, PublishInline: self._put_live,
                                    PublishStaged: self._publish_staged, PrepareOverwrite: self._prepare_overwrite}
 
     def prepare(self, session: int, path: Path, *, truncate: bool, mode: int | None) -> Prepared | None:
@@ -113,6 +116,16 @@ class InlineUploads:
                               FILE_MODE if mode is None else mode & PERMISSION_BITS, path_text(resolved.path),
                               profile.view.label(resolved.path))
         return Prepared(target, profile.max_upload_bytes)
+
+    def may_put_live(self, session: int, path: Path, file: int) -> bool:
+        """Returns whether an upload that has truncated this file should try PublishInline if it stays small."""
+        if not (file and self._options.uploads_are_inline and self._settings.level >= RELEASE_0_5):
+            return False
+        try:
+            principal = session_of(self._state, session)
+            return not self._is_inspected(principal, self._namespace.find(principal.user, path))
+        except Refuse:
+            return False
 
     def staging_limit(self, session: int, target: UploadTarget) -> int:
         """Returns the size in bytes up to which an upload may be staged, or 0."""
@@ -151,6 +164,14 @@ class InlineUploads:
         (mode,) = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (value["file"],)).fetchone()
         return value | {"mode": mode, "is_live": False}
 
+    def _put_live(self, command: PublishInline) -> dict[str, Any]:
+        """As with `_put`, a refusal leaves no trace."""
+        check_length(command)
+        if self._uploads.live(command.upload, command.session).base <= 0:  # visitors and tus have further handlers
+            raise Refuse(Code.INVALID, "the upload does not replace a file")
+        return self._publish_without_cleanup(Publish(
+            command.session, command.upload, command.manifest, self._settings.placement, command.digest, command.attrs))
+
     def _publish_staged(self, command: PublishStaged) -> dict[str, Any]:
         if command.manifest.size > MAX_STAGED_BYTES:
             raise Refuse(Code.INVALID, "a staged upload must be smaller than a chunk")
@@ -159,8 +180,11 @@ class InlineUploads:
             command.session, upload.id, command.manifest, command.placement, command.digest, command.attrs))
 
     def _publish_unlisted(self, upload: Upload, publish: Publish) -> dict[str, Any]:
+        return self._uploads.while_live(upload, partial(self._publish_without_cleanup, publish))
+
+    def _publish_without_cleanup(self, publish: Publish) -> dict[str, Any]:
         try:
-            return self._uploads.while_live(upload, lambda: self._publish(publish))
+            return self._publish(publish)
         except Refuse as refusal:
             raise Refuse(refusal.rejection.code, refusal.rejection.text) from None
 

@@ -20,8 +20,11 @@ import asyncio
 import logging
 import time
 
+from blake3 import blake3
+
 from raftmft.core.command import Attrs
 from raftmft.core.fs.commands import Precondition
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, chunk_count
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -41,7 +44,7 @@ from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
 from raftmft.wire.worker.names import TAKEN
-from raftmft.wire.worker.uploads import Base, Begun, EndUpload, Publish, ReleaseUpload
+from raftmft.wire.worker.uploads import Base, Begun, EndUpload, Publish, PublishInline, ReleaseUpload
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +60,7 @@ class Upload:
         self.id, self.file = begun.upload, begun.file
         self.mode, self.session = begun.mode, session
         self.size = begun.base.content.size
-        self._most = begun.max_size
+        self._most, self._may_publish_inline = begun.max_size, begun.may_publish_inline
         self.attrs: dict[str, int] = {}
         # A commit always publishes a new name, but publishes an existing file only if it has changed.
         self.is_changed = is_truncated or not self.file or begun.fixed_size is not None
@@ -397,6 +400,8 @@ class Upload:
             await self.checkpoints.store_copies()
         if self.is_removed:
             raise Refused(Code.NOT_FOUND, "the file was removed while it was being written")
+        if self._may_publish_inline and not goes_on and await self._publish_inline():
+            return
         digest = await self._store_all(goes_on=goes_on)
         zero_id = await self.table.zero_id(self.size, self._store_zeros)
         self.table.lowest_change = UNCHANGED
@@ -413,6 +418,20 @@ class Upload:
             self._published, self.reports_close = manifest, published.reports_close
             self._goes_on(manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode,
                           published.mtime)
+
+    async def _publish_inline(self) -> bool:
+        """Publishes a small file with its content in the entry. Returns False if the chunk must be stored instead."""
+        slot = self.slots.get(0)
+        if (slot is None or not slot.is_dirty or not len(slot.buffer) == self.size <= MAX_INLINE_BYTES or self._readers
+                or self.saves.numbers or self.condition is not None or self.appended_from is not None):
+            return False
+        request = PublishInline(self.session, self.id, self.path, self.size, self.writer.stored_form(slot.buffer),
+                                blake3(slot.buffer).hexdigest(), Attrs(**self.attrs))
+        try:
+            self.published_version = await request_in_turn(self.link, request, self._operation_id)
+        except Refused:
+            return False
+        return True
 
     def _goes_on(self, content: Manifest, file: int, version: int, mode: int, mtime: float) -> None:
         """Resets the upload to be an unchanged continuation of the version that it has just published."""

@@ -24,7 +24,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks, Place, Storage
-from raftmft.core.fs.commands import PutFile, ResumablePut
+from raftmft.core.fs.commands import PublishInline, PutFile, ResumablePut
 from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
@@ -44,7 +44,7 @@ MAX_UNCONFIRMED = 50_000
 """Limits the list of unconfirmed chunks. Further ones are found by reading the journal when the list has shrunk."""
 RECALL_ENTRIES = 256
 """The number of entries that `recall` reads at a time."""
-_WITH_CHUNK = (PutFile, ResumablePut, ImportEntry)
+_WITH_CHUNK = (PutFile, PublishInline, ResumablePut, ImportEntry)
 
 
 class LoggedChunks:
@@ -190,6 +190,6 @@ def chunks_in(entries: list[LogEntry]) -> Iterator[tuple[int, bytes, bytes]]:
             yield entry.index, command.manifest.ids, command.stored
 
 
-def _is_intact(command: PutFile | ResumablePut | ImportEntry) -> bool:
+def _is_intact(command: PutFile | PublishInline | ResumablePut | ImportEntry) -> bool:
     """Returns whether the command has a chunk that matches its id. An empty file has none."""
     return blake3(command.stored).digest() == command.manifest.ids

@@ -31,10 +31,10 @@ LEVELS = {
     "fs.put": logging.INFO, "fs.register": logging.INFO, "fs.checkpoint": logging.DEBUG,
     "resumable.create": logging.INFO, "resumable.put": logging.INFO, "resumable.open": logging.INFO,
     "resumable.delete": logging.INFO,
-    "fs.remove_if": logging.INFO, "fs.publish_staged": logging.INFO,
+    "fs.remove_if": logging.INFO, "fs.publish_staged": logging.INFO, "fs.publish_inline": logging.INFO,
 }
 """The requests that are logged, with their levels. Checkpoints are too frequent for the info level."""
-NAMES = {"fs.remove_if": "remove", "fs.publish_staged": "publish",
+NAMES = {"fs.remove_if": "remove", "fs.publish_staged": "publish", "fs.publish_inline": "publish",
          "fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
          "auth.login": "login", "session.end": "logout", "fs.put": "publish", "fs.register": "open to write",
          "resumable.create": "create upload", "resumable.put": "upload inline", "resumable.open": "resume upload",

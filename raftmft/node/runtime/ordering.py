@@ -15,8 +15,8 @@ from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.outcome import FINAL_CODES, Outcome
 from raftmft.node.runtime.errors import Rejected
 
-ORDERED = frozenset({c.BeginUpload, c.PutFile, c.PublishStaged, c.Publish, ScreenedPublish, c.Mkdir, c.Rmdir,
-                     c.Remove, c.Rename, ScreenedRename, c.SetStat, c.Symlink, c.Link})
+ORDERED = frozenset({c.BeginUpload, c.PutFile, c.PublishStaged, c.PublishInline, c.Publish, ScreenedPublish, c.Mkdir,
+                     c.Rmdir, c.Remove, c.Rename, ScreenedRename, c.SetStat, c.Symlink, c.Link})
 """The commands that carry out such a request. Any other command of its handler is proposed without a condition."""
 MAX_REMEMBERED = 1024
 """How many requests of a worker can be named as a predecessor. A successor may cross its predecessor's reply."""

@@ -182,7 +182,9 @@ class Files:
             overwritten=uploads.Overwritten(value["parent"], value["name"], value["file"], value["version"])
             if "name" in value else None, overwrite=Overwrite(*value["overwrite"]) if value.get("overwrite") else None,
             has_quota=self._state.machine.reservations.is_required(value["upload"]),
-            reports_close=bool(value.get("told_at_close")), fixed_size=value.get("fixed_size"))
+            reports_close=bool(value.get("told_at_close")), fixed_size=value.get("fixed_size"),
+            may_publish_inline=request.truncate and self._state.machine.inline_uploads.may_put_live(
+                request.session, request.path, value["file"]))
 
     @handles
     def _reserve(self, worker: Worker, request: uploads.ReserveSpace, reply: Responder[int]) -> None:

@@ -33,7 +33,7 @@ RECHECK_S = 0.25
 
 
 class InlineUploads:
-    """Serves fs.prepare, fs.put and fs.register.
+    """Serves fs.prepare, fs.put, fs.publish_inline and fs.register.
 
     `can_store` returns whether a write quorum of members is available and has space for content. `has_witness` returns
     whether some member must not receive content that it could read.
@@ -97,6 +97,18 @@ class InlineUploads:
             reply.after_commit(self._epoch, command, lambda _: reply.send(reply.index))
         else:
             reply.after_commit(self._epoch, command, synced if request.goes_on else None)
+
+    @handles
+    def _put_live(self, worker: Worker, request: uploads.PublishInline, reply: Responder[int]) -> None:
+        def published(value: dict[str, Any]) -> None:
+            self._chunks.end(request.upload)
+            reply.send(value["version"])
+
+        session, stored = own_session(worker, request.session), request.stored
+        self.check_content(is_encrypted=len(stored) > request.size)
+        manifest = Manifest(request.size, 0, blake3(stored).digest())
+        command = c.PublishInline(session, request.upload, manifest, stored, request.digest, request.attrs)
+        reply.after_commit(self._epoch, command, published)
 
     def check_content(self, *, is_encrypted: bool) -> None:
         """Raises Rejected unless content may go into the Raft log now."""

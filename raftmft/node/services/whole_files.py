@@ -50,7 +50,7 @@ class WholeFiles:
     def _check_upload(self, worker: Worker, request: messages.CheckUpload, reply: Responder[int]) -> None:
         session = own_session(worker, request.session)
         self._query(reply, lambda: self._machine.descriptions.space_for_upload(
-            session, request.path, request.size, request.condition))
+            session, request.path, request.size, request.condition), is_current=request.follows_barrier)
 
     @handles
     def _unfinished(self, worker: Worker, request: messages.ListUnfinished,
@@ -101,12 +101,14 @@ class WholeFiles:
         self._chunks.inherits(command.upload)  # its copies are confirmed again before it is published
         await self._epoch.value(command)
 
-    def _query(self, reply: Responder[_Reply], query: Callable[[], _Reply]) -> None:
-        """Replies with the result of a query after a read barrier."""
+    def _query(self, reply: Responder[_Reply], query: Callable[[], _Reply], *, is_current: bool = False) -> None:
+        """Replies with the result of a query after a read barrier, unless the state `is_current`."""
         def answer() -> None:
             try:
                 reply.send(query())
             except Refuse as refusal:
                 raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
 
+        if is_current:
+            return answer()
         reply.after_barrier(self._epoch, answer)

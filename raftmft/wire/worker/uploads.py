@@ -68,6 +68,7 @@ class Begun:
     overwritten: Overwritten | None = None
     overwrite: Overwrite | None = None
     """The user's earlier overwrite of the file, if it has not finished."""
+    may_publish_inline: bool = False
 
 
 @message("fs.begin")
@@ -223,6 +224,19 @@ class PutFile(Request[Synced | int | None]):
     attrs: Attrs
     goes_on: bool
     reports_version: bool = False
+
+
+@message("fs.publish_inline", UPLOADS)
+class PublishInline(Request[int]):
+    """Publishes a live upload with content as in PutFile, and returns the new version. A refusal leaves it live."""
+
+    session: int
+    upload: int
+    path: Path
+    size: int
+    stored: bytes
+    digest: str
+    attrs: Attrs
 
 
 @message("fs.staging_limit", UPLOADS)

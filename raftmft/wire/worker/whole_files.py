@@ -58,6 +58,8 @@ class CheckUpload(Request[int]):
     path: Path
     size: int
     condition: Precondition | None
+    follows_barrier: bool = False
+    """The same request of the client has already passed a read barrier."""
 
 
 @message("fs.remove_if")

@@ -89,6 +89,7 @@ def test_a_visitor_changes_nothing_and_creates_no_credentials(w, kind):
                     c.Rename(visitor, a, new), c.SetStat(visitor, a, Attrs(mode=0)), c.Symlink(visitor, new, b"/"),
                     c.Link(visitor, a, new), c.OpenChecksum(visitor, a), c.RegisterUpload(visitor, target),
                     c.PutFile(visitor, target, content(0), b"", "", Attrs()), w.creation("out", session=visitor),
+                    c.PublishStaged(visitor, target, content(1), w.placement, "", Attrs()),
                     c.ShareLinkRevoke(link, visitor), c.BeginUpload(visitor, path("secret"))):
         assert w.refused(command) == Code.PERMISSION, command
     assert w.machine.namespace.quota_at(visitor, a).code == Code.PERMISSION

@@ -127,7 +127,7 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector
 
         return set(map(chain, known.values()))
 
-    (node.folder / "large").write_bytes(bytes(100_000))
+    (node.folder / "large").write_bytes(bytes(1 << 20))
     node.sftp("n1", f"put {__file__} traced\nput {node.folder}/large large\nls\n")
     wait_for("the spans", lambda: chains() >= {
         ("sftp close", "fs.publish", "raft commit"), ("sftp opendir", "fs.list", "raft read"), ("sftp write",),

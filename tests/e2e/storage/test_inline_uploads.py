@@ -117,6 +117,17 @@ def test_the_size_decides(shared_cluster, source, size, entries):
     assert read(shared_cluster, shared_cluster.names[1], f"size-{size}-")[0][0] == data
 
 
+def test_a_staged_file_and_an_overwrite_under_a_rule_survive_the_loss_of_their_node(cluster, source):
+    first, second, _ = cluster.names
+    cluster.run("rule", "add", "unused", "--on", "upload", "--names", "*.unused", "--do", "delete")
+    (staged := source.with_name("staged")).write_bytes(DATA * 3)
+    cluster.sftp(first, f"put {staged} staged\nput {staged} replaced\nput {source} replaced\n")
+    assert entries_of_upload(cluster, "staged") == 1
+    cluster.kill(first)
+    cluster.settle(copies=False)
+    assert [data for data, _ in read(cluster, second, "staged", "replaced")] == [DATA * 3, DATA]
+
+
 @pytest.mark.promise(3)
 def test_a_lost_connection_leaves_a_partial_upload(shared_cluster):
     async def scenario():

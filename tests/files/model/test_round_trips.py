@@ -1,6 +1,7 @@
 """What one upload waits for, and staged uploads whose chunk is slow, fails or is refused."""
 
 import asyncio
+import json
 import random
 
 import pytest
@@ -8,6 +9,7 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES, MAX_STAGED_BYTES
+from raftmft.core.rules.registry import READ_HERE
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import Refused
@@ -24,6 +26,7 @@ pytestmark = pytest.mark.slow
 
 DATA = random.Random(1).randbytes(100_000)
 BLOCK_BYTES = 32 << 10
+BY_HTTPS = REPLACE._replace(follows_barrier=True, is_unacknowledged=True)
 
 
 class Follower:
@@ -38,7 +41,7 @@ class Follower:
         serve, value = self.node.serve, epoch.value
 
         async def count_request(request):
-            if isinstance(request, PutChunk | CheckUpload):
+            if isinstance(request, PutChunk) or (isinstance(request, CheckUpload) and not request.follows_barrier):
                 self.waits.append("copy" if isinstance(request, PutChunk) else "barrier")
                 if self.copy_error:
                     raise self.copy_error
@@ -62,12 +65,12 @@ class Follower:
 
     async def put(self, data, protocol="sftp", name=b"a"):
         """Uploads as the protocol's server does. Returns the round trips, of which a command takes two."""
-        self.waits.clear()
+        self.waits[:] = ["barrier"] * (protocol == "https")  # for its credential
         if protocol in ("sftp", "scp"):
             await self.files.commit(await self.written(data, name, len(data) if protocol == "scp" else 0))
         else:
             async with (StreamUpload(self.files, name) if protocol == "ftps" else WholeUpload(
-                    self.files, name, len(data), how=REPLACE._replace(is_unacknowledged=True))) as upload:
+                    self.files, name, len(data), how=BY_HTTPS)) as upload:
                 for at in range(0, len(data), BLOCK_BYTES):
                     await upload.write(memoryview(data[at : at + BLOCK_BYTES]))
                 await upload.commit()
@@ -111,6 +114,23 @@ def test_round_trips_on_a_follower(run, protocol, quota_bytes):
     run(scenario)
 
 
+@pytest.mark.parametrize("protocol", ["sftp", "scp", "ftps"])
+def test_a_rule_adds_no_round_trip_and_gets_each_file_once(run, protocol):
+    async def scenario(follower):
+        follower.cluster.apply(c.RuleSet("r", json.dumps({**READ_HERE, "on": ["upload"], "actions": [{}]}), 0))
+        for data, trips in (DATA, 4), (DATA[:4000], 4), (DATA[::-1], 5):
+            assert await follower.put(data, protocol) == trips, follower.waits
+            await follower.check_content(data)
+        assert len(follower.machine.events.page(rule="r")) == 3 and not follower.has_overwrite()
+        handle = await follower.written(b"refused")
+        follower.cluster.apply(c.UserSet("ann", read_only=True))
+        with pytest.raises(Refused):
+            await follower.files.commit(handle)
+        assert len(follower.node.failures) == 1
+        await follower.check_content(data)
+    run(scenario)
+
+
 @pytest.mark.parametrize("new_files", [1, LOOK_AHEAD_FILES])
 def test_an_overwrite_is_committed_before_its_open_returns(run, new_files):
     async def scenario(follower):
@@ -125,7 +145,7 @@ def test_an_overwrite_is_committed_before_its_open_returns(run, new_files):
 def test_a_cut_put_is_recorded_as_an_overwrite_until_the_next_one(run):
     async def scenario(follower):
         await follower.put(b"old")
-        async with WholeUpload(follower.files, b"a", 9, how=REPLACE._replace(is_unacknowledged=True)) as upload:
+        async with WholeUpload(follower.files, b"a", 9, how=BY_HTTPS) as upload:
             await upload.write(memoryview(b"new"))
         assert follower.has_overwrite()
         await follower.put(DATA, "https")

@@ -11,6 +11,7 @@ SPEC = c.MemberSpec("id", "n1", "host", 1, 2, 3, "ff", "standby", 7)
 FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.PutFile(1, TARGET, MANIFEST, b"x", "d", ATTRS, True), c.RegisterUpload(1, TARGET, True),
     c.PublishStaged(1, TARGET, MANIFEST, 2, "d", ATTRS), c.PrepareOverwrite(1, (b"a",), 0o600),
+    c.PublishInline(1, 2, MANIFEST, b"x", "d", ATTRS),
     c.NoteOverwrite(1, 2, b"a", 3, 4, True, b"f"), c.FinishBlocks(1, (b"a",)),
     c.ResumableCreate(1, c.ResumableSpec(b"k" * 16, (b"a",), None, True, 5, "m"), True),
     c.ResumablePut(1, c.ResumableSpec(b"k" * 16, (b"a",), 1, False, None, ""), MANIFEST, b"x", "d"),

@@ -45,7 +45,7 @@ from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.routing import Routes
-from raftmft.wire.worker.uploads import BeginUpload, ProbeWriter, PutFile
+from raftmft.wire.worker.uploads import BeginUpload, ProbeWriter, PublishInline, PutFile
 from raftmft.wire.worker.whole_files import CheckUpload
 from raftmft.worker.connections import Connections, WorkerTimings
 from tests.support.core.machine_world import World
@@ -167,7 +167,7 @@ class Node:
 
     async def serve(self, request: Message) -> object:
         """A request of the worker."""
-        if isinstance(request, PutFile) and request.stored:  # this node is the chunk's only owner
+        if isinstance(request, PutFile | PublishInline) and request.stored:  # this node is the chunk's only owner
             chunk_id, self.places[chunk_id] = await self.writer.append(request.stored, is_index=True)
         if isinstance(request, BeginUpload) and request.exclusive:
             await self.cluster.register_inline_uploads()

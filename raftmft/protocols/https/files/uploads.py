@@ -95,9 +95,11 @@ class _Incoming:
         if self._makes_parents:
             await WholeFiles(files).make_directories(path.rpartition(b"/")[0])
         expects_reply = "expect" in self._request.headers
+        # access/pool.py has confirmed the session of this request behind a barrier, or has committed its login.
+        how = REPLACE._replace(follows_barrier=True, is_unacknowledged=not expects_reply)
         with changes.if_unmet(lambda: self._unmet()):
             async with WholeUpload(files, path, self._least_bytes, self._condition, is_checked_first=expects_reply,
-                                   how=REPLACE._replace(is_unacknowledged=not expects_reply)) as upload:
+                                   how=how) as upload:
                 try:
                     await (self._receive_body(upload) if self._form is None else self._receive_form(upload, self._form))
                     self._hashes.verify(self._body.unmatched() + self._of_part)
