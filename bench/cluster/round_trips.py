@@ -36,6 +36,7 @@ from tests.support.cluster.released import LATEST, VERSIONS
 SMALL_BYTES, MEDIUM_BYTES = 4000, 100_000
 SIMULTANEOUS, IN_FLIGHT, EMPTY_FILES = 16, 200, 10_000
 MAX_LOGINS = 30
+ROLES = ("leader", "follower")
 OTHER_CLIENTS = ("openssh", "scp", "ftps", "https")
 
 Operation = Callable[[str], Awaitable[object]]
@@ -218,6 +219,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--seconds", type=float, default=5, help=f"the time limit for {EMPTY_FILES} empty files")
     parser.add_argument("--clients", nargs="*", choices=OTHER_CLIENTS, default=OTHER_CLIENTS,
                         help="the clients that upload besides asyncssh's SFTP client")
+    parser.add_argument("--roles", nargs="+", choices=ROLES, default=ROLES, help="the members that serve the client")
     parser.add_argument("--quota", action="store_true", help="give the user a quota")
     parser.add_argument("--rule", action="store_true", help="add a rule, which matches none of the files")
     parser.add_argument("--no-release", action="store_true", help="measure only this version")
@@ -235,13 +237,14 @@ def run(options: argparse.Namespace) -> None:
                 cluster.run("rule", "add", "unused", "--on", "upload", "--names", "*.unused", "--do", "delete")
             leader = cluster.leader()
             cluster.sftp(leader, "mkdir empty\n")
-            for role, member in ("leader", leader), ("follower", min(set(cluster.names) - {leader})):
+            for role in options.roles:
+                member = leader if role == "leader" else min(set(cluster.names) - {leader})
                 title = f"{VERSIONS[release]} {role}" if release else role
                 columns[title] = asyncio.run(measure(cluster, lines, member, options))
+                print(json.dumps({"column": title, **columns[title]}), flush=True)
             if cluster.leader() != leader:
                 raise SystemExit("the leader changed during the measurement; repeat it on an idle machine")
     line = ("{:32}" + "{:>16}" * len(columns)).format
     print(line("round trips", *columns), file=sys.stderr)
-    for label in columns["leader"]:
+    for label in columns[options.roles[0]]:
         print(line(label, *(column[label] for column in columns.values())), file=sys.stderr)
-    print(json.dumps(columns))

@@ -331,8 +331,8 @@ def test_distance(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_round_trips() -> None:
-    (printed,) = run("round-trips", "--no-release", "--delay-ms", "5", "--attempts", "1", "--seconds", "1")
-    assert list(json.loads(printed)) == ["leader", "follower"]
+    printed = run("round-trips", "--no-release", "--delay-ms", "5", "--attempts", "1", "--seconds", "1")
+    assert [json.loads(line)["column"] for line in printed] == ["leader", "follower"]
 
 
 @pytest.mark.soak
