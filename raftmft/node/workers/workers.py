@@ -208,17 +208,33 @@ class Worker:
         """Sends a message with its file descriptors. If the call is cancelled, nothing was sent."""
         if isinstance(message, handover.NewRelay | handover.NewDataConnection):
             self._unmeasured.add(trio.current_time())
-        rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, b"".join(fd.to_bytes(4, sys.byteorder) for fd in fds))]
+        data = handover.encode(message)
         try:
-            with trio.fail_after(HANDOVER_LIMIT_S):
-                async with self._handover_lock:
-                    await self.handover_socket.sendmsg([handover.encode(message)], rights)
+            # Without a checkpoint: on a busy node, the line for the lock would grow although the worker is reading.
+            if self._handover_lock.locked() or not self._try_send(data, fds):
+                with trio.fail_after(HANDOVER_LIMIT_S):
+                    async with self._handover_lock:
+                        while not self._try_send(data, fds):
+                            await self.handover_socket.wait_writable()
             self._unread_bytes = max(1, self._unread_bytes)  # the next check gets the exact number
             self._has_sent_since_check = True
         except trio.TooSlowError:
             raise OSError("the worker is not reading from its hand-over socket") from None
         except trio.ClosedResourceError:
             raise OSError("the worker is gone") from None
+
+    def _try_send(self, data: bytes, fds: tuple[int, ...]) -> bool:
+        """Returns False if the hand-over socket is full."""
+        if self.handover_socket.fileno() < 0:
+            raise OSError("the worker is gone")
+        plain = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET, 0, self.handover_socket.fileno())
+        try:
+            socket.send_fds(plain, [data], fds)
+        except BlockingIOError:
+            return False
+        finally:
+            plain.detach()
+        return True
 
     async def kill_half_open(self, numbers: list[int], reason: str) -> None:
         """Ends these connections if they have not logged in."""

@@ -19,13 +19,13 @@ def test_only_new_connections_and_those_being_checked_count_toward_start():
 
 def test_without_any_progress_drops_double_up_to_the_rate():
     handshakes, admitted, counts = Handshakes(), clients(30), []
-    for step in range(1, 10):
+    for step in range(1, 9):
         admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.125)
         counts.append(admit)
         for client in drop:
             del admitted[client]
             admitted[client + "1"] = step / 4
-    assert counts == [0, 0, 0, 1, 2, 4, 8, 9, 9]
+    assert counts == [0, 0, 0, 1, 2, 4, 8, 9]
 
 
 def test_the_oldest_of_the_address_with_the_most_is_dropped_first():

@@ -54,11 +54,9 @@ def test_waiting_for_a_core_counts_unless_the_worker_is_idle(monkeypatch):
 
 
 async def test_a_worker_is_chosen_by_its_load(autojump_clock):
-    async def sendmsg(*_):
-        pass
-
     workers = Workers(2, None, None, str)
-    one, two = (Worker(number, "", None, None, SimpleNamespace(sendmsg=sendmsg)) for number in range(2))
+    one, two = (Worker(number, "", None, None, None) for number in range(2))
+    one._try_send = two._try_send = lambda *_: True
     workers.live = {0: one, 1: two}
     for expected in (one, two, one, two):
         assert workers.least_loaded() is expected, "hand-overs count before their cost is measured"

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker, Workers
+from raftmft.wire.worker.handover import NewLogFile
 from raftmft.wire.worker.message import Message
 
 pytestmark = pytest.mark.slow
@@ -57,3 +60,13 @@ async def test_what_was_moved_counts_on_when_workers_end() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(workers.run)
     assert seen == [(0, 0), (1000, 10), (1000, 10), (1000, 10), (2000, 20), (2000, 20)]
+
+
+async def test_hand_overs_do_not_wait_for_each_other_on_a_busy_node() -> None:
+    """They would time out in a rush, although the worker is reading."""
+    here, there = trio.socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    worker = Worker(0, "w", None, None, here)
+    with here, there:
+        with trio.testing.assert_no_checkpoints():
+            await worker.pass_file(NewLogFile(), 2)
+        assert await there.recv(100)
