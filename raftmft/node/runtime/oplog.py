@@ -49,10 +49,15 @@ class Operation(Protocol):
     index: int
     value: object
     error: Exception | None
+
+
+class ServedOperation(Operation, Protocol):
+    """An operation that the node is serving."""
+
     position: Position | None
 
 
-CURRENT: ContextVar[Operation | None] = ContextVar("raftmft_operation", default=None)
+CURRENT: ContextVar[ServedOperation | None] = ContextVar("raftmft_operation", default=None)
 """The operation for which the current task works."""
 _RECORD = vars(log.makeRecord(log.name, logging.INFO, __file__, 0, "", (), None))
 """The attributes that all lines share. Finding them for each record would take longer than formatting the line."""
