@@ -52,7 +52,8 @@ class FairQueue:
         self._update(waiter.key)
         self.grant(self.places - self.taken)
         if self.waiting > self.max_waiting:
-            self.turn_away(next(reversed(max(own, *self._lines.values(), key=len))))
+            longest = max(own, *self._lines.values(), key=len)
+            self.turn_away(next(reversed(longest)))
 
     def leave(self, waiter: Waiter) -> None:
         """Frees the waiter's place, or takes it out of its line."""

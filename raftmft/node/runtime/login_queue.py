@@ -49,7 +49,7 @@ class PendingLogins:
     def __init__(self) -> None:
         self._clients: dict[str, _Client] = {}
 
-    def __contains__(self, address: str) -> bool:
+    def __contains__(self, address: object) -> bool:
         return address in self._clients
 
     def begin(self, address: str) -> Callable[[], None]:

@@ -27,7 +27,7 @@ class AnonymousRequests:
     async def ask(self, request: Request, question: message.Request[Reply]) -> Reply:
         """Returns the node's reply. Raises HttpError."""
         try:
-            if isinstance(question, SignInByPassword):
+            if question.NAME == SignInByPassword.NAME:
                 return await ask(self._site, question)
             async with turn(self._queue, request.client.address):
                 return await ask(self._site, question)
