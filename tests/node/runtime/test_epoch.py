@@ -97,7 +97,7 @@ async def test_a_node_invites_no_clients_between_two_epochs() -> None:
     await epoch.begin()
     node = SimpleNamespace(
         epoch=epoch, stop=trio.Event(), serving=epoch.begun, _was_ready=True, measured=Load(),
-        workers=SimpleNamespace(live={1: SimpleNamespace(load=0)}), watch=SimpleNamespace(has_given_up=False),
+        workers=SimpleNamespace(live={1: None}, load=0), watch=SimpleNamespace(has_given_up=False),
         view=SimpleNamespace(has_quorum=lambda: True, states=dict, arrivals=tuple),
         pressure=SimpleNamespace(activity=lambda: None), replica=SimpleNamespace(can_apply=lambda: False),
         repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0), state=SimpleNamespace(applied=1),
