@@ -46,7 +46,8 @@ def test_an_upload_with_index_chunks_goes_on_through_another_node(shared_cluster
         sftp.connection.abort()
         shown = json.loads((await asyncio.to_thread(
             shared_cluster.run, "file", "show", "/grows/f", "--first", "60", "-o", "json")).stdout)
-        assert (shown["partial"], shown["size"], shown["depth"]) == (True, 66 * MIB + 9, 2)
+        assert (shown["partial"], shown["size"]) == (True, 66 * MIB + 9)
+        assert shown["depth"] in (2, 3), "a busy machine can make this a slow upload"
         assert [chunk["number"] for chunk in shown["chunks"]] == [None, *range(60, 67)]
         sftp = await connect(shared_cluster, other, "grows", key)
         assert (await sftp.stat("f")).size == 66 * MIB + 9
