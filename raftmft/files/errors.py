@@ -36,6 +36,10 @@ class FileError(Exception):
         self.reason = reason
 
 
+class SessionOver(RaftmftError):
+    """The session ended while a write was waiting."""
+
+
 class Refused(RaftmftError):
     """The node or the state machine rejected the request. `code` is a Code, unless this version does not know it."""
 

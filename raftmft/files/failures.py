@@ -17,12 +17,11 @@ from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.errors import NotApplied, OutcomeUnknown, Overloaded, RaftmftError
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe, is_forbidden_name
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, SessionOver, describe, is_forbidden_name
 from raftmft.files.handles import Handle, InlineHandle, WriteHandle
 from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import BadPath, Path
 from raftmft.files.user_session import UserSession
-from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.store.errors import StoreFull
 from raftmft.text.display import clipped

@@ -18,10 +18,9 @@ from typing import NamedTuple
 from raftmft.core.fs.commands import UploadTarget
 from raftmft.core.outcome import OUT_OF_ORDER
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.files.errors import Refused
+from raftmft.files.errors import Refused, SessionOver
 from raftmft.files.node_link import NodeLink, Reply
 from raftmft.files.paths import Path
-from raftmft.files.write.saves import SessionOver
 from raftmft.wire.worker import names, uploads
 from raftmft.wire.worker.message import Request
 

@@ -31,7 +31,7 @@ from raftmft.files.accesses import Accesses
 from raftmft.files.attrs import MODE_BITS, DiskSpace, FileAttrs
 from raftmft.files.changing_attrs import AttrSetter
 from raftmft.files.digests import DigestRequest, DigestService
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, SessionOver
 from raftmft.files.failures import FailureReporter, has_failed, note_refused_write
 from raftmft.files.handles import (
     DOTS,
@@ -63,7 +63,6 @@ from raftmft.files.traffic import Traffic
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
-from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
 from raftmft.wire.worker.failures import DOWNLOAD, MKDIR, UPLOAD

@@ -16,10 +16,9 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.kept_items import KeptContent
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
-from raftmft.files.errors import FILE_ERRORS, Refused
+from raftmft.files.errors import FILE_ERRORS, Refused, SessionOver
 from raftmft.files.handles import REPLACE, Handle, InlineHandle, WriteHandle, WriteMode
 from raftmft.files.session import FileSession
-from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.failures import UPLOAD
 from raftmft.wire.worker.uploads import NoteSentName

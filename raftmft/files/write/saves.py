@@ -30,10 +30,6 @@ from raftmft.store.segments import Location
 log = logging.getLogger(__name__)
 
 
-class SessionOver(RaftmftError):
-    """The session ended while a write was waiting."""
-
-
 class StreamDigest:
     """The BLAKE3 of a file that is written sequentially. Any other write pattern voids it."""
 

@@ -9,9 +9,9 @@ from blake3 import blake3
 
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.errors import RaftmftError
+from raftmft.files.errors import SessionOver
 from raftmft.files.node_link import NodeLink
 from raftmft.files.write.chunk_writer import ChunkWriter
-from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.store.errors import StoreFull
 from raftmft.wire.worker.uploads import AdoptStaged, BeginStaging, EndStaging

@@ -30,7 +30,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import operation_ids
 from raftmft.files.attrs import MODE_BITS, FileAttrs
-from raftmft.files.errors import CannotResume, Refused
+from raftmft.files.errors import CannotResume, Refused, SessionOver
 from raftmft.files.node_link import NodeLink
 from raftmft.files.overlap import request_in_turn
 from raftmft.files.paths import Path
@@ -40,7 +40,7 @@ from raftmft.files.write.checkpoint import Checkpoints, CheckpointTimings
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.reservation import Reservation
 from raftmft.files.write.resume_guard import DELIVERED, Intent, OverwriteRecord, ResumeGuard
-from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
+from raftmft.files.write.saves import Saves, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
 from raftmft.wire.worker.names import TAKEN
