@@ -43,7 +43,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.cluster import scaling_plot
-from bench.cluster.scaling_load import Load, Sessions, Workload, await_progress, prepared_site, visiting
+from bench.cluster.scaling_load import Load, Sessions, Workload, prepared_site, visiting
 from bench.common import cgroups, processes, servers
 from bench.common.sftp import MIB
 from raftmft import __version__
@@ -60,7 +60,7 @@ WORKLOADS = [
 MACHINE_SHARE = 0.54
 """The default share of this machine for the largest cluster. Clients that download need most of the rest."""
 IDLE_S, WARM_UP_S, MAX_WARM_UP_S = 2.0, 2.0, 10.0
-"""Timing starts after WARM_UP_S and one more file, MB or visit for each session."""
+"""Timing starts after WARM_UP_S and one more file or visit for each session."""
 MIX_FACTOR = 2
 """The mix is timed this many times as long, because its visits are few and unequal."""
 SATURATED = 0.9
@@ -132,10 +132,10 @@ def measure(cluster: Cluster, workload: Workload, running: AbstractContextManage
     """Times one workload. The quotas end before it does, so that its last transfers finish quickly."""
     with _throttled(cluster, options.cores) as quotas, running as load:
         time.sleep(WARM_UP_S)
-        await_progress(load, workload.sessions, MAX_WARM_UP_S)
-        before, began = load.progress(), time.monotonic()
+        load.await_progress(workload.sessions, MAX_WARM_UP_S)
+        began = time.monotonic()
         busy = usage_during(cluster, options.seconds * (1 if workload.size else MIX_FACTOR))
-        per_s = (load.progress() - before) / (time.monotonic() - began)
+        per_s = load.per_s(began, time.monotonic())
         quotas.close()
     for failure in sorted(set(load.failures)):
         print(f"warning: {failure}", file=sys.stderr)
@@ -160,10 +160,10 @@ def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator
         clients = stack.enter_context(ExitStack())
         sessions = Sessions(servers.server_of(cluster), clients)
         for workload in workloads:
-            if workload.size:
-                sessions.open(workload.sessions)
+            if workload.unit == "MB":
                 with sessions.transferring(workload) as first_files:  # the members' workers connect to each other
-                    await_progress(first_files, workload.sessions, MAX_WARM_UP_S)
+                    first_files.await_progress(1, MAX_WARM_UP_S)
+            if workload.size:
                 running = sessions.transferring(workload)
             else:
                 clients.close()

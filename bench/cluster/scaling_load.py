@@ -1,11 +1,12 @@
 """The clients of the benchmark `scaling`, and how the progress of each workload is measured.
 
-A large file takes longer than the whole measurement on such slow nodes. Its progress is therefore read from the
-kernel's byte counters, and not from the completed transfers.
+A large file takes longer than the whole measurement on such slow nodes. Each transfer therefore counts by the part
+of its duration that is within the measurement.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import secrets
@@ -19,14 +20,12 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.common import processes
 from bench.common.servers import Server
 from bench.common.sftp import MIB, Sftp, run_together, write_new
 from bench.tenants import site_mix
 from tests.support.cluster.harness import Cluster
 
 STAMP_BYTES = 16
-COPIES = 3
 PARTNERS = 90
 
 
@@ -47,10 +46,30 @@ class Workload:
 
 @dataclass
 class Load:
-    """A running workload. `progress` returns a growing number in its unit. `failures` is complete once it has ended."""
+    """A running workload. `spans` has the start and end of each completed file or visit, which counts as `units`.
 
-    progress: Callable[[], float]
+    `oldest_start` returns when the oldest transfer in progress began. `failures` is complete once the load has ended.
+    """
+
+    spans: list[tuple[float, float]]
+    units: float = 1.0
+    oldest_start: Callable[[], float] | None = None
     failures: list[str] = field(default_factory=list)
+
+    def await_progress(self, count: int, limit_s: float) -> None:
+        """Waits for `count` further files or visits, but at most for `limit_s`."""
+        goal, deadline = len(self.spans) + count, time.monotonic() + limit_s
+        while len(self.spans) < goal and time.monotonic() < deadline:
+            time.sleep(0.1)
+
+    def per_s(self, began: float, ended: float) -> float:
+        """Returns the throughput between two monotonic times, once the transfers of that period have ended."""
+        if self.oldest_start is None:
+            return sum(began <= end < ended for _, end in self.spans) / (ended - began)
+        while self.oldest_start() < ended:
+            time.sleep(0.1)
+        files = sum(max(0.0, min(ended, end) - max(began, start)) / (end - start) for start, end in self.spans)
+        return files * self.units / (ended - began)
 
 
 class Sessions:
@@ -65,47 +84,46 @@ class Sessions:
         self._opened: list[Sftp] = []
         self._stored: dict[int, list[str]] = defaultdict(list)
 
-    def open(self, count: int) -> None:
-        """Opens sessions until there are this many, in waves of one per node."""
-        while numbers := range(len(self._opened), count)[: len(self._server.ports)]:
+    def _open(self, count: int) -> None:
+        if numbers := range(len(self._opened), count):
             wave = [self._stack.enter_context(closing(Sftp(self._server, number, self._local))) for number in numbers]
             run_together(wave, [[f"mkdir /{number}"] for number in numbers])
             self._opened += wave
 
     @contextmanager
     def transferring(self, workload: Workload) -> Iterator[Load]:
-        """Keeps the workload's sessions busy. Leaving waits for their current files."""
-        stopping, files = threading.Event(), [0] * workload.sessions
+        """Keeps the workload's sessions busy. Leaving waits for their current files.
+
+        Missing sessions are opened in waves of one per node while the others transfer, so routing sees their load.
+        """
+        stopping, starts = threading.Event(), [math.inf] * workload.sessions
         transfer = self._upload if workload.is_upload else self._download
-        load = Load((lambda: sum(files)) if workload.unit == "files" else
-                    self._stored_mb if workload.is_upload else self._received_mb)
+        load = Load([], 1 if workload.unit == "files" else workload.size / 1e6, lambda: min(starts))
 
         def repeat(number: int) -> None:
             file = self._local / secrets.token_hex(4)
             try:
                 while not stopping.is_set():
+                    starts[number] = time.monotonic()
                     transfer(number, file, workload.size)
-                    files[number] += 1
+                    load.spans.append((starts[number], time.monotonic()))
             except SystemExit as failure:  # sftp has printed the reason
                 load.failures.append(str(failure))
+            finally:
+                starts[number] = math.inf
             file.unlink(missing_ok=True)
 
         with ThreadPoolExecutor(workload.sessions) as threads:
-            results = threads.map(repeat, range(workload.sessions))
+            results = []
             try:
+                while wave := range(len(results), workload.sessions)[: len(self._server.ports)]:
+                    self._open(wave.stop)
+                    results += [threads.submit(repeat, number) for number in wave]
                 yield load
             finally:
                 stopping.set()
-            list(results)
-
-    def _stored_mb(self) -> float:
-        """Counts what the workers have written, because a client's uploads are megabytes ahead of that."""
-        workers = [pid for node in self._server.pids for pid in processes.family(node)
-                   if "--link-fd" in processes.command_line(pid)]
-        return sum(map(processes.written_bytes, workers)) / min(COPIES, len(self._server.pids)) / 1e6
-
-    def _received_mb(self) -> float:
-        return sum(session.read_bytes() for session in self._opened) / 1e6
+            for result in results:
+                result.result()
 
     def _upload(self, number: int, file: Path, size: int) -> None:
         if not file.exists():
@@ -127,12 +145,14 @@ class Sessions:
 
 @contextmanager
 def prepared_site(cluster: Cluster) -> Iterator[site_mix.Site]:
-    """Configures the site. Each partner has then logged in before, and each node has served every protocol."""
+    """Configures the site. As after a day of polls, each node has then seen the passwords and every protocol."""
     with site_mix.configured(cluster, site_mix.make_partners(PARTNERS)) as site:
         known = site_mix.partners_for(site_mix.PASSWORD_POLL, site.partners)
         kinds = [kind for kind in site_mix.MIX if kind.credential == "password" and kind.action != "poll"]
         site_mix.warm_up(site, [site_mix.Visit(kinds[number // len(cluster.names) % len(kinds)], partner)
-                                for number, partner in enumerate(known)])
+                                for number, partner in enumerate(known)]
+                         + [site_mix.Visit(site_mix.PASSWORD_POLL, partner, next_node=node)
+                            for node in range(1, len(cluster.names)) for partner in known])
         yield site
 
 
@@ -140,12 +160,5 @@ def prepared_site(cluster: Cluster) -> Iterator[site_mix.Site]:
 def visiting(site: site_mix.Site, workload: Workload) -> Iterator[Load]:
     """Keeps as many visits in progress as the workload has sessions."""
     with site_mix.saturated(site, workload.sessions) as outcomes:
-        yield (load := Load(lambda: len(outcomes.spans)))
+        yield (load := Load(outcomes.spans))
     load.failures += outcomes.errors.elements()
-
-
-def await_progress(load: Load, amount: float, limit_s: float) -> None:
-    """Waits until the workload has advanced by `amount`, but at most for `limit_s`."""
-    goal, deadline = load.progress() + amount, time.monotonic() + limit_s
-    while load.progress() < goal and time.monotonic() < deadline:
-        time.sleep(0.1)

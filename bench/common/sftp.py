@@ -38,10 +38,6 @@ class Sftp:
         if not any(line.startswith("Local working directory") for line in self._process.stdout):
             raise SystemExit(f"sftp failed at {commands[0]}, or later")
 
-    def read_bytes(self) -> int:
-        """Returns how much `sftp` has read, which during downloads is what it has received."""
-        return int(Path(f"/proc/{self._process.pid}/io").read_text().split()[1])
-
     def close(self) -> None:
         """Ends the session, also in the middle of a batch."""
         if self._process.returncode is None:
