@@ -242,8 +242,8 @@ class Replicator:
         job.targets = [owner for owner in self._with_space(job.chunk_id, owners)
                        if self._alive(owner) and not self._is_avoided(owner)]
         self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
-        if len(job.targets) == len(owners) >= job.need:  # all owners work: nothing to decide until one answers
-            await job.change()
+        if len(job.targets) == len(owners) >= job.need:
+            await self._await_owners(job, started)
             job.need = wanted()
         while len(job.stored_by) < job.need:
             if job.is_refused and not job.is_verified:
@@ -286,6 +286,23 @@ class Replicator:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
             job.need = wanted()
+
+    async def _await_owners(self, job: _Job, started: float) -> None:
+        """Waits until enough copies are stored, or one of them may need a stand-in.
+
+        A busy member has dozens of waiting puts, for which ranking all members at each wake-up would be expensive.
+        """
+        patience_s = min(self.timings.chain_patience_s, self.timings.stall_s, self.timings.put_deadline_s)
+        await job.change()
+        while len(job.stored_by) < job.need <= len(job.copies) and self._nursery is not None and all(
+                member in job.stored_by or (copy.running and self._reachable(member) and not self._is_avoided(member))
+                for member, copy in job.copies.items()):
+            now = trio.current_time()
+            slowdown = self._slowdown(now)
+            if now - started >= patience_s * slowdown:
+                return
+            self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
+            await job.change()
 
     def _plan(self, job: _Job) -> list[str]:
         """Returns the members that are sent the first copies, given that some lines are worse than others."""
