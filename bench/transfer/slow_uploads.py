@@ -20,7 +20,7 @@ from functools import partial
 from itertools import product
 from pathlib import Path
 
-from bench.common.processes import family
+from bench.common import processes
 from bench.common.servers import dev_cluster
 from tests.support.clients.https import demo_login
 from tests.support.cluster.harness import Cluster, wait_for
@@ -31,10 +31,7 @@ WRITES_PER_S = 10
 
 def written_bytes(cluster: Cluster) -> list[int]:
     """Returns what each member has written so far."""
-    def of_process(pid: int) -> int:
-        return int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0])
-
-    return [sum(map(of_process, family(cluster.pid(name)))) for name in cluster.names]
+    return [sum(map(processes.written_bytes, processes.family(cluster.pid(name)))) for name in cluster.names]
 
 
 def upload(cluster: Cluster, protocol: str, rate: int, file: Path) -> None:
