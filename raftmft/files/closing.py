@@ -12,7 +12,7 @@ import asyncio
 from contextlib import suppress
 
 from raftmft.core.outcome import Code
-from raftmft.errors import RaftmftError
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup
@@ -22,10 +22,14 @@ from raftmft.wire.worker.uploads import CurrentBase
 
 MAX_REBASES = 32
 """Each rebase means that another session has published a version, so some session always makes progress."""
+END_WITHOUT_QUORUM_S = 0.05
+"""How long a commit that has already waited for a quorum waits for the upload's end (docs/contract.md, promise 7)."""
+_ENDING: set[asyncio.Task[None]] = set()
 
 
 async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
     """Publishes the upload if it has changed, and ends it. On an error, keeps a partial upload and raises the error."""
+    earlier_failure = upload.saves.failure
     try:
         if upload.guard is not None and upload.saves.failure is None:
             upload.guard.check_unwritten(upload.size, is_published=bool(upload.file))
@@ -41,11 +45,22 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
         if published is not upload:
             published.close()
     except RaftmftError as error:
-        await upload.end(keep=not (upload.file and isinstance(error, Refused)))
+        if earlier_failure is None and _lacks_quorum(error):
+            _ENDING.add(ending := asyncio.create_task(upload.end(keep=True)))
+            ending.add_done_callback(_ENDING.discard)
+            await asyncio.wait([ending], timeout=END_WITHOUT_QUORUM_S)
+        else:
+            await upload.end(keep=not (upload.file and isinstance(error, Refused)))
         raise
     finally:
         session.closed(upload)
         upload.ended()
+
+
+def _lacks_quorum(error: RaftmftError) -> bool:
+    """The link does not carry the class of a chunk's error, so that is recognized by its message."""
+    return isinstance(error, NoQuorum | OutcomeUnknown) or (
+        not isinstance(error, Refused) and "no quorum" in str(error))
 
 
 async def sync(lookup: Lookup, upload: Upload) -> None:

@@ -10,7 +10,7 @@ from blake3 import blake3
 from raftmft.core import commands as c
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES, MAX_STAGED_BYTES
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.errors import RaftmftError
+from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import Refused
 from raftmft.files.handles import REPLACE
@@ -18,6 +18,7 @@ from raftmft.files.inline import LOOK_AHEAD_FILES
 from raftmft.files.stream_upload import StreamUpload
 from raftmft.files.whole_upload import WholeUpload, announce_size
 from raftmft.wire.worker.chunks import PutChunk
+from raftmft.wire.worker.uploads import EndUpload, Publish
 from raftmft.wire.worker.whole_files import CheckUpload
 from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
@@ -205,4 +206,27 @@ def test_an_interrupted_staged_upload_leaves_a_partial_upload(run):
     async def scenario(follower):
         await follower.files.suspend(await follower.written(DATA))
         assert (await follower.files.stat(b"a")).size == len(DATA)
+    run(scenario)
+
+
+@pytest.mark.parametrize(("step", "error"), [(Publish, NoQuorum("no quorum")), (Publish, OutcomeUnknown("unknown")),
+                                             (PutChunk, RaftmftError("no quorum: 0 of 1 other members"))])
+def test_a_close_waits_only_once_for_a_missing_quorum(run, step, error):
+    async def scenario(follower):
+        async def without_quorum(request):
+            if isinstance(request, step):
+                raise error
+            if isinstance(request, EndUpload):
+                await has_quorum.wait()
+            return await serve(request)
+
+        handle = await follower.written(DATA)
+        await follower.files.write(handle, len(DATA) + 1, memoryview(b"a gap makes the upload an ordinary one"))
+        serve, has_quorum = follower.node.serve, asyncio.Event()
+        follower.node.serve = without_quorum
+        closing = asyncio.create_task(follower.files.commit(handle))
+        has_replied, _ = await asyncio.wait([closing], timeout=30)
+        has_quorum.set()
+        assert has_replied and isinstance(closing.exception(), RaftmftError)
+        await until(lambda: not follower.machine.uploads.count())
     run(scenario)
