@@ -5,8 +5,10 @@ the node. Others, whose clients are slow or silent, only count toward `full`. At
 for a waiting one. Its age alone cannot show that it is stalled, because all are slow on a busy host. It is stalled if:
 
 - a connection that began OVERTAKEN_S later has already completed its handshake, or
-- no connection has completed its handshake for FRESH_S. This may be a pause of the host, so the number of drops begins
-  at one, and doubles in each ROUND_S up to `rate` percent of the connections.
+- no connection has completed its handshake for FRESH_S, and it is DISTANT_FACTOR times as old as that. This may be a
+  pause of the host, so the number of drops begins at one, and doubles in each ROUND_S up to `rate` percent of the
+  connections. An age of FRESH_S suffices if none has completed at all and at most 1% of `full` wait, which suggests
+  idle connections rather than a rush.
 
 sshd drops new connections instead, so that idle connections can lock everyone out.
 """
@@ -24,6 +26,8 @@ from raftmft.wire.fair_queue import key_of
 ROUND_S = 0.25
 """Also the time for which a new connection counts as active."""
 FRESH_S = 1.0
+DISTANT_FACTOR = 5
+"""A handshake takes up to seven round trips, which is over 4 s by satellite."""
 OVERTAKEN_S = 5.0
 
 
@@ -61,7 +65,8 @@ class Handshakes:
         most = min(waiting, math.ceil(len(admitted_s) * limits.rate / 100))
         drop = self._older_than(self._newest_completed_s - OVERTAKEN_S)[:most]
         if not drop and now_s - self._progress_s >= self._fresh_s:
-            drop = self._older_than(now_s - self._fresh_s)[:min(most, self._batch)]
+            is_rush = waiting * 100 > limits.full or self._newest_completed_s > -math.inf
+            drop = self._older_than(now_s - self._fresh_s * (DISTANT_FACTOR if is_rush else 1))[:min(most, self._batch)]
             self._batch += len(drop)
         for client in drop:
             del self._since_s[client]

@@ -19,7 +19,7 @@ def test_only_new_connections_and_those_being_checked_count_toward_start():
 
 def test_without_any_progress_drops_double_up_to_the_rate():
     handshakes, admitted, counts = Handshakes(), clients(30), []
-    for step in range(1, 9):
+    for step in range(17, 25):
         admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.125)
         counts.append(admit)
         for client in drop:
@@ -47,3 +47,18 @@ def test_on_a_slow_host_only_an_overtaken_client_is_dropped():
         del admitted[next(client for client in admitted if client != silent)]
         admitted[f"203.0.113.{step}:1"] = step / 2
     assert dropped == [silent]
+
+
+def test_no_client_is_dropped_in_a_rush_of_distant_clients():
+    handshakes, admitted, waiting = Handshakes(), {}, list(clients(200))
+    for step in range(800):
+        now_s = step / 20
+        admitted = {client: at_s for client, at_s in admitted.items() if now_s - at_s < 7 * 0.6}
+        admit, drop = handshakes.decide(admitted, (), len(waiting), LIMITS, now_s)
+        assert not drop
+        admitted |= {waiting.pop(): now_s for _ in range(admit)}
+    assert not waiting
+
+
+def test_a_lone_client_displaces_an_idle_connection_after_a_second():
+    assert Handshakes().decide(clients(200), (), 1, Startups(100, 30, 200), 1.1).admit == 1
