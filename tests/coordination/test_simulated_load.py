@@ -17,7 +17,6 @@ def test_through_one_address_the_busiest_member_is_within_five_percent_of_what_i
     ("in turn, busy, 5", 1.2, 0.02, (0.18, 0.22)),
     ("in turn, bursts, 5", 1.1, 0.02, (0.18, 0.22)),
     ("random, steady, 5 unequal", 1.1, 0.35, (0.35, 0.45)),
-    ("short, 30% gossip lost, 5", 1.2, 0.1, (0.18, 0.22)),
     ("one saturated, 3", 1.6, 0.45, (0, 0.1)),
     ("busy leader, 9", 1.25, 0.15, (0, 0.04)),
     ("one older, 3", 1.15, 0.4, (0.25, 0.4))])
@@ -32,3 +31,11 @@ def test_ten_times_the_members_know_of_a_death_as_soon_and_say_little_more():
     few, many = (gossip_simulation.measure(count, 0.5, 5) for count in (5, 50))
     assert max(few["longest_s"], many["longest_s"]) <= 3 and few["false_deaths"] == many["false_deaths"] == 0
     assert many["bytes_per_s"] < 1.5 * few["bytes_per_s"]
+
+
+def test_routing_stays_balanced_while_gossip_is_lost():
+    """Any change to the messages changes which are lost, so the balance is the mean of several seeds."""
+    workload = routing_simulation.CASES["short, 30% gossip lost, 5"]
+    found = [routing_simulation.simulate(workload, 10, seed=seed, warm_s=10) for seed in range(1, 7)]
+    assert sum(one.busiest for one in found) / len(found) <= 1.18
+    assert all(one.relayed <= 0.1 and 0.18 <= one.to_last <= 0.22 for one in found)
