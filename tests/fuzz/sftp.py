@@ -17,6 +17,7 @@ from unittest import mock
 from raftmft.errors import NoQuorum
 from raftmft.files import changing_attrs, copying
 from raftmft.files.errors import FileError, Reason
+from raftmft.files.overlap import Access, Allowance, Kind, Overlap
 from raftmft.files.paths import BadPath
 from raftmft.files.user_session import UserSession
 from raftmft.files.write import slots, upload
@@ -42,6 +43,13 @@ class Echo:
     """Operations that answer with what was asked, at once or after some turns, and fail in every way there is."""
 
     about: dict[str, Any] = {}
+
+    def __init__(self) -> None:
+        self.overlap = Overlap(Allowance(3), Allowance(3))
+
+    def access(self, request: p.Request) -> Access | None:
+        runs_alone = isinstance(request, p.Init | x.CheckFile) or not request.id % 7
+        return None if runs_alone else Access(Kind.LOOK, (b"%d" % (request.id % 5),))
 
     def try_serve(self, request: p.Request) -> Buffers | None:
         if isinstance(request, p.Write) and not len(request.data) % 3:

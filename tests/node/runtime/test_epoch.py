@@ -102,6 +102,7 @@ async def test_a_node_invites_no_clients_between_two_epochs() -> None:
         pressure=SimpleNamespace(activity=lambda: None), replica=SimpleNamespace(can_apply=lambda: False),
         repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0), state=SimpleNamespace(applied=1),
         replicator=SimpleNamespace(owed=0), mode=lambda: "active", _is_joined=lambda: True,
+        distance_monitor=Load(),
         settings=SimpleNamespace(https_port=0), health_monitor=SimpleNamespace(work=None), reserve=Load(),
         assurance=SimpleNamespace(share=Load().share, has_broken_link=False, why_unfit=lambda: None),
         ports=SimpleNamespace(audience=Load().https_audience, ftp_routing=SimpleNamespace(audience=0)))

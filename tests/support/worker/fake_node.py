@@ -456,7 +456,7 @@ class FakeNode:
     def _ftp_client(self, session: int, client: str) -> None:
         """The request is in `log`."""
 
-    def _fs_check_upload(self, session: int, path: Key, size: int, condition: None) -> Any:
+    def _fs_check_upload(self, session: int, path: Key, size: int, condition: None, follows_barrier: bool) -> Any:
         return 1 << 40
 
     def _led(self, session: int, path: Key) -> Key:
