@@ -14,8 +14,11 @@ import socket
 import asyncssh
 import pytest
 
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
+from raftmft.raft.messages import MAX_BATCH_BYTES
+from raftmft.raft.progress import WINDOW_BYTES
 from tests.support.clients.blocking_session import LOG_MESSAGES, session
 from tests.support.cluster import injection
 from tests.support.cluster.fixtures import Clusters
@@ -130,10 +133,15 @@ def test_a_worker_reads_the_state_that_a_snapshot_has_installed(leased: Cluster)
     with session(leased, away) as one:
         one.do(one.sftp.put("source", b"before the snapshot"))
         one.open_locally("source")
-    node, last = leased.pid(away), max(segments(leased, away))
+    node = leased.pid(away)
     os.kill(node, signal.SIGSTOP)
     try:
         with session(leased, leader) as one:
+            # What the leader sends ahead waits in the stopped node's socket, and would replace the snapshot.
+            for _ in range((WINDOW_BYTES + MAX_BATCH_BYTES) // MAX_INLINE_BYTES):
+                one.do(one.sftp.put("source", os.urandom(MAX_INLINE_BYTES)))
+            last = max(segments(leased, leader))
+
             def fill_log() -> bool:
                 for _ in range(20):
                     one.do(one.sftp.put("source", os.urandom(2000)))
