@@ -176,6 +176,8 @@ class InlineHandle:
 
     staging_limit: int | None = None
     """The size up to which the upload may be staged, once the node has been asked."""
+    staged_at_s: float | None = None
+    """When its close began to store the chunk."""
     announced_size = 0
     reports_version = False
     published_version = 0

@@ -64,7 +64,7 @@ MAX_PER_SESSION = 256
 MAX_WORKER_BYTES, STAGING_BELOW_BYTES = 12 << 20, 8 << 20
 """Limit the content of all inline and staged uploads of a worker. The latter leave space for the former."""
 MAX_STAGING_S = 0.4
-"""If a chunk takes longer, its upload is registered meanwhile. Without a quorum, that fails within 5 s of the close."""
+"""If a chunk takes longer, its upload is registered meanwhile. Both share the deadline of the close."""
 LOOK_AHEAD_FILES = 8
 """After this many new files in a row, the node no longer checks a login's opens both before and after the barrier."""
 
@@ -228,6 +228,7 @@ class InlineUploads:
             self._forget(handle)
 
         registry = self._registry
+        handle.staged_at_s = time.monotonic()
         chunk = StagedChunk(registry.link, registry.writer, self._user.id, handle.data)
         try:
             # The lock is free meanwhile, so that a slow copy delays no registration.
@@ -306,8 +307,10 @@ class InlineUploads:
                 for other, _ in older:
                     if other.failure is not None and not isinstance(other.failure, Refused):
                         raise other.failure
-                live = await self._lookup.ask(
-                    RegisterUpload(self._user.id, handle.path, handle.target, handle.is_synced))
+                staged_s = 0.0 if handle.staged_at_s is None else time.monotonic() - handle.staged_at_s
+                live = await self._lookup.ask(RegisterUpload(
+                    self._user.id, handle.path, handle.target, handle.is_synced,
+                    round(1000 * min(staged_s, MAX_STAGING_S))))
                 await self._replace(handle, live.upload, live.file, has_quota=live.has_quota)
             except RaftmftError as error:
                 self._fail(handle, error)

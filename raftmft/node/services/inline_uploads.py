@@ -127,4 +127,4 @@ class InlineUploads:
             reply.send(uploads.Registered(value["upload"], value["file"], has_quota))
 
         command = c.RegisterUpload(own_session(worker, request.session), request.bound_to, request.is_synced)
-        reply.after_commit(self._epoch, command, registered)
+        reply.after_commit(self._epoch, command, registered, waited_s=request.waited_ms / 1000)

@@ -21,7 +21,7 @@ from raftmft.core.outcome import OUT_OF_ORDER, Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import oplog
-from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.ordering import Position
 from raftmft.wire.link import Call
@@ -113,10 +113,11 @@ class Responder(Generic[_Reply]):
         epoch.read_then(passed, parent=self.span)
 
     def after_commit(self, epoch: Epoch, command: Command, step: Callable[[dict[str, Any]], object] | None = None, *,
-                     rejected: Callable[[Rejected], object] | None = None) -> None:
+                     rejected: Callable[[Rejected], object] | None = None, waited_s: float = 0.0) -> None:
         """Executes the command, and calls `step` with its value. Without a step, the reply is None.
 
         A rejection is passed to the step `rejected`, if given. Otherwise it ends the request, as any other error does.
+        `waited_s` is the part of the deadline that the client's request has already used.
         """
         def committed(result: Outcome | RaftmftError) -> None:
             if self.is_over:
@@ -134,7 +135,8 @@ class Responder(Generic[_Reply]):
             except Exception as error:
                 self.fail(error)
 
-        epoch.submit(command, committed, parent=self.span, position=self.position)
+        epoch.submit(command, committed, timeout_s=OPERATION_LIMIT_S - waited_s, parent=self.span,
+                     position=self.position)
 
     def in_task(self, work: Callable[..., Awaitable[Any]], *args: object,
                 then: Callable[[Any], object] | None = None) -> None:

@@ -304,6 +304,8 @@ class RegisterUpload(Request[Registered]):
     path: Path
     bound_to: UploadTarget
     is_synced: bool
+    waited_ms: int = 0
+    """How long its close has waited for the staged chunk. This counts toward the deadline."""
 
 
 @message("fs.end", UPLOADS)

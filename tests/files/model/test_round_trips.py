@@ -3,6 +3,7 @@
 import asyncio
 import json
 import random
+from unittest.mock import Mock
 
 import pytest
 from blake3 import blake3
@@ -17,6 +18,7 @@ from raftmft.files.handles import REPLACE
 from raftmft.files.inline import LOOK_AHEAD_FILES
 from raftmft.files.stream_upload import StreamUpload
 from raftmft.files.whole_upload import WholeUpload, announce_size
+from raftmft.node.runtime.epoch import OPERATION_LIMIT_S
 from raftmft.wire.worker.chunks import PutChunk
 from raftmft.wire.worker.uploads import EndUpload, Publish
 from raftmft.wire.worker.whole_files import CheckUpload
@@ -171,6 +173,20 @@ def test_a_slow_chunk_does_not_delay_the_record_of_the_open_and_is_sent_once(run
         await closing
         assert follower.waits.count("copy") == 1 + (meanwhile == "truncate")
         await follower.check_content(DATA[:5] if meanwhile == "truncate" else DATA)
+    run(scenario)
+
+
+def test_the_wait_for_a_slow_chunk_counts_toward_the_deadline_of_the_close(run):
+    async def scenario(follower):
+        gate = follower.node.gates[PutChunk.NAME] = asyncio.Event()
+        follower.node.connections.inline.max_staging_s = 0.05
+        handle, epoch = await follower.written(DATA), follower.node.files._epoch
+        epoch.submit = Mock(wraps=epoch.submit)
+        closing = asyncio.create_task(follower.files.commit(handle))
+        await until(lambda: handle.ordinary is not None)
+        assert epoch.submit.call_args_list[0].kwargs["timeout_s"] <= OPERATION_LIMIT_S - 0.05
+        gate.set()
+        await closing
     run(scenario)
 
 
