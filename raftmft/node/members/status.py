@@ -217,8 +217,9 @@ def _shortage_reasons(facts: Facts) -> list[str]:
 
 
 def _lag_reasons(facts: Facts) -> list[str]:
-    return [f"copies on member {m.name} have lagged for {age_text(lag.seconds)} because of its line, now by "
-            f"{size_text(lag.size)}: recent uploads are only on other members"
+    return [f"copies on member {m.name} have lagged for {age_text(lag.seconds)} because of its line"
+            + (f", now by {size_text(lag.size)}: recent uploads are only on other members" if lag.size else
+               "; it is checking that it has caught up")
             for m in facts.members if (lag := facts.copy_lag_of(m))]
 
 
