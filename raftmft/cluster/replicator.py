@@ -314,7 +314,8 @@ class Replicator:
     def _may_lag(self, job: _Job) -> tuple[list[str], list[str]]:
         others = [m for m in self._ranking(job.chunk_id) if m != self._me and m not in job.targets
                   and self._alive(m) and self._has_space(m) and not self._is_avoided(m)]
-        return self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
+        lagging, stand_ins = self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
+        return (lagging, stand_ins) if all(map(self.flows.catches_up, lagging)) else ([], [])
 
     def _trickles(self, job: _Job, now: float) -> bool:
         """Returns whether one of the copies waits for a slow line that makes progress."""
