@@ -115,7 +115,7 @@ def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequen
             raise SystemExit(f"the commit {release} is not in this clone; fetch the full history")
         (program := _program_of(folder, release)).mkdir()
         released.unpack(release, program)
-        compileall.compile_dir(program, quiet=1)
+    compileall.compile_dir(_program_of(folder, release) / "raftmft", quiet=1)  # as an installation does
     try:
         with _commands_of(folder, release, search_path):
             cluster.start()
