@@ -69,7 +69,7 @@ async def test_each_end_has_its_word(error, outcome, caplog):
 async def test_a_step_reports_the_index_of_its_command(caplog):
     caplog.set_level(logging.INFO)
     refused = Outcome(8, rejection=Rejection(Code.EXISTS, "x"))
-    epoch: Any = SimpleNamespace(submit=lambda command, done, parent, position: done(refused))
+    epoch: Any = SimpleNamespace(submit=lambda command, done, **_: done(refused))
 
     def begin(reply: Responder[Any]) -> None:
         reply.on_end(partial(oplog.write, reply, "x.1", ("anna", "192.0.2.1:7"), time.monotonic()))
