@@ -59,6 +59,7 @@ nav:
       - automation/transform.md
       - automation/connections.md
       - automation/pull-jobs.md
+      - automation/selecting.md
       - automation/schedules.md
       - automation/expected-files.md
       - automation/transfers.md
