@@ -22,7 +22,7 @@ class Accesses:
 
     def look(self, path: bytes) -> Access | None:
         """For `stat`, `real_path` and `read_link`."""
-        return _at(Kind.LOOK, path)
+        return self._at(Kind.LOOK, path)
 
     def open(self, path: bytes, how: WriteMode | None) -> Access | None:
         """For `open_write`, or without `how`, for `open_read` and `open_directory`."""
@@ -30,17 +30,18 @@ class Accesses:
         if budget.handles >= MAX_HANDLES - SPARE_HANDLES or not budget.has_handle():
             return None
         if how is None:
-            return _at(Kind.LOOK, path)
-        return _at(Kind.CREATE, path) if how.create and (how.truncate or how.exclusive) and not how.append else None
+            return self._at(Kind.LOOK, path)
+        is_whole = how.create and (how.truncate or how.exclusive) and not how.append
+        return self._at(Kind.CREATE, path) if is_whole else None
 
     def name(self, path: bytes, other: bytes | None = None) -> Access | None:
         """For creating, removing or renaming a name."""
-        return _at(Kind.NAME, path) if other is None or _at(Kind.NAME, other) else None
+        return self._at(Kind.NAME, path) if other is None or self._at(Kind.NAME, other) else None
 
     def set_attrs(self, path: bytes, attrs: FileAttrs) -> Access | None:
         """For `set_attrs`, which is one command unless it resizes or may lead to an open upload."""
         has_uploads = self._user.uploads() or self._user.upload_group in self._inline.by_session
-        return None if has_uploads or attrs.size is not None else _at(Kind.NAME, path)
+        return None if has_uploads or attrs.size is not None else self._at(Kind.NAME, path)
 
     def read(self, handle: Handle | None) -> Access | None:
         """For `read`."""
@@ -77,11 +78,10 @@ class Accesses:
             return Access(Kind.COMMIT, written.path, target=handle.target)
         return Access(Kind.COMMIT, written.path)
 
-
-def _at(kind: Kind, raw: bytes) -> Access | None:
-    """Only a lookup may have a path that needs the node to resolve it."""
-    try:
-        names, is_directory = parse_path(raw)
-    except BadPath:
-        return None
-    return None if b".." in names or (is_directory and kind is not Kind.LOOK) else Access(kind, names)
+    def _at(self, kind: Kind, raw: bytes) -> Access | None:
+        """Only a lookup may have a path that needs the node to resolve it."""
+        try:
+            names, is_directory = parse_path(raw, self._user.start_directory)
+        except BadPath:
+            return None
+        return None if b".." in names or (is_directory and kind is not Kind.LOOK) else Access(kind, names)

@@ -53,12 +53,12 @@ class Lookup:
         return await self._link.request(request, operation_ids.present())
 
     async def resolve(self, raw: bytes, slash: Slash = Slash.FOLLOWED) -> Path:
-        """Returns the names of a client's path, without "..". An empty path is the home, as in the SFTP draft.
+        """Returns the names of a client's path, without "..". An empty path is the start directory.
 
         As in a file system, ".." leads to the parent of the preceding directory after following links. Both ".." and a
         trailing slash are refused after anything but a directory.
         """
-        names, is_directory = parse_path(raw)
+        names, is_directory = parse_path(raw, self._session.start_directory)
         known: Path = ()
         turns = 0
         while b".." in names:

@@ -1,8 +1,8 @@
 """Parses a client's paths into names below the user's home. No path can leave the home.
 
-The home is "/", and relative paths also start there. "." and empty parts are dropped, as is ".." at the beginning.
-Elsewhere, only the node knows where ".." leads, because a link may precede it (lookup.py). Names are bytes, and their
-encoding is not interpreted.
+The home is "/", and relative paths begin at the start directory. "." and empty parts are dropped, as is ".." at the
+root. Elsewhere, only the node knows where ".." leads, because a link may precede it (lookup.py). Names are bytes, and
+their encoding is not interpreted.
 """
 
 from __future__ import annotations
@@ -25,10 +25,12 @@ class Steps(NamedTuple):
     is_directory: bool
 
 
-def parse_path(raw: bytes) -> Steps:
+def parse_path(raw: bytes, start_directory: bytes = b"") -> Steps:
     """Splits a client's path into names. Raises BadPath for a NUL byte, or if a name or the path is too long."""
     if b"\0" in raw:
         raise BadPath("a path cannot contain a NUL byte")
+    if start_directory and not raw.startswith(b"/"):
+        raw = start_directory + b"/" + raw
     parts = raw.split(b"/")
     names: list[bytes] = []
     for name in parts:

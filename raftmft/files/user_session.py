@@ -40,6 +40,8 @@ class UserSession:
         self.user_bytes = user.encode("utf-8", "replace")
         self.owner_bytes = re.sub(r"\s", "_", user).encode("utf-8", "replace")
         """The user's name in listings, whose columns are separated by spaces."""
+        self.start_directory = b""
+        """The absolute path at which relative paths begin. It is empty for the root."""
         self.budget = budget
         self.overlapping = Allowance(MAX_LOGIN_FILES)
         self.has_renamed = False

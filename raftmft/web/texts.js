@@ -164,6 +164,7 @@ const COMMON = {
   findUser: "Name contains", findSession: "User, address or member",
   rightsInForce: "Effective rights", limitsInForce: "Effective limits", atPath: "Check a path",
   certificateCount: (count) => (count === 1 ? "1 certificate" : `${count} certificates`),
+  startsIn: (path) => `Sessions start in ${path}.`,
   protocolsInForce: (names) => (names.length ? `Allowed protocols: ${names.join(", ")}.`
     : "The user cannot log in, because their settings and those of their groups have no protocol in common."),
   home: "home directory", itself: "this user",
@@ -273,6 +274,7 @@ const COMMON = {
     totp_required: "Members need a second factor",
     links: "Allowed links", ftp_certificates: "FTPS client certificates",
     ftp_certificate_required: "FTPS requires a client certificate",
+    start_directory: "Start directory",
     ftp_allow_unclean_close: "FTPS allows an unclean close", ftp_raw_names: "FTPS lists non-UTF-8 names unchanged",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",

@@ -13,6 +13,7 @@ import { TrashPage } from "./files/trash.js";
 import { LinksPage } from "./links/page.js";
 import { SendPage } from "./links/send.js";
 import { VisitorPage } from "./links/visitor.js";
+import { encodedPath } from "./paths.js";
 import { ErrorBoundary } from "./shared/boundary.js";
 import { html, render, useEffect, useRef, useState } from "./shared/preact.js";
 import { Card, Frame } from "./site.js";
@@ -36,15 +37,17 @@ const REFRESH_AGAIN_MS = 3000;
 /** All tabs share one cookie, so each tab tells the others who is signed in. */
 const otherTabs = new BroadcastChannel("user");
 
-function useRoute() {
+const startOf = (me) => encodedPath(me.start_directory ?? "").replace(/^\/$/, "");
+
+function useRoute(me) {
   const [hash, setHash] = useState(location.hash);
   useEvent("hashchange", () => setHash(location.hash));
   const [, name, rest] = hash.match(/^#\/(\w+)(.*)$/) ?? [];
-  return Object.hasOwn(PAGES, name) ? { name, rest } : { name: "files", rest: "" };
+  return Object.hasOwn(PAGES, name) ? { name, rest } : { name: "files", rest: startOf(me) };
 }
 
 function SignedIn({ me, onChanged, signOut }) {
-  const { name, rest } = useRoute();
+  const { name, rest } = useRoute(me);
   const { label, Page, setsTitle } = PAGES[name];
   const { error, attempt } = useAttempt();
   const [isAsking, setAsking] = useState(false);

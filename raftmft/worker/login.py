@@ -57,7 +57,9 @@ class NodeAuthenticator:
         except asyncio.CancelledError:
             committing.add_done_callback(self._end_orphan)
             raise
-        return UserSession(login.session, user, login.uid, client.address, self._connections.memory.budget())
+        session = UserSession(login.session, user, login.uid, client.address, self._connections.memory.budget())
+        session.start_directory = login.start_directory.encode()
+        return session
 
     def _end_orphan(self, committing: asyncio.Future[LoggedIn]) -> None:
         """Ends a session whose login was committed after its connection had closed."""

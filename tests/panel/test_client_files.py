@@ -449,3 +449,13 @@ def test_the_send_page_says_at_once_why_nothing_can_be_sent(tab, url, answer, re
         tab.goto("/#/send")
         expect(tab.get_by_text(reason)).to_be_visible()
     expect(button(tab, "Choose files")).to_have_count(0)
+
+
+def test_the_start_directory_is_opened_first(browser, lone):
+    lone.run("user", "set", "demo", "--start-directory", "/Zürich 100%")
+    with client_tab(browser, lone.https_url()) as page:
+        sign_in(page, *demo_login(lone))
+        expect(page).to_have_title(re.compile("^Zürich 100% "))
+        expect(button(page, "Upload files")).to_be_visible()
+        page.goto("/#/files")
+        expect(names(page)).to_have_text(["Zürich 100%"])

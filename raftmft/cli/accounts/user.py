@@ -170,6 +170,8 @@ def _print_effective(value: dict[str, Any]) -> None:
         for rule in value["rules"]])
     if "protocols" in value:
         click.echo(f"\nprotocols: {', '.join(value['protocols']) or 'none, so the user cannot log in'}")
+    if value.get("start_directory", "/") != "/":
+        print_terms({"start_directory": value["start_directory"]})
     if value["limits"]:
         click.echo()
         print_table(("limit", "value", "of"), [

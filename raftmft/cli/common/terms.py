@@ -70,6 +70,9 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
     "protocols": ("--protocols", "PROTOCOLS", _Protocols(),
                   "Allowed protocols: a list of sftp, https and ftps, or all; 'default' removes the setting. If "
                   "neither a user nor their groups set any, the option login.protocols applies."),
+    "start_directory": ("--start-directory", "PATH", _Limit(spelling.tidy_path),
+                        "The directory in which sessions and relative paths start, such as /in or /home/{user}; 'none' "
+                        "removes the setting. A user's own setting overrides those of groups."),
     "links": ("--links", "KINDS", _Limit(spelling.links_of),
               "The kinds of links that may be created: share, request, share,request or none. A user may create those "
               "that they or any of their groups are allowed."),

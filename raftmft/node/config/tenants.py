@@ -115,6 +115,7 @@ _TYPES: dict[str, Any] = {
     "networks": Annotated[values.Networks, ADVANCED],
     "hours": Annotated[values.Hours, ADVANCED],
     "protocols": values.Protocols,
+    "start_directory": Annotated[Text, values.limit_text(spelling.tidy_path), Form(emptied="none"), ADVANCED],
     "links": values.LinkKinds,
     "link_protection": Annotated[Text, values.limit_text(str.lower), Form(emptied="none")],
     "totp_required": Annotated[Flag, Form(otherwise="--totp-optional")],

@@ -166,7 +166,7 @@ class Dispatch:
         user = value.get("user", user)  # an LDAP account may differ in case from the name that was typed
         worker.half_open.pop(request.connection, None)
         register_session(worker, self._bandwidth, value["session"], user, request.address)
-        return LoggedIn(value["session"], value["uid"])
+        return LoggedIn(value["session"], value["uid"], value.get("start", ""))
 
     @handles
     async def _session_end(self, worker: Worker, request: EndSession) -> None:

@@ -69,7 +69,7 @@ class FtpLogins:
             raise Rejected(Code.PERMISSION, INCORRECT) from None
         worker.ftp_half_open.pop(request.connection, None)
         register_session(worker, self._bandwidth, value["session"], value["user"], request.address)
-        return LoggedIn(value["session"], value["uid"])
+        return LoggedIn(value["session"], value["uid"], value.get("start", ""))
 
     @handles
     async def _name_client(self, worker: Worker, request: NameClient) -> None:

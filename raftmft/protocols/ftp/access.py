@@ -94,6 +94,7 @@ async def password(session: Session, argument: bytes) -> Reply:
         session.control.reply_now(Reply(530, str(failure)))
         raise CommandFailed(421, "Too many failed logins") from None
     session.files = session.host.file_session(session.user)
+    session.directory = session.user.start_directory or b"/"
     session.control.deadline = math.inf
     return Reply(230, "Logged in")
 

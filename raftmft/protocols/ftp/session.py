@@ -84,7 +84,7 @@ class Session:
             raise CommandFailed(501, "This command needs a name")
         self.control.note_work()
         if self.tilde_is_home and argument.partition(b"/")[0] == b"~":
-            return argument[1:] or b"/"
+            return self.files.user.start_directory + argument[1:] or b"/"
         return argument if argument.startswith(b"/") else self.directory.rstrip(b"/") + b"/" + argument
 
     def shown(self, line: bytes) -> bytes:

@@ -8,7 +8,7 @@ import { buttons, emptyState, link, PagedTable, section, text, when } from "../w
 
 const TERMS = ["directory", "must_change_password", "expires", "max_files", "max_directories", "max_sessions",
   "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours", "protocols", "links",
-  "link_protection", "totp_required",
+  "link_protection", "totp_required", "start_directory",
   "ftp_certificates", "ftp_certificate_required", "ftp_allow_unclean_close", "ftp_raw_names", "note"];
 
 export const quota = (bytes) => (bytes ? size(bytes) : T.none);

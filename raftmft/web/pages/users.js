@@ -104,7 +104,7 @@ function ApiKeys({ name }) {
 }
 
 function Effective({ name, at }) {
-  const show = ({ rules, limits, protocols }) => html`
+  const show = ({ rules, limits, protocols, start_directory = "/" }) => html`
     <${PagedTable} label=${T.rightsInForce} rows=${rules} columns=${{
       path: null,
       folder: (folder) => (folder ? folderLink(folder) : T.home),
@@ -113,7 +113,7 @@ function Effective({ name, at }) {
       of: (_, { groups }) => (groups.length ? groupLinks(groups) : T.itself),
     }} />
     <h2>${T.limitsInForce}</h2>
-    <p>${T.protocolsInForce(protocols)}</p>
+    <p>${T.protocolsInForce(protocols)} ${start_directory !== "/" && T.startsIn(start_directory)}</p>
     <${Table} label=${T.limitsInForce} rows=${limits} empty=${emptyState(...T.empty.limits)} columns=${{
       limit: (key) => T.labels[key],
       value: (value, row) => limit(row.limit, value),

@@ -100,6 +100,7 @@ export const USERS = {
   hints: {
     display_name: "The name that other people see in mail and on the pages of links.",
     email: "For invitations, password resets and notifications. It also works as the user name on the web.",
+    start_directory: "Where sessions and relative paths start, such as /in or /home/{user}.",
     totp_required: "They set it up in the web client, and cannot log in with a password or key until then.",
     link_protection: "Members cannot create links without it.",
     display_name_attribute: "The first of these that has a value is used. Leave empty to set names by hand.",

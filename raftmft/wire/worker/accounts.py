@@ -101,6 +101,7 @@ class Account:
     password_requirements: str
     recovery_codes: int | None = None
     """How many are left, or None if the cluster's feature level has none."""
+    start_directory: str = "/"
 
 
 @message("account.show")

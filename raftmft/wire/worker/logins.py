@@ -61,6 +61,8 @@ class LoggedIn:
 
     session: int
     uid: int
+    start_directory: str = ""
+    """Empty for the root."""
 
 
 @message("auth.login", LOGINS)

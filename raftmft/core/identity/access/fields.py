@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, SHARING, WEB_ACCESS, Path
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, SHARING, WEB_ACCESS, Path
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
@@ -38,6 +38,7 @@ SHARE, REQUEST = "share", "request"
 CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_required"
 UNCLEAN_CLOSE, RAW_NAMES = "ftp_allow_unclean_close", "ftp_raw_names"
 DISPLAY_NAME, EMAIL, TOTP_REQUIRED, LINK_PROTECTION = "display_name", "email", "totp_required", "link_protection"
+START_DIRECTORY = "start_directory"
 PASSWORD, CODE, PASSWORD_OR_CODE = LINK_PROTECTIONS = ("password", "code", "password-or-code")
 DIRECTORY_ATTRIBUTES = {"display_name_attribute": "displayName,cn", "email_attribute": "mail"}
 """The fields that LDAP directories have from feature level 13 on, with their defaults."""
@@ -125,6 +126,14 @@ def _check_fingerprints(text: str) -> None:
         raise Refuse(Code.INVALID, f"{CERTIFICATES} must be fingerprints like SHA256:HEX, separated by commas")
 
 
+def _check_start_directory(text: str) -> None:
+    if (not text.startswith("/") or text.count("/") > MAX_GRANT_DEPTH or ".." in text.split("/")
+            or re.search(r"[{}\x00-\x1f]", text.replace(USER_PLACEHOLDER, ""))):
+        raise Refuse(Code.INVALID, f"{START_DIRECTORY} must be a path like /in or /home/{USER_PLACEHOLDER}, with at "
+                                   f"most {MAX_GRANT_DEPTH} names and without '..' or other placeholders")
+    path_of(text)
+
+
 def _check_grants(grants: list[Fields]) -> None:
     folders: dict[str, str] = {}
     subdirectories: dict[str, str] = {}
@@ -172,6 +181,8 @@ TERMS = {
     "networks": Term(_PEOPLE, "", "the allowed client networks, like 192.0.2.0/24,!192.0.2.7", parse_sources),
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
     "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, WEB_ACCESS),
+    START_DIRECTORY: Term(_PEOPLE, "", "the directory in which sessions and relative paths start, like /home/{user}",
+                          _check_start_directory, RELEASE_0_5),
     "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, WEB_ACCESS),
     LINK_PROTECTION: Term((GROUP,), "", "what each link of a member needs: password, code or password-or-code",
                           _check_link_protection, RELEASE_0_4),

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from raftmft.core.command import SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division, subdirectory_of
-from raftmft.core.identity.access.fields import GROUP, USER, Fields, moment_ms, path_of
+from raftmft.core.identity.access.divisions import GRANTS_QUERY, USER_PLACEHOLDER, Division, subdirectory_of
+from raftmft.core.identity.access.fields import GROUP, START_DIRECTORY, USER, Fields, moment_ms, path_of
 from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.access.views import Mount, Rule, View
@@ -135,6 +135,11 @@ class Profiles:
         """Returns the protocols that the user may log in with."""
         return [protocol for protocol in PROTOCOLS
                 if level_of_protocols(protocol) <= self.catalog.level and self.allows_protocol(user, protocol)]
+
+    def start_directory(self, user: str) -> str:
+        """Returns the user's own start directory, or else that of their first group by name that has one, or "/"."""
+        settings: list[str] = self.of(user).each(START_DIRECTORY)
+        return settings[0].replace(USER_PLACEHOLDER, user) if settings else "/"
 
     def rates(self, user: str) -> tuple[Rate, ...]:
         """Returns the bandwidth limits that apply to a user."""

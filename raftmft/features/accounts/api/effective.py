@@ -15,7 +15,7 @@ from raftmft.core.state import Refuse
 from raftmft.node.config.common.spelling import tidy_path
 
 EFFECTIVE = {"rules": [{"path": str, "folder": (str, None), "rights": [str], "rule": str, "groups": [str]}],
-             "limits": [{"limit": str, "value": None, "of": str}], "protocols": [str]}
+             "limits": [{"limit": str, "value": None, "of": str}], "protocols": [str], "start_directory": str}
 _LIMITS = ("expires", "quota_bytes", "max_files", "max_sessions", "max_upload_bytes", "upload_rate", "download_rate",
            "names", "networks", "hours", "protocols", "links", "link_protection", "totp_required",
            "ftp_certificate_required", "ftp_allow_unclean_close", "ftp_raw_names")
@@ -35,7 +35,7 @@ def effective(machine: Machine, user: str, path: str | None) -> dict[str, Any]:
                        "rights": words_of(rule.rights & most), "groups": list(rule.groups)} for at, rule in found],
             "limits": [{"limit": limit, "value": terms[limit], "of": holder}
                        for limit in _LIMITS for holder, terms in holders.items() if terms.get(limit)],
-            "protocols": machine.profiles.protocols(user)}
+            "protocols": machine.profiles.protocols(user), "start_directory": machine.profiles.start_directory(user)}
 
 
 def _at(machine: Machine, user: str, text: str) -> tuple[tuple[bytes, ...], Rule]:

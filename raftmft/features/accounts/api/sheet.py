@@ -35,7 +35,7 @@ SHEET = {
     "has_password": bool, "has_totp": bool, "host_keys": [{"type": str, "fingerprint": str, "from": (str, None)}],
     "known_hosts": [str], "folders": [{"path": str, "rights": [str]}], "limits": [{"limit": str, "value": str}],
     "command": str, "warnings": [str], "text": str, "protocols": [str], "https_urls": [str],
-    "ftps_addresses": [str], "ftps_implicit_addresses": [str], "needs_ftps_certificate": bool}
+    "ftps_addresses": [str], "ftps_implicit_addresses": [str], "needs_ftps_certificate": bool, "start_directory": str}
 _RIGHTS = {"list": "list", "read": "download", "write": "upload", "overwrite": "overwrite", "rename": "rename",
            "delete": "delete", "mkdir": "create directories", "attributes": "set times and modes"}
 _LIMITS = {"quota_bytes": "Home directory quota", "max_files": "Files in the home directory",
@@ -97,6 +97,7 @@ def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], addr
                        "from": iso(key.due_ms) if key.state == NEXT else None} for key in keys],
         "known_hosts": [f"{names} {key.line}" for key in keys],
         "folders": [{"path": rule["path"], "rights": rule["rights"]} for rule in rules],
+        "start_directory": access["start_directory"],
         "limits": [*_limits(access["limits"]), *_folder_quotas(machine, rules)]}
     sheet["protocols"] = machine.profiles.protocols(user.name)
     sheet["https_urls"] = _https_urls(machine, https_urls or {}) if HTTPS in sheet["protocols"] else []
@@ -204,7 +205,8 @@ def _text(sheet: Fields) -> str:
         ("Protocol", "SFTP"), ("Host", sheet["host"]), ("Port", str(sheet["port"])),
         *(("Alternative address", other) for other in sheet["addresses"][1:]), ("User name", sheet["user"]),
         *(("Or with" if at else "Log in with", login) for at, login in enumerate(logins)),
-        *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else [])]
+        *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else []),
+        *([("Start directory", sheet["start_directory"])] if sheet["start_directory"] != "/" else [])]
     key = " Replace PRIVATE_KEY with the path of your private key." if sheet["user_keys"] else ""
     sections = {
         "Connection": _columns(connection),

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 import trio
 
 from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, USER
+from raftmft.core.identity.subdirectories import usable_start_directory
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
@@ -62,6 +63,7 @@ class SelfService:
             recovery_codes=machine.totp.recovery.count(user.uid) if machine.totp.recovery.is_available else None,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
             password_requirements=password_requirements(machine.options, user.name),
+            start_directory=usable_start_directory(machine.namespace, user.name),
             has_trash=machine.user_trash.has_trash(user.name),
             can_change_keys=is_permitted and is_local, links=machine.share_links.records.kinds_of(user.name))
 

@@ -31,7 +31,7 @@ _PASSWORD, _KEYS, _FACTOR = "/api/account/password", "/api/account/ssh-keys", "/
 _ME = object_of(user=TEXT, display_name=TEXT, email=TEXT, method=TEXT, has_password=BOOLEAN, has_second_factor=BOOLEAN,
                 is_second_factor_required=BOOLEAN, has_self_service=BOOLEAN, can_change_password=BOOLEAN,
                 can_change_keys=BOOLEAN, has_trash=BOOLEAN, recovery_codes=nullable(INTEGER), links=array_of(TEXT),
-                password_requirements=TEXT)
+                password_requirements=TEXT, start_directory=TEXT)
 _KEY = object_of(fingerprint=TEXT, key=TEXT, expires=nullable(TIME), type=TEXT, bits=INTEGER, comment=TEXT,
                  **{"from": array_of(TEXT)})
 _described = partial(operation, tags=["account"])

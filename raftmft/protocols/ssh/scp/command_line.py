@@ -69,7 +69,9 @@ async def expand(files: FileSession, word: str) -> list[bytes]:
     Raises TooManyPaths if they exceed MAX_EXPANDED_BYTES.
     """
     found = [b""]
-    parts = _at_home(word).split("/")
+    if word == "~" or word.startswith("~/"):
+        word = ("./" if files.user.start_directory else "/") + word[2:]
+    parts = word.split("/")
     for number, part in enumerate(parts):
         slash = b"/" if number < len(parts) - 1 else b""
         if _is_pattern(part):
@@ -80,7 +82,7 @@ async def expand(files: FileSession, word: str) -> list[bytes]:
             raise TooManyPaths
     if _is_pattern(word) and not _is_pattern(parts[-1]):
         found = [path for path in found if await _is_there(files, path)]
-    return found or [_bytes(_plain(_at_home(word)))]
+    return found or [_bytes(_plain(word))]
 
 
 def _words(line: str) -> list[str]:
@@ -116,11 +118,6 @@ def _plain(pattern: str) -> str:
 
 def _is_pattern(part: str) -> bool:
     return any(character in _LITERAL.sub("", part) for character in "*?[")
-
-
-def _at_home(word: str) -> str:
-    """Replaces a leading "~" with the home, which is "/"."""
-    return "/" + word[2:] if word == "~" or word.startswith("~/") else word
 
 
 async def _matching(files: FileSession, directories: list[bytes], pattern: str, slash: bytes) -> list[bytes]:

@@ -235,6 +235,7 @@ class Operations:
                 path = request.path
                 if path.startswith(b"~"):
                     user, _, path = path[1:].partition(b"/")
+                    path = path.lstrip(b"/")
                     if not self._is_own_name(user):
                         files.count_request()
                         raise FileError(Reason.NOT_FOUND)
@@ -252,7 +253,7 @@ class Operations:
             case x.HomeDirectory():
                 if not self._is_own_name(request.user):
                     raise FileError(Reason.FAILED)
-                return _name_reply(request.id, b"/")
+                return _name_reply(request.id, self._files.user.start_directory or b"/")
             case x.UsersGroups():
                 return x.users_groups_reply(request.id, self._names_of(request.uids), self._names_of(request.gids))
             case p.Malformed():
