@@ -116,23 +116,27 @@ def test_a_listing_has_only_regular_files_and_the_directories_of_users(root: Pat
     (root / "link").symlink_to("a")
     os.mkfifo(root / "fifo")
     assert sorted(remote.entries(b"")) == [
-        Entry(b"a", False, 3, 1000), Entry(b"fifo", False, 0, None, left_out="it is not a regular file"),
+        Entry(b"a", False, 3, 1000, ctime_ns=(root / "a").stat().st_ctime_ns),
+        Entry(b"fifo", False, 0, None, left_out="it is not a regular file"),
         Entry(b"link", False, 0, None, left_out=directory.LINK), Entry(b"sub", True, 0, None)]
     with pytest.raises(FileError, match="not a regular file"):
         list(remote.read(b"fifo", Entry(b"fifo", False, 0, None)))
 
 
-def test_a_file_that_is_rewritten_within_a_second_is_not_removed(root: Path, remote: Remote) -> None:
+def test_a_file_that_is_rewritten_with_its_size_and_mtime_is_not_removed(root: Path, remote: Remote) -> None:
     (file := root / "a").write_bytes(b"old")
     os.utime(file, (0, 1000.1))
     assert list(remote.read(b"a", entry := listed(remote, b"a"), 1)) == [b"ld"]
     file.write_bytes(b"new")
-    os.utime(file, (0, 1000.2))
+    os.utime(file, (0, 1000.1))
+    with pytest.raises(Changed):
+        remote.move(b"a", b"b", entry)
     with pytest.raises(Changed):
         remote.delete(b"a", entry)
-    reading = remote.read(b"a", entry)
+    reading = remote.read(b"a", listed(remote, b"a"))
     next(reading)
-    file.write_bytes(b"newer")
+    file.write_bytes(b"NEW")
+    os.utime(file, (0, 1000.1))
     with pytest.raises(Changed):
         list(reading)
     remote.delete(b"a", listed(remote, b"a"))

@@ -9,15 +9,14 @@ from __future__ import annotations
 import os
 import re
 import stat
-import time
 from collections.abc import Callable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from hashlib import blake2b
 from typing import NamedTuple
 
+from raftmft.outbound.file_versions import await_tick, version_of
+
 PIECE_BYTES = 1 << 20
-TICK_S, COARSE_TICK_S = 0.02, 2.0
-"""Two changes within this time can get the same ctime. The second value is for file systems with whole seconds."""
 CHANGING = "it changed while it was read; run the command again"
 _SPECIAL = {stat.S_IFCHR: "a device", stat.S_IFBLK: "a device", stat.S_IFIFO: "a named pipe", stat.S_IFSOCK: "a socket"}
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -37,11 +36,7 @@ class Found(NamedTuple):
     @property
     def stamp(self) -> str:
         """A text that changes with the entry. It has the ctime, because clients can set the other times."""
-        return blake2b(b"%d %d %d %d" % _version(self.status), digest_size=8).hexdigest()
-
-
-def _version(status: os.stat_result) -> tuple[int, int, int, int]:
-    return status.st_size, status.st_mode, status.st_mtime_ns, status.st_ctime_ns
+        return blake2b(b"%d %d %d %d" % version_of(self.status), digest_size=8).hexdigest()
 
 
 class Source:
@@ -115,9 +110,7 @@ class Source:
         """Yields the content of a file in pieces. Raises Unreadable instead of a piece if it is no longer as `found`.
         """
         status, descriptor = found.status, None
-        tick_s = TICK_S if status.st_ctime_ns % 10**9 else COARSE_TICK_S
-        if abs(age_s := time.time() - status.st_ctime) < tick_s:
-            time.sleep(tick_s - age_s)
+        await_tick(status)
         try:
             descriptor = self._open(found.path)
             if not os.path.samestat(os.fstat(descriptor), status):
@@ -126,7 +119,7 @@ class Source:
             while True:
                 piece = os.read(descriptor, min(left, most_bytes))
                 left -= len(piece)
-                if (left and not piece) or _version(os.fstat(descriptor)) != _version(status):
+                if (left and not piece) or version_of(os.fstat(descriptor)) != version_of(status):
                     raise Unreadable(CHANGING)
                 yield piece
                 if not left:

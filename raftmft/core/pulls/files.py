@@ -11,6 +11,7 @@ import json
 from enum import StrEnum
 from typing import NamedTuple
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_NAME_BYTES
@@ -67,13 +68,17 @@ class Mark(StrEnum):
 
 
 class RemoteFile(NamedTuple):
-    """A file as a listing shows it. `marker` is the key of the marker with which it is taken, or b""."""
+    """A file as a listing shows it. `marker` is the key of the marker with which it is taken, or b"".
+
+    `ctime_ns` is 0 except on a mount. It is not part of the key, because a chmod or a new link changes it too.
+    """
 
     path: bytes
     size: int
     mtime: int | None
     etag: str = ""
     marker: bytes = b""
+    ctime_ns: int = 0
 
     @property
     def name(self) -> bytes:
@@ -90,18 +95,27 @@ class RemoteFile(NamedTuple):
         identity = b"%b\0%b\0%d\0%a\0%a" % (connection.encode(), self.path, self.size, self.mtime, self.etag)
         return hashlib.sha256(identity).digest()[:KEY_BYTES]
 
-    def encode(self) -> str:
-        """Returns the JSON form, which is also the metadata of the file's resumable upload."""
-        return json.dumps([self.path.decode("latin-1"), self.size, self.mtime, self.etag, self.marker.hex()],
+    def encode(self, level: int = 0) -> str:
+        """Returns the JSON form, which is also the metadata of the file's resumable upload.
+
+        The fields after `marker` are included only if `level` is at least 14.
+        """
+        more = [self.ctime_ns] if level >= RELEASE_0_5 else []
+        return json.dumps([self.path.decode("latin-1"), self.size, self.mtime, self.etag, self.marker.hex(), *more],
                           ensure_ascii=False)
 
     @classmethod
     def decode(cls, text: str) -> RemoteFile:
         """Reverses `encode`. Raises ValueError."""
         match json.loads(text):
-            case [str(path), int(size), int() | None as mtime, str(etag), str(marker)] if (
+            case [str(path), int(size), int() | None as mtime, str(etag), str(marker), *more] if (
                     0 <= size <= MAX_FILE_SIZE and abs(mtime or 0) <= MAX_MTIME):
-                return cls(path.encode("latin-1"), size, mtime, etag, bytes.fromhex(marker))
+                file = cls(path.encode("latin-1"), size, mtime, etag, bytes.fromhex(marker))
+                match more:
+                    case []:
+                        return file
+                    case [int(ctime_ns)] if 0 <= ctime_ns < 1 << 63:
+                        return file._replace(ctime_ns=ctime_ns)
         raise ValueError("the description of a remote file is malformed")
 
 
@@ -132,6 +146,8 @@ class FileRecord(NamedTuple):
     time_ms: int
     retry_ms: int
     missing_ms: int
+    ctime_ns: int = 0
+    """The ctime with which a mounted file last had this digest, or 0. Requires feature level 14."""
 
 
 def name_problem(name: bytes) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.resumable_store import Owner
 from raftmft.core.outcome import Code
@@ -63,8 +63,9 @@ class FileRecords:
         # The time of an outstanding file determines pauses and limits. Others are compared with that of a restore.
         time_ms = self._settings.schedule_ms if state in OUTSTANDING else self._state.now_ms
         record = FileRecord(job.id, key, self._state.index, file.path, size, file.mtime, file.marker, state,
-                            clipped(detail, MAX_LINE_CHARS), target, digest, time_ms, 0, 0)
-        self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(record))})", *record)
+                            clipped(detail, MAX_LINE_CHARS), target, digest, time_ms, 0, 0, file.ctime_ns)
+        row = record if self._settings.level >= RELEASE_0_5 else record[:-1]
+        self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(row))})", *row)
 
     def check_space(self, job: Job) -> None:
         """Raises Refuse(LIMIT) if the job cannot record another file."""
@@ -121,6 +122,8 @@ class FileRecords:
         pause_ms = max(0, min(lasted_ms, command.max_pause_ms, MAX_PAUSE_MS))
         self._store.rows("UPDATE pull_files SET detail = ?, retry_ms = ? WHERE job = ? AND key = ?",
                          clipped(command.detail, MAX_LINE_CHARS), now_ms + pause_ms, job.id, key)
+        if file.ctime_ns and self._settings.level >= RELEASE_0_5:
+            self._store.rows("UPDATE pull_files SET ctime_ns = ? WHERE job = ? AND key = ?", file.ctime_ns, job.id, key)
         return {}
 
     def _mark(self, command: PullMark) -> dict[str, Any]:

@@ -202,12 +202,12 @@ class PullStore:
         """Returns the record of the latest version of a remote path that the job has read or was told to skip."""
         rows = self.rows(f"SELECT * FROM {AT_PATH} AND state IN {(*READ, REMOVED, EXISTING)} ORDER BY number DESC "
                          "LIMIT 1", job, path)
-        return FileRecord._make(rows[0]) if rows else None
+        return FileRecord(*rows[0]) if rows else None
 
     def files_at(self, job: int, path: bytes) -> list[FileRecord]:
         """Returns the job's records of all versions of a remote path, newest first."""
         rows = self.rows(f"SELECT * FROM {AT_PATH} ORDER BY number DESC", job, path)
-        return list(map(FileRecord._make, rows))
+        return [FileRecord(*row) for row in rows]
 
     def unremoved(self, job: int, after: bytes, limit: int) -> list[FileRecord]:
         """Returns the records that follow the key `after`, in that order, except for those of removed files."""
@@ -227,7 +227,7 @@ class PullStore:
                                           job.uid, job.session_source)]
 
     def _files(self, condition: str, *values: object) -> list[FileRecord]:
-        return list(map(FileRecord._make, self.rows(f"SELECT * FROM pull_files WHERE {condition}", *values)))
+        return [FileRecord(*row) for row in self.rows(f"SELECT * FROM pull_files WHERE {condition}", *values)]
 
 
 def connection_key(connection: str) -> Key:

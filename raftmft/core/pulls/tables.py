@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -51,4 +51,5 @@ LAYOUTS = {PULL_JOBS: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_r
                                        Table("pull_files", "job, key")]),
            RELEASE_0_4: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
                                    "CREATE INDEX pull_runs_by_end ON pull_runs (ended_ms)",
-                                   "CREATE INDEX pull_files_lost ON pull_files (job, number) WHERE state = 'lost'"])}
+                                   "CREATE INDEX pull_files_lost ON pull_files (job, number) WHERE state = 'lost'"]),
+           RELEASE_0_5: Layout(["ALTER TABLE pull_files ADD COLUMN ctime_ns INTEGER NOT NULL DEFAULT 0"])}

@@ -74,7 +74,7 @@ class PullUploads:
         spec, resolved = self._admit(job, session_of(self._state, command.session), decoded(command.spec.metadata))
         owner = Owner(job.uid, job.session_source)
         row = self._resumables.get(owner, spec.key)
-        if row is not None and (row.parent != resolved.parent or not _has_version(decoded(spec.metadata))):
+        if row is not None and (row.parent != resolved.parent or not _is_resumable(row.metadata, spec.metadata)):
             self._records.abandon(job, [spec.key], "the file cannot be resumed, and is fetched again")
         elif row is not None:
             # The listed size admits a resumed upload too, because the quota may have been filled since it began.
@@ -137,7 +137,7 @@ class PullUploads:
         elif settings.if_exists == REPLACE and resolved.kind == LINK:
             raise _through_link(resolved.path)
         return ResumableSpec(file.key(settings.connection), resolved.path, file.size, settings.if_exists == REPLACE,
-                             None, file.encode()), resolved
+                             None, file.encode(self._settings.level)), resolved
 
     def _check_new(self, job: Job, file: RemoteFile) -> None:
         record = self._store.file(job.id, file.key(job.settings.connection))
@@ -191,9 +191,10 @@ class PullUploads:
                              "WHERE job = ? AND ended_ms = 0", size, job.id)
 
 
-def _has_version(file: RemoteFile) -> bool:
-    """Returns whether a rewrite of the file would change its key even if it kept the size."""
-    return file.mtime is not None or bool(file.etag)
+def _is_resumable(earlier: str, current: str) -> bool:
+    """Returns whether two descriptions with one key rule out a rewrite that has kept the size."""
+    file = decoded(current)
+    return (file.mtime is not None or bool(file.etag)) and file.ctime_ns == decoded(earlier).ctime_ns
 
 
 def _through_link(path: Path) -> Refuse:

@@ -30,6 +30,7 @@ from raftmft.features.pulls.moving_times import list_job
 from raftmft.features.pulls.planning import (
     AWAITS_INSPECTION,
     KEEPS_CHANGING,
+    TOUCHED,
     Action,
     Decision,
     Planner,
@@ -90,7 +91,7 @@ class Attempt:
         self._removal = Removal(machine.pulls, job, run, self._planner, fetcher, self._recorder, progress)
         self._taker = Taker(job, self._planner, fetcher, self._recorder, self._removal, open_session, progress,
                             self._check_user)
-        self._first_seen_s: dict[bytes, float] = {}
+        self._first_seen_s: dict[tuple[bytes, int], float] = {}
         self._held: list[RemoteFile] = []
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
         self._has_worked = self._has_moving_times = self._has_checked_waste = False
@@ -172,6 +173,7 @@ class Attempt:
         if self._planner.is_accounting:
             self.report.ignored = len(listing.files) - len(decisions) + len(listing.ignored)
         done = [one.file for one in decisions if one.action == Action.DONE]
+        touched = [one for one in decisions if one.reason == TOUCHED]
         decisions = sorted((one for one in decisions if one.action != Action.DONE), key=oldest_first)
         ready: list[Decision] = []
         others: list[Decision] = []
@@ -205,6 +207,11 @@ class Attempt:
                 return await self._work_through(await self._list(), rechecks=rechecks)
             await self._handle(decision, listing)
         self._progress.files_left = 0
+        async for decision in sliced(touched):
+            if decision.must_settle and not self._has_settled(decision.file, listing):
+                self._leave_unsettled(decision.file)
+            elif taken := self._recorder.record_of(decision.file):
+                self.has_unsettled |= await self._persistently(partial(self._taker.is_rewritten, decision.file, taken))
         if rechecks and self._planner.is_accounting:
             await self._recheck([file for file in done if not file.has_time and not file.etag])
 
@@ -227,8 +234,8 @@ class Attempt:
     def _has_settled(self, file: RemoteFile, listing: Listing) -> bool:
         """The file's time may have been dropped since the first listing."""
         connection = self._settings.connection
-        self._first_seen_s.setdefault(file._replace(mtime=None).key(connection), listing.ended_s)
-        first_seen_s = self._first_seen_s.setdefault(file.key(connection), listing.ended_s)
+        self._first_seen_s.setdefault((file._replace(mtime=None).key(connection), file.ctime_ns), listing.ended_s)
+        first_seen_s = self._first_seen_s.setdefault((file.key(connection), file.ctime_ns), listing.ended_s)
         return listing.began_s >= first_seen_s + self._settings.stable_for_s
 
     def _leave_unsettled(self, file: RemoteFile) -> None:

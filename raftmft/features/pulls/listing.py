@@ -99,7 +99,8 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
             elif entry.is_directory:
                 directories.append((path, depth + 1))
             else:
-                listing.add(RemoteFile(path, entry.size, entry.mtime, entry.etag), settings, selection)
+                listing.add(RemoteFile(path, entry.size, entry.mtime, entry.etag, ctime_ns=entry.ctime_ns), settings,
+                            selection)
         if count > MAX_ENTRIES or (directories and trio.current_time() - listing.began_s > MAX_LISTING_S):
             listing.is_cut = True
             listing.problems.append((text_of(directory) or ".", (

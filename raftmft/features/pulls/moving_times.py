@@ -30,7 +30,8 @@ async def list_job(fetcher: Fetcher, store: PullStore, job: Job, selection: Sele
     """
     listing, now_s = await list_source(fetcher, job.settings, selection), now_ms() // 1000
     recent = {file.path: (key, file) async for key, file in sliced(listing.files.items())
-              if file.mtime is not None and abs(file.mtime - now_s) <= MAX_ZONE_SHIFT_S and not file.etag}
+              if file.mtime is not None and abs(file.mtime - now_s) <= MAX_ZONE_SHIFT_S and not file.etag
+              and not file.ctime_ns}
     directories = {posixpath.dirname(path) async for path, (key, _) in sliced(recent.items())
                    if is_suspected or (store.has_live_version(job.id, path) and store.file(job.id, key) is None)}
     if directories:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftmft.core.command import RELEASE_0_4
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
@@ -21,6 +21,7 @@ from raftmft.text.amounts import duration_text
 EXISTS = "a file with its name exists in the target directory"
 AWAITS_INSPECTION = "it awaits its inspection"
 KEEPS_CHANGING = "it keeps changing"
+TOUCHED = "it has been taken, but has a new ctime, and is taken again if its content differs"
 BEFORE_RESTORE = ("it was taken before the cluster was restored, so it is left on the server; check the stored copy "
                   "and remove it there, or fetch it again with raftmft job forget")
 MAX_OLD_MARKER_S = 86_400
@@ -65,7 +66,8 @@ class Planner:
         self._sharing_as_of = -1
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
-        self.is_accounting = machine.settings.level >= RELEASE_0_4
+        self.level = machine.settings.level
+        self.is_accounting = self.level >= RELEASE_0_4
         """Whether files are recorded before they are stored (core/pulls/accounting.py)."""
         self._predecessors: dict[bytes, list[FileRecord]] = {}
 
@@ -121,6 +123,8 @@ class Planner:
         if record.state == EXISTING or (record.state == SKIPPED and self._settings.if_exists == SKIP):
             return Decision(file, Action.SKIP, record.detail)
         if record.state == TAKEN and self._settings.after == KEEP:
+            if self.is_touched(file, record):
+                return Decision(file, Action.DONE, TOUCHED, must_settle=bool(self._settings.stable_for_s))
             return Decision(file, Action.DONE, "it has been taken")
         if record.state in (TAKEN, FAILED) and self._is_pausing(record):
             return Decision(file, Action.PROBLEM, record.detail)
@@ -128,7 +132,16 @@ class Planner:
             return None
         return self._needed_by_others(file, record) or Decision(
             file, Action.REMOVE, BEFORE_RESTORE if self.is_from_backup(record) else
-            f"it has been taken, and is {self.removal} on the server if its content is the same")
+            f"it has been taken, and is {self.removal} on the server if its content is the same",
+            must_settle=bool(self._settings.stable_for_s) and self.is_touched(file, record))
+
+    def is_touched(self, file: RemoteFile, record: FileRecord) -> bool:
+        """Returns whether the ctime of a mounted file has changed since its content was read."""
+        if not file.ctime_ns or self.level < RELEASE_0_5:
+            return False
+        if not record.ctime_ns:  # an upgrade must not have all files read again
+            return file.ctime_ns // 10**6 > record.time_ms
+        return file.ctime_ns != record.ctime_ns
 
     def inspection_problem(self, record: FileRecord) -> str:
         """Returns why a held file cannot be decided or published, or "" if its inspection has not failed."""

@@ -281,7 +281,7 @@ class Calls:
 
 
 def _entry_of(file: RemoteFile) -> Entry:
-    return Entry(file.name, False, file.size, file.mtime, file.etag)
+    return Entry(file.name, False, file.size, file.mtime, file.etag, ctime_ns=file.ctime_ns)
 
 
 def main(node: Link) -> None:

@@ -8,9 +8,10 @@ from typing import TypeVar
 
 import trio
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.commands import PullLose, PullMark, PullNote, PullObserve, PullRecognize
-from raftmft.core.pulls.files import FileRecord, Mark, RemoteFile
+from raftmft.core.pulls.files import TAKEN, WAITING, FileRecord, Mark, RemoteFile
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.records import MAX_FILES, MAX_KEYS
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
@@ -58,6 +59,22 @@ class Recorder:
         """Records why a file was not taken, or is still on the server."""
         await self._epoch.value(PullNote(self._run.id, self._run.attempt, file.encode(), state,
                                          clipped(detail, MAX_LINE_CHARS), max_pause_ms))
+
+    async def note_unchanged(self, file: RemoteFile, record: FileRecord) -> None:
+        """Records that a taken file still has its content under a new ctime. Requires feature level 14."""
+        await self._epoch.value(PullNote(self._run.id, self._run.attempt, file.encode(RELEASE_0_5), TAKEN,
+                                         record.detail, 0))
+
+    async def note_different(self, file: RemoteFile, record: FileRecord) -> None:
+        """Records that the server has other content under the key of a taken file."""
+        await self.mark(Mark.DIFFERENT, [record.key])
+        if file.ctime_ns:  # reading uses up nothing on a mount, so a further change is no loss
+            await self.observe(WAITING, [file])
+
+    async def abandon(self, key: bytes) -> None:
+        """Deletes the partial upload of a file, if there is one."""
+        if key in self._store.partials(self._job):
+            await self.mark(Mark.ABANDONED, [key])
 
     async def mark(self, mark: Mark, keys: Sequence[bytes]) -> None:
         """Records a fact about any number of files. Without any, it proposes nothing."""

@@ -36,7 +36,7 @@ class Removal:
                  progress: Progress) -> None:
         self._store, self._job, self._run, self._planner = store, job, run, planner
         self._fetcher, self._recorder, self._progress = fetcher, recorder, progress
-        self._read_s: dict[bytes, float] = {}
+        self._read_s: dict[tuple[bytes, int], float] = {}
         self._unrecorded: list[bytes] = []
         self._recorded_s = trio.current_time()
         self.count = 0
@@ -44,9 +44,9 @@ class Removal:
         self.vanished: set[bytes] = set()
         """The keys of taken files that seem to have been removed by their download. A listing must confirm that."""
 
-    def was_read(self, key: bytes) -> None:
+    def was_read(self, key: bytes, ctime_ns: int) -> None:
         """Notes that the stored content of a file has just been read from the server in one piece."""
-        self._read_s[key] = trio.current_time()
+        self._read_s[key, ctime_ns] = trio.current_time()
 
     async def remove(self, file: RemoteFile, record: FileRecord) -> bool:
         """Removes a taken file, or records why it stays. Returns False if the server has another file in its place."""
@@ -55,7 +55,7 @@ class Removal:
                 if record.size != file.size:  # a file that is generated for each download would be taken forever
                     await self.give_up(file, READS_DIFFERENTLY)
                     return True
-                await self._recorder.mark(Mark.DIFFERENT, [record.key])
+                await self._recorder.note_different(file, record)
                 return False
             if reason := self._reason_to_keep(file, record):
                 await self.give_up(file, reason)
@@ -120,8 +120,8 @@ class Removal:
 
     async def _is_stored(self, file: RemoteFile, record: FileRecord) -> bool:
         """Returns whether the server has the content that was stored. Raises FileError."""
-        was_just_read = trio.current_time() - self._read_s.pop(record.key, float("-inf")) < TRUST_READ_S
-        if was_just_read and record.size == file.size:
+        read_s = self._read_s.pop((record.key, file.ctime_ns), float("-inf"))
+        if trio.current_time() - read_s < TRUST_READ_S and record.size == file.size:
             return True
         await self._recorder.confirm()
         if file.etag and record.size == file.size:

@@ -7,8 +7,9 @@ from contextlib import suppress
 
 import trio
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
-from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, FileRecord, Mark, RemoteFile
+from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, FileRecord, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, Job
 from raftmft.errors import NotApplied
 from raftmft.features.pulls.calls import TICK_S, Fetched, Times
@@ -32,8 +33,8 @@ class Taker:
         self._settings, self._planner, self._fetcher = job.settings, planner, fetcher
         self._recorder, self._removal, self._progress = recorder, removal, progress
         self._open_session, self._check_user = open_session, check_user
-        self._elusive: set[bytes] = set()
-        """The keys of the listed files that were gone or different when this attempt tried to read them."""
+        self._elusive: set[RemoteFile] = set()
+        """The listed files that were gone or different when this attempt tried to read them."""
         self._tried: set[bytes] = set()
         self._has_proven_times = False
         self.unopened: set[bytes] = set()
@@ -61,6 +62,8 @@ class Taker:
         self._progress.begin("comparing", text_of(file.path), record.size)
         try:
             if (digest := await self._fetcher.digest(file)) == record.digest:
+                if self._planner.is_touched(file, record):
+                    await self._recorder.note_unchanged(file, record)
                 return False
         except FileError:
             return False
@@ -68,7 +71,7 @@ class Taker:
         with suppress(FileError):
             if await self._fetcher.digest(file) != digest:  # it is being written, or is generated for each download
                 return False
-        await self._recorder.mark(Mark.DIFFERENT, [record.key])
+        await self._recorder.note_different(file, record)
         return True
 
     async def fail(self, file: RemoteFile, reason: str, max_pause_ms: int = SHORT_PAUSE_MS) -> None:
@@ -84,7 +87,9 @@ class Taker:
             return True
         if times == Times.UNPROVEN and self._has_proven_times:
             times = Times.MEANINGLESS
-        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode())
+        if (level := self._planner.level) < RELEASE_0_5 and file.ctime_ns:  # the partial upload's ctime is unknown
+            await self._recorder.abandon(key)
+        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode(level))
         was_unopened, may_have_lost = key in self.unopened, self.may_have_lost
         self.unopened.discard(key)
         self.may_have_lost = True
@@ -94,10 +99,10 @@ class Taker:
         except (NotFound, Changed) as error:
             if isinstance(error, NotFound) and key in self._tried:
                 self.wasted.add(key)
-            if key in self._elusive and times != Times.UNPROVEN:  # listed unchanged, so waiting would hide it forever
+            if file in self._elusive and times != Times.UNPROVEN:  # listed unchanged, so waiting would hide it forever
                 await self.fail(file, f"the server keeps listing the file, but {error}")
                 return True
-            self._elusive.add(key)
+            self._elusive.add(file)
             if was_unopened and not isinstance(error, NotFound | ChangedDuringRead):  # it is still being written
                 await self._recorder.observe(WAITING, [file])
                 self.may_have_lost = may_have_lost
@@ -121,7 +126,7 @@ class Taker:
         if fetched.has_vanished or (not file.has_time and not file.etag and self._settings.after == KEEP):
             self._removal.vanished.add(key)
         if fetched.is_verified and self._settings.after != KEEP:
-            self._removal.was_read(key)
+            self._removal.was_read(key, file.ctime_ns)
         return True
 
     async def _compared_instead(self, file: RemoteFile, earlier: dict[str, FileRecord]) -> Fetched | None:

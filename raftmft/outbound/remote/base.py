@@ -83,7 +83,8 @@ class Entry(NamedTuple):
 
     `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in S3. On a
     sound server, an unchanged file has the same size, mtime and etag in every listing and in `stat`. `size` is what the
-    server reports, or 0 if it reports none, and need not be the length of the content.
+    server reports, or 0 if it reports none, and need not be the length of the content. `ctime_ns` is 0 except on a
+    mount.
 
     `left_out` is "" for a regular file or a directory. Otherwise it says why the entry cannot be fetched or entered, as
     a clause such as "it is a symbolic link to a directory", and `name` may be useful only in a message. A symbolic link
@@ -96,6 +97,7 @@ class Entry(NamedTuple):
     mtime: int | None
     etag: str = ""
     left_out: str = ""
+    ctime_ns: int = 0
 
 
 class Remote(Protocol):

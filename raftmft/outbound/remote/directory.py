@@ -11,9 +11,10 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 
+from raftmft.outbound.file_versions import await_tick, version_of
 from raftmft.outbound.network import PIECE_BYTES
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Changed, Entry, NotFound, OnPassed, Step, Touched
+from raftmft.outbound.remote.base import Changed, Entry, NotFound, OnPassed, Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.mount import MARKER, Mount, look_up, open_regular, opened, rename_exclusively
 
@@ -33,7 +34,7 @@ class DirectoryRemote:
     def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
         self._mount, self._directory = Mount(endpoint), checks.directory_of(endpoint)
         self._last_read: tuple[bytes, int] = b"", 0
-        """A path and its time in nanoseconds, which shows a rewrite that the seconds of an Entry do not."""
+        """A path and its time in nanoseconds, which shows a rewrite on a file system without a real ctime."""
         on_passed(Step.MOUNT, f"{endpoint.root} is allowed, and has its marker")
 
     def check_directory(self) -> str:
@@ -73,15 +74,14 @@ class DirectoryRemote:
         with self._reading(whole) as file:
             before = run(partial(os.fstat, file))
             _require(whole, before, expected)
+            await_tick(before)
             while piece := run(partial(os.pread, file, PIECE_BYTES, offset)):
                 offset += len(piece)
                 yield piece
             after = run(partial(os.fstat, file))
         self._last_read = whole, after.st_mtime_ns
-        if after.st_size != before.st_size:
+        if version_of(after) != version_of(before):
             raise _changed(whole)
-        if after.st_mtime_ns != before.st_mtime_ns:
-            raise Touched(str(_changed(whole)))
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""
@@ -157,14 +157,20 @@ def _entry_of(name: bytes, found: os.stat_result | None) -> Entry | None:
     if found is None:
         return None
     if stat.S_ISREG(found.st_mode):
-        return Entry(name, False, found.st_size, found.st_mtime_ns // 10**9)
+        return Entry(name, False, found.st_size, found.st_mtime_ns // 10**9, ctime_ns=_ctime_of(found))
     if stat.S_ISDIR(found.st_mode):
         return Entry(name, True, 0, None)
     return Entry(name, False, 0, None, left_out=LINK if stat.S_ISLNK(found.st_mode) else checks.SPECIAL_FILE)
 
 
+def _ctime_of(found: os.stat_result) -> int:
+    """Returns 0 for a ctime that cannot be real, such as the year 1601 of some SMB servers."""
+    return found.st_ctime_ns if 0 < found.st_ctime_ns < 1 << 63 else 0
+
+
 def _require(path: bytes, found: os.stat_result, expected: Entry) -> None:
-    if found.st_size != expected.size or expected.mtime not in (None, found.st_mtime_ns // 10**9):
+    if (found.st_size != expected.size or expected.mtime not in (None, found.st_mtime_ns // 10**9)
+            or expected.ctime_ns not in (0, _ctime_of(found))):
         raise _changed(path)
 
 

@@ -33,6 +33,7 @@ class Server:
         self.w, self.files, self.calls = world, {}, []
         self.before = lambda operation, path: None
         self.verdict = None
+        self.ctime_ns = 0
         self.size_of, self.time_of = len, lambda mtime: mtime
         self.others, self.max_entries = [], 1 << 30
         self.is_mailbox = False
@@ -61,7 +62,7 @@ class Server:
         directory = directory.removeprefix(HOME)
         below = {path[len(directory) + 1:]: file for path, file in self.files.items()
                  if path.startswith(directory + b"/")}
-        entries = [*(Entry(name, False, self.size_of(data), self.time_of(mtime))
+        entries = [*(Entry(name, False, self.size_of(data), self.time_of(mtime), ctime_ns=self.ctime_ns)
                      for name, (data, mtime) in below.items() if b"/" not in name),
                    *{Entry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name}]
         entries += self.others * (directory == b"out")

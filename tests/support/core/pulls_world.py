@@ -54,7 +54,7 @@ class Pulling(Indexed):
 
     def spec(self, file):
         """Only the metadata counts, so the key and the path are wrong on purpose."""
-        return c.ResumableSpec(bytes(16), (b"elsewhere",), file.size, True, 5, file.encode())
+        return c.ResumableSpec(bytes(16), (b"elsewhere",), file.size, True, 5, file.encode(self.machine.settings.level))
 
     def creating(self, file):
         return c.ResumableCreate(self.session, self.spec(file), True)
