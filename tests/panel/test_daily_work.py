@@ -252,6 +252,7 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
     sent["post /members//end-idle-sessions"] = set()  # a step of raftmft pre-stop
     sent |= {"post /file/import": {"path", "source", "dry_run"}, "put /file/import/content": set(),  # for a local tree
              "post /file/import/compare": {"tree", "restore_deleted", "paths", "stamps"},
+             "post /file/import/remove": {"tree", "dry_run", "paths", "stamps"},
              "put /file/import/entries": set()}
     rule = {*Rule.fields(), "steps", "secrets"}  # sent by the rule editor, except what only commands need
     sent |= {"post /rules": {*rule, "name"}, "patch /rules/": {*rule, "version"},

@@ -13,16 +13,20 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from itertools import islice
-from typing import Any
+from functools import partial
+from itertools import accumulate, islice
+from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from blake3 import blake3
 
 from raftmft.cli.common.client import Client
 from raftmft.cli.files.source import Found, Source, Unreadable
+from raftmft.cli.files.source_ids import SourceIds
+from raftmft.cli.files.visibility import HiddenFiles
+from raftmft.core.imports.stamps import Stamp
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, text_of
 from raftmft.errors import NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.wire.imports import SentEntry, encode
@@ -39,7 +43,21 @@ REQUEST_LIMIT_S = 3600.0
 RETRY_FOR_S, RETRY_PAUSE_S = 60.0, 1.0
 MAX_TIME_S = (1 << 32) - 1
 """The latest time that SFTP can express."""
-_KINDS = {stat.S_IFDIR: 0, stat.S_IFREG: 1, stat.S_IFLNK: 2}
+KINDS = {stat.S_IFDIR: 0, stat.S_IFREG: 1, stat.S_IFLNK: 2}
+STAYS = "it is no longer in the source, but stays in the cluster"
+FOREIGN = "it was imported from another directory or host; to replace it, add --any-source"
+
+
+class Options(NamedTuple):
+    """The command's PATH and flags."""
+
+    path: str
+    is_dry: bool
+    restores: bool
+    syncs: bool
+    any_source: bool
+    allows_empty: bool
+    is_confirmed: bool
 
 
 class Notes:
@@ -48,40 +66,46 @@ class Notes:
     def __init__(self) -> None:
         self._file, self._lock, self.count = tempfile.SpooledTemporaryFile(1 << 20, "w+"), threading.Lock(), 0
 
-    def add(self, path: bytes, reason: str) -> None:
+    def add(self, path: bytes, reason: str, **more: Any) -> None:
         """Appends a remark."""
         with self._lock:
-            self._file.write(json.dumps({"path": text_of(path) or ".", "reason": reason}) + "\n")
+            self._file.write(json.dumps({"path": text_of(path) or ".", **more, "reason": reason}) + "\n")
             self.count += 1
 
-    def drain(self) -> Iterator[dict[str, str]]:
-        """Yields all remarks, and closes the list."""
-        with self._file:
-            self._file.seek(0)
-            yield from map(json.loads, self._file)
+    def read(self) -> Iterator[dict[str, Any]]:
+        """Yields all remarks. None may be added afterward."""
+        self._file.seek(0)
+        yield from map(json.loads, self._file)
+
+    def close(self) -> None:
+        """Discards the list."""
+        self._file.close()
 
 
 class Importer:
     """One run of an import. `counts` has the number of entries with each result, and of `files` and `bytes` copied."""
 
-    def __init__(self, client: Client, source: Source, path: str, left_out: Notes, *, is_dry: bool,
-                 restores: bool) -> None:
-        self._client, self._source, self._path, self._is_dry = client, source, path, is_dry
-        self._restores, self._tree = restores, ""
-        self._top, self._records, self._has_retried = b"", 0, False
+    def __init__(self, client: Client, source: Source, options: Options, started: dict[str, Any]) -> None:
+        self._client, self.source, self.options, self._is_dry = client, source, options, options.is_dry
+        self._tree, self._top, self._records = started["tree"], bytes_of(started["path"]), started["records"]
+        self._records_sources, self._has_retried = started.get("sync_refusal") == "", False
+        self._replaced: Collection[bytes] = ()
         self._lock, self._stopped = threading.Lock(), threading.Event()
+        self.ids, self.hidden = SourceIds(source.directory, self._top), HiddenFiles(started.get("regions", ()))
         self.counts: Counter[str] = Counter()
-        self.left_out, self.noted = left_out, Notes()
+        self.left_out, self.noted, self.differences = Notes(), Notes(), Notes()
 
-    def start(self, directory: str) -> dict[str, Any]:
-        """Starts the import, and returns the node's answer."""
-        answer: dict[str, Any] = self._client.call(
-            "POST", ROUTE, {"path": self._path, "source": directory, "dry_run": self._is_dry})
-        self._tree, self._top, self._records = answer["tree"], bytes_of(answer["path"]), answer["records"]
-        return answer
+    def close(self) -> None:
+        """Discards the lists."""
+        for notes in (self.left_out, self.noted, self.differences):
+            notes.close()
 
-    def run(self, show: Callable[[], None]) -> None:
-        """Imports the tree, and calls `show` from time to time. Raises RaftmftError if the cluster fails."""
+    def run(self, show: Callable[[], None], replaced: Collection[bytes] = ()) -> None:
+        """Imports the tree, and calls `show` from time to time. Raises RaftmftError if the cluster fails.
+
+        A dry run assumes that the paths in `replaced` have been removed.
+        """
+        self._replaced = replaced
         running: set[Future[None]] = set()
 
         def finish(most: int) -> None:
@@ -100,15 +124,41 @@ class Importer:
         finally:
             self._stopped.set()
             pool.shutdown(cancel_futures=True)
-        if self._records and (self._has_retried or self.counts["known"] != self._records):
-            self._note_vanished()
+        self._stopped.clear()
+
+    def has_met_all_records(self) -> bool:
+        """Returns whether the run has shown that the source has everything that was imported."""
+        return not self._records or (
+            self.counts["known"] == self._records and not self._has_retried and not self.left_out.count)
+
+    def records(self, route: str = "records") -> Iterator[Any]:
+        """Yields the items of all pages of a route that lists the records below the selected directory."""
+        after, path = "", "/".join([self.options.path, *map(text_of, self.source.below)])
+        while after is not None:
+            page = self._retried(partial(self._client.get, f"{ROUTE}/{route}", path=path, after=after))
+            yield from page[route]
+            after = page["next"]
+
+    def local(self, key: str) -> bytes:
+        """Returns the path in the source for the key of a record."""
+        return bytes_of(key)[len(self._top):].lstrip(b"/")
+
+    def post(self, route: str, **body: Any) -> Any:
+        """Sends a request about the home or folder, and returns the answer."""
+        return self._retried(lambda: self._client.call("POST", f"{ROUTE}/{route}", {"tree": self._tree, **body}))
 
     def _batches(self) -> Iterator[list[Found]]:
         batch: list[Found] = []
         size = 0
-        for found in self._source.walk():
+        for found in self.source.walk(self.left_out.add):
             if (length := len(self._key(found))) >= MAX_PATH_BYTES:
                 self.left_out.add(found.path, f"its path would have more than {MAX_PATH_BYTES} bytes")
+                continue
+            if not stat.S_ISDIR(found.status.st_mode):
+                self.hidden.add(self._key(found), found.path)
+            if self._replaced and any(above in self._replaced
+                                      for above in accumulate(found.path.split(b"/"), posixpath.join)):
+                self._ended(found, {"result": "new"})
                 continue
             batch.append(found)
             size += ESCAPED_FACTOR * length
@@ -121,15 +171,19 @@ class Importer:
             yield batch
 
     def _import(self, batch: Sequence[Found]) -> None:
-        body = {"tree": self._tree, "restore_deleted": self._restores, "stamps": [found.stamp for found in batch],
-                "paths": [text_of(self._key(found)) for found in batch]}
-        compared = self._retried(lambda: self._client.call("POST", f"{ROUTE}/compare", body))
-        pending = [batch[position] for position in compared["pending"]]
+        compared = self.post("compare", restore_deleted=self.options.restores, stamps=list(map(self._stamp, batch)),
+                             paths=[text_of(self._key(found)) for found in batch])
         self._count(known=compared["known"], superseded=compared["superseded"],
-                    unchanged=len(batch) - len(pending) - compared["superseded"])
-        described = self._described(pending)
-        while some := _take(described):
-            self._send(some)
+                    unchanged=len(batch) - len(compared["pending"]) - compared["superseded"])
+        foreign = set(compared["foreign"] if self.options.syncs and not self.options.any_source else ())
+        for is_foreign in (False, True):
+            described = self._described([batch[at] for at in compared["pending"] if (at in foreign) == is_foreign])
+            while some := _take(described):
+                self._send(some, is_foreign=is_foreign)
+
+    def _stamp(self, found: Found) -> str:
+        source = self.ids.of(found.path) if self._records_sources else ""
+        return Stamp(found.stamp, source, stat.S_IMODE(found.status.st_mode)).text
 
     def _described(self, pending: Sequence[Found]) -> Iterator[tuple[Found, SentEntry]]:
         for found in pending:
@@ -138,19 +192,21 @@ class Importer:
                 size = status.st_size
                 try:
                     if self._is_dry:
-                        next(self._source.read(found, most_bytes=1))
+                        next(self.source.read(found, most_bytes=1))
                     elif size <= MAX_SMALL_BYTES:
-                        content = b"".join(self._source.read(found))
+                        content = b"".join(self.source.read(found))
                 except Unreadable as error:
                     self.left_out.add(found.path, str(error))
                     continue
-            yield found, SentEntry(self._key(found), _KINDS[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode),
-                                   _seconds(status.st_atime_ns), _seconds(status.st_mtime_ns), found.stamp, size, "",
-                                   found.target, content)
+            yield found, SentEntry(self._key(found), KINDS[stat.S_IFMT(status.st_mode)], stat.S_IMODE(status.st_mode),
+                                   _seconds(status.st_atime_ns), _seconds(status.st_mtime_ns), self._stamp(found),
+                                   size, "", found.target, content)
 
-    def _send(self, entries: Sequence[tuple[Found, SentEntry]]) -> None:
+    def _send(self, entries: Sequence[tuple[Found, SentEntry]], *, is_foreign: bool = False) -> None:
+        """Imports entries. Those that another source has imported are only compared."""
         body = encode([entry for _, entry in entries])
-        results = self._put("entries", len(body), lambda: [body], dry_run=json.dumps(self._is_dry))["results"]
+        results = self._put("entries", len(body), lambda: [body],
+                            dry_run=json.dumps(self._is_dry or is_foreign))["results"]
         with_digests = []
         for (found, entry), result in zip(entries, results, strict=True):
             try:
@@ -159,19 +215,24 @@ class Importer:
                     for piece in self._pieces(found):
                         digest.update(piece)
                     with_digests.append((found, entry._replace(digest=digest.hexdigest())))
+                elif is_foreign and result["result"] == "new":
+                    self._send([(found, entry)])
+                elif is_foreign and result["result"] == "changed":
+                    is_shared = stat.S_ISDIR(found.status.st_mode) or result["detail"] == "time"
+                    self._ended(found, {"result": "unchanged" if is_shared else "left_out", "reason": FOREIGN})
                 else:
                     self._ended(found, self._upload(found, entry) if result["result"] == "needs_content" else result)
             except Unreadable as error:
                 self.left_out.add(found.path, str(error))
         if with_digests:
-            self._send(with_digests)
+            self._send(with_digests, is_foreign=is_foreign)
 
     def _upload(self, found: Found, entry: SentEntry) -> Any:
         return self._put("content", entry.size, lambda: self._pieces(found), path=text_of(entry.path), size=entry.size,
                          stamp=entry.stamp, mode=entry.mode, atime=entry.atime, mtime=entry.mtime)
 
     def _pieces(self, found: Found) -> Iterator[bytes]:
-        for piece in self._source.read(found):
+        for piece in self.source.read(found):
             self._check_running()
             self._count(read_bytes=len(piece))
             yield piece
@@ -191,21 +252,15 @@ class Importer:
                 if word == "new":
                     self.counts["new_files"] += 1
                     self.counts["new_bytes"] += status.st_size
+        if is_copied and self._records:
+            self.differences.add(found.path, "", change="added" if word == "new" else word,
+                                 detail=result.get("detail", ""), state="pending" if self._is_dry else "applied")
         if is_copied and not 0 <= status.st_mtime_ns // 10**9 <= MAX_TIME_S:
             self.noted.add(found.path, "its time is not between 1970 and 2106, and is set to the nearer of the two")
         if is_copied and found.target.startswith(b"/"):
             self.noted.add(found.path, f"its target {text_of(found.target)} now begins at the user's root")
         elif is_copied and found.target and _leaves(self._top, found):
             self.noted.add(found.path, f"its target {text_of(found.target)} is outside the home or folder")
-
-    def _note_vanished(self) -> None:
-        after = ""
-        while after is not None:
-            page = self._client.get(f"{ROUTE}/paths", path=self._path, after=after)
-            for key in page["paths"]:
-                if self._source.lacks(path := bytes_of(key)[len(self._top):].lstrip(b"/")):
-                    self.noted.add(path, "it is no longer in the source, but stays in the cluster")
-            after = page["next"]
 
     def _key(self, found: Found) -> bytes:
         return self._top + b"/" + found.path if self._top and found.path else self._top or found.path
@@ -215,7 +270,7 @@ class Importer:
             self.counts.update(amounts)
 
     def _put(self, route: str, length: int, pieces: Callable[[], Iterable[bytes]], /, **query: Any) -> Any:
-        given = urlencode({"tree": self._tree, "restore_deleted": json.dumps(self._restores), **query})
+        given = urlencode({"tree": self._tree, "restore_deleted": json.dumps(self.options.restores), **query})
         return self._retried(lambda: self._client.call("PUT", f"{ROUTE}/{route}?{given}", content=(length, pieces()),
                                                        timeout_s=REQUEST_LIMIT_S))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_4, Command, Frees, Path, Verdict, command
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Command, Frees, Path, Verdict, command
 from raftmft.core.manifest import EMPTY, Manifest
 
 
@@ -20,7 +20,7 @@ class ImportEntry(Command):
     """Imports one file, directory or link. Value: {"result": see handlers.py}, or {"refused": an inspector's reason}.
 
     Each file has a log entry of its own, because its inode and its version are a Raft index that nothing else shares.
-    `stamp` is a text that changes whenever the source does. With `restores`, an entry that was deleted in the cluster
+    `stamp` changes whenever the source does (stamps.py). With `restores`, an entry that was deleted in the cluster
     is imported again. If the command `has_content`, that is either in `stored`, as for PutFile, or was stored in the
     epoch `placement`.
     """
@@ -42,3 +42,15 @@ class ImportEntry(Command):
     stored: bytes = b""
     placement: int | None = None
     verdict: Verdict = Verdict()
+
+
+@command(612, RELEASE_0_5)
+class ImportRemove(Command):
+    """Removes imported entries in the given order. Each is a path with the stamp that its record must still have.
+
+    Value: {"results": a result and its reason for each; see removal.py}.
+    """
+
+    tree: int
+    entries: tuple[tuple[Path, str], ...]
+    actor: str = ""

@@ -8,11 +8,10 @@ import adds to it, so the entries of a tree can arrive in any order.
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import IMPORT
-from raftmft.core.command import Handlers
+from raftmft.core.command import RELEASE_0_5, Handlers
 from raftmft.core.fs.attributes import MAX_TIME_S
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS
@@ -21,7 +20,8 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Quota, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.imports.commands import ImportEntry, ImportStart
-from raftmft.core.imports.records import ImportRecords, Record
+from raftmft.core.imports.records import ImportRecords, Record, identity
+from raftmft.core.imports.stamps import CLUSTER, Stamp
 from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import uninspected
 from raftmft.core.manifest import ENCRYPTION_BYTES, MAX_FILE_SIZE, Manifest
@@ -31,7 +31,7 @@ from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.core.retention.restore.handlers import BUSY, MAX_TEXT_CHARS, is_busy, quota_of
 from raftmft.core.retention.restore.screening import NO_LINK, Screening
-from raftmft.core.retention.trash import TrashStore
+from raftmft.core.retention.trash import FIRST_DIRECTORY, TrashStore
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse
@@ -42,7 +42,7 @@ NEW, CHANGED, UNCHANGED, SUPERSEDED, NEEDS_DIGEST = "new", "changed", "unchanged
 """The results. SUPERSEDED means that the entry was imported before, and then deleted or replaced in the cluster."""
 MAX_STAMP_CHARS = 64
 CONFLICT = "the cluster has another {} here, which an import does not replace; to import this one, remove that first"
-_WORDS = {DIRECTORY: "directory", FILE: "file", LINK: "link"}
+WORDS = {DIRECTORY: "directory", FILE: "file", LINK: "link"}
 
 
 class Plan(NamedTuple):
@@ -79,7 +79,7 @@ class Imports:
         """Returns what the entry would do now. Raises Refuse if it would be refused, except by an inspector."""
         plan = self.plan(entry)
         if plan.inode and plan.result == CHANGED and entry.kind != DIRECTORY:
-            self._predict_protection(entry.tree, plan.inode)
+            self.predict_protection(entry.tree, plan.inode)
         if plan.is_written:
             self._check_writable(entry, plan)
         return plan
@@ -88,16 +88,16 @@ class Imports:
         """Returns the inspection rules that must accept the entry, or None. It counts as an upload by a home's user."""
         if not self._registry.has(INSPECT):
             return None
-        location = self._tree(entry.tree)[0] + path_text(entry.path)
+        location = self.tree(entry.tree)[0] + path_text(entry.path)
         return self._screening.case_of(RestorePut(
             entry.tree, location, location, entry.kind, entry.mode, entry.mtime, max(entry.tree, 0),
             entry.manifest if entry.has_content else Manifest(entry.size), entry.digest))
 
     def quota(self, tree: int) -> Quota:
         """Returns the limits and usage of a home or folder. Raises Refuse if it does not exist."""
-        return quota_of(self._namespace, self._tree(tree)[0], tree)
+        return quota_of(self._namespace, self.tree(tree)[0], tree)
 
-    def _tree(self, tree: int) -> tuple[str, int]:
+    def tree(self, tree: int) -> tuple[str, int]:
         """Returns the name and the root of a home or folder."""
         row: tuple[str, int] | None = self._state.db.execute(
             "SELECT '/' || name, home FROM users WHERE uid = ?" if tree > 0 else
@@ -109,7 +109,7 @@ class Imports:
     def plan(self, entry: ImportEntry) -> Plan:
         """Compares an entry with its record and with what is at its path. Raises Refuse for a conflict."""
         _check_shape(entry)
-        tree_name, root = self._tree(entry.tree)
+        tree_name, root = self.tree(entry.tree)
         parent, inode, kind, missing = root, root, DIRECTORY, 0
         for depth, name in enumerate(entry.path):
             if kind != DIRECTORY:
@@ -131,9 +131,13 @@ class Imports:
         version, size, digest, target, mode, mtime, names = self._state.db.execute(
             "SELECT version, size, digest, target, mode, mtime, nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
         has_attributes = (mode, mtime) == (entry.mode, entry.mtime)
+        is_touched = (self._settings.level >= RELEASE_0_5 and record is not None and record.inode == inode
+                      and not self.records.is_untouched(record))
         if kind == entry.kind == DIRECTORY:
+            if is_touched:
+                return Plan(SUPERSEDED, *place)
             return Plan(NEW if record is None else UNCHANGED if has_attributes else CHANGED, *place, inode)
-        is_own = record is not None and (record.inode, record.version) == (inode, version) and names == 1
+        is_own = record is not None and record[:2] == (inode, version) and names == 1 and not is_touched
         if was_imported and not is_own:
             return Plan(SUPERSEDED, *place)
         if lacks_digest and ((kind == FILE and size == entry.size) or (record is not None and not is_own)):
@@ -146,15 +150,26 @@ class Imports:
             return Plan(CHANGED, *place, inode, is_written=True, replaced_bytes=size)
         if is_same:
             return Plan(SUPERSEDED, *place)
-        raise Refuse(Code.CONFLICT, CONFLICT.format(_WORDS[kind]))
+        raise Refuse(Code.CONFLICT, CONFLICT.format(WORDS[kind]))
 
-    def _predict_protection(self, tree: int, inode: int) -> None:
+    def describe(self, entry: ImportEntry, plan: Plan) -> dict[str, str]:
+        """Returns the `result` of a plan before it is applied and, from feature level 14, the `detail` of a change."""
+        if plan.result != CHANGED or self._settings.level < RELEASE_0_5:
+            return {"result": plan.result}
+        target, mode = self._state.db.execute("SELECT target, mode FROM inodes WHERE id = ?", (plan.inode,)).fetchone()
+        changes = [f"mode {mode:o} to {entry.mode:o}"] * (mode != entry.mode)
+        if plan.is_written:
+            changes.append(f"target {clipped(text_of(target))} to {clipped(text_of(entry.target))}" if target else
+                           "content")
+        return {"result": CHANGED, "detail": ", ".join(changes) or "time"}
+
+    def predict_protection(self, tree: int, inode: int, *, is_directory: bool = False) -> None:
         """Like `RetentionGate.check`, which advances the retention clock and so must be called only by handlers."""
         if (policy := self._gate.policies.get(tree)) is None:
             return
         if policy.holds and self._gate.latest_hold(inode):
             raise Refuse(Code.PERMISSION, HELD)
-        if policy.write_once_s and not self._state.db.execute(
+        if policy.write_once_s and not is_directory and not self._state.db.execute(
                 "SELECT 1 FROM ages, retention WHERE file = ? AND clock_ms - since_ms >= ?",
                 (inode, 1000 * policy.write_once_s)).fetchone():
             raise Refuse(Code.PERMISSION, WRITTEN)
@@ -190,6 +205,7 @@ class Imports:
         plan, outcome = self.plan(entry), ""
         if plan.result == NEEDS_DIGEST or (plan.is_written and entry.kind == FILE and not entry.has_content):
             raise Refuse(Code.CONFLICT, "it has changed in the cluster during the import; run the command again")
+        value = self.describe(entry, plan)
         inode, version = plan.record[:2] if plan.record else (0, 0)
         if plan.is_written:
             self._check_writable(entry, plan)
@@ -202,11 +218,22 @@ class Imports:
             inode, version = plan.inode, version if entry.kind == FILE else 0
             if plan.result != UNCHANGED:
                 self._set_attributes(entry, inode)
-        self.records.put(entry.tree, entry.path, Record(inode, version, entry.stamp, identity_of(entry)))
+        self.records.put(entry.tree, entry.path, Record(inode, version, self._stamp(entry, plan), identity_of(entry)))
         if plan.result in (NEW, CHANGED):
             verb = "updated" if not plan.is_written else "replaced" if plan.inode else "created"
-            self.audit(entry, plan, f"{_WORDS[entry.kind]} {verb}{outcome and ', '}{outcome}")
-        return {"result": plan.result}
+            self.audit(entry, plan, f"{WORDS[entry.kind]} {verb}{outcome and ', '}{outcome}")
+        return value
+
+    def _stamp(self, entry: ImportEntry, plan: Plan) -> str:
+        """Returns the stamp for an entry's record. An entry belongs to the source that has written it."""
+        if plan.is_written or self._settings.level < RELEASE_0_5:
+            return entry.stamp
+        stamp, record = Stamp.parse(entry.stamp), plan.record
+        if record is not None and plan.inode in (0, record.inode):
+            source = Stamp.parse(record.stamp).source or stamp.source
+        else:  # a directory also exists already if the import has created it for an entry that arrived first
+            source = stamp.source if plan.inode >= FIRST_DIRECTORY else CLUSTER
+        return Stamp(stamp.version, source, entry.mode).text
 
     def _screen(self, entry: ImportEntry) -> tuple[bool, str]:
         """Returns whether inspection accepts the entry, and the verdict as text. Raises Refuse if one is missing."""
@@ -269,7 +296,7 @@ class Imports:
 
 def identity_of(entry: ImportEntry) -> bytes:
     """Returns the `identity` for an entry's record."""
-    return hashlib.sha256(b"%d %d %b %b" % (entry.kind, entry.mtime, entry.digest.encode(), entry.target)).digest()[:12]
+    return identity(entry.kind, entry.mtime, entry.digest, entry.target)
 
 
 def _check_shape(entry: ImportEntry) -> None:
@@ -285,7 +312,7 @@ def _check_shape(entry: ImportEntry) -> None:
             size, size + ENCRYPTION_BYTES)
     else:
         has_its_content = manifest.size == size and manifest.depth <= 1 and not entry.stored
-    is_sound = (entry.kind in _WORDS and has_its_content and 0 <= entry.mode <= PERMISSION_BITS and size >= 0
+    is_sound = (entry.kind in WORDS and has_its_content and 0 <= entry.mode <= PERMISSION_BITS and size >= 0
                 and (entry.kind == FILE or not (size or entry.digest or entry.has_content))
                 and bool(target) == (entry.kind == LINK) and b"\0" not in target and len(target) <= MAX_PATH_BYTES
                 and 0 <= entry.atime < MAX_TIME_S and 0 <= entry.mtime < MAX_TIME_S

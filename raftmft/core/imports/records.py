@@ -7,11 +7,14 @@ KEPT_DAYS after its last import. Without them, an import replaces nothing.
 
 from __future__ import annotations
 
+import hashlib
 import sqlite3
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Path
+from raftmft.core.fs.namespace import DIRECTORY, FILE
+from raftmft.core.imports.stamps import CLUSTER, Stamp
 from raftmft.core.state import State
 
 KEPT_DAYS = 90
@@ -33,11 +36,13 @@ class Record(NamedTuple):
 class Comparison(NamedTuple):
     """`pending` has the positions of the paths that are new or have changed at the source. `known` counts the paths
     that have a record. `superseded` counts those that are not pending, and were deleted or replaced in the cluster.
+    `foreign` has the pending positions at which the cluster has what another source has imported.
     """
 
     pending: list[int]
     known: int
     superseded: int
+    foreign: list[int]
 
 
 class ImportRecords:
@@ -56,6 +61,22 @@ class ImportRecords:
         """Adds or replaces the record of a path."""
         self._state.db.execute(INSERT_RECORD, (tree, b"/".join(path), *record))
 
+    def delete(self, tree: int, path: Path) -> None:
+        """Deletes the record of a path."""
+        self._state.db.execute("DELETE FROM imported WHERE tree = ? AND path = ?", (tree, b"/".join(path)))
+
+    def is_untouched(self, record: Record) -> bool:
+        """Returns whether the record's inode, which must exist, has one name and the imported content and attributes.
+
+        The mtime of a directory does not count, because it changes with the entries.
+        """
+        kind, mtime, digest, target, version, names, mode = self._state.db.execute(
+            "SELECT kind, mtime, digest, target, version, nlink, mode FROM inodes WHERE id = ?",
+            (record.inode,)).fetchone()
+        stamp = Stamp.parse(record.stamp)
+        return (not stamp.source or stamp.mode == mode) and (kind == DIRECTORY or (
+            version == record.version and names == 1 and identity(kind, mtime, digest, target) == record.identity))
+
     def is_imported(self, tree: int, path: Path, inode: int) -> bool:
         """Returns whether the file at this path has the content that an import put there."""
         return self._state.db.execute(
@@ -67,14 +88,29 @@ class ImportRecords:
         found = {path: (stamp, is_intact) for path, stamp, is_intact in self._state.db.execute(
             "SELECT path, stamp, i.nlink > 0 AND i.version = r.version FROM imported r LEFT JOIN inodes i ON "
             f"i.id = r.inode WHERE tree = ? AND path IN ({','.join('?' * len(keys))})", (tree, *keys))}
-        pending, superseded = [], 0
+        pending, foreign, superseded = [], [], 0
         for position, key in enumerate(keys):
-            stamp, is_intact = found.get(key, (None, False))
-            if stamp != stamps[position] or (restores and not is_intact):
+            text, is_intact = found.get(key, ("", False))
+            if is_intact and text == stamps[position]:
+                continue
+            recorded, given = Stamp.parse(text), Stamp.parse(stamps[position])
+            if key not in found or recorded.version != given.version or (restores and not is_intact):
                 pending.append(position)
+                if is_intact and recorded.source not in ("", CLUSTER, given.source):
+                    foreign.append(position)
             elif not is_intact:
                 superseded += 1
-        return Comparison(pending, len(found), superseded)
+        return Comparison(pending, len(found), superseded, foreign)
+
+    def descending(self, tree: int, top: Path, before: bytes, limit: int) -> list[tuple[bytes, str, int | None, int]]:
+        """Returns the last keys below `top` that precede `before`, if given. Each has its stamp, the kind of its inode
+        or None if that was deleted, and the size of a file.
+        """
+        bounds = _range(tree, top)
+        return self._state.db.execute(
+            f"SELECT path, stamp, kind, CASE kind WHEN {FILE} THEN size ELSE 0 END FROM imported r LEFT JOIN inodes i "
+            "ON i.id = r.inode WHERE tree = :tree AND path > :first AND path < :end ORDER BY path DESC LIMIT :limit",
+            {**bounds, "end": min(before, bounds["end"]) or bounds["end"], "limit": limit}).fetchall()
 
     def page(self, tree: int, top: Path, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """Returns the next keys at or below `top`, each with whether the cluster still has what was imported there."""
@@ -99,6 +135,11 @@ class ImportRecords:
                       "ORDER BY path LIMIT ?2)", (row[0], ROWS_AT_ONCE)).rowcount < ROWS_AT_ONCE:
             db.execute("DELETE FROM imports WHERE tree = ?", row)
         return True
+
+
+def identity(kind: int, mtime: int, digest: str, target: bytes) -> bytes:
+    """Returns the `identity` for a record."""
+    return hashlib.sha256(b"%d %d %b %b" % (kind, mtime, digest.encode(), target)).digest()[:12]
 
 
 def count_records(reader: sqlite3.Connection, tree: int, top: Path) -> int:

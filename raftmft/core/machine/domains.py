@@ -27,6 +27,7 @@ from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.imports.handlers import Imports
+from raftmft.core.imports.removal import ImportRemovals
 from raftmft.core.imports.series import ImportedFiles
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
@@ -103,6 +104,8 @@ class Domains:
         self.expectations = Expectations(context, fs.namespace, rules)
         self.resumable = ResumableUploads(context, fs)
         handlers |= combine(self.file_restore, self.imports, self.expectations, self.resumable)
+        self.import_removals = ImportRemovals(context, fs.namespace, self.imports)
+        handlers |= self.import_removals.handlers
         self.connections = Connections(context)
         self.gateways = Gateways(context)
         handlers |= combine(self.connections, self.gateways)

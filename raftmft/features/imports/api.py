@@ -2,14 +2,15 @@
 
 The command starts an import, which gives it the id of the home or folder. It compares batches of paths with the
 records, and sends the entries that are pending (wire/imports.py). A large file is first sent without its content. The
-node may then ask for its digest, to avoid a transfer, and for its content, which has a request of its own.
+node may then ask for its digest, to avoid a transfer, and for its content, which has a request of its own. To find
+what the source has lost, the command reads the records. The route `paths` does that for the command of version 0.4.0.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from typing import Any
 
 import trio
@@ -22,15 +23,18 @@ from raftmft.core.fs.namespace import FILE, PERMISSION_BITS
 from raftmft.core.imports.commands import ImportEntry, ImportStart
 from raftmft.core.imports.handlers import MAX_STAMP_CHARS
 from raftmft.core.imports.records import count_records
-from raftmft.core.machine.database import open_reader
+from raftmft.core.imports.removal import RESTORABLE_DAYS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import Policy, period_text
 from raftmft.core.state import Refuse
+from raftmft.features.imports.removal import preview_removal, remove
+from raftmft.features.imports.visibility import regions
 from raftmft.features.imports.writer import Writer
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.config.view import read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.wire.frames import FrameError
@@ -52,7 +56,11 @@ _FILE = (
     Field("atime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
     Field("mtime", "whole", "seconds since 1970", required=True, high=MAX_TIME_S - 1),
     Field("size", "whole", "the size of a file in bytes", required=True))
-RESULT = {"result": str, "reason?": str}
+_PATHS = (Field("paths", "texts", f"up to {MAX_PATHS} paths in the home or folder", required=True,
+                most=_MAX_PATH_CHARS),
+          Field("stamps", "texts", "the stamp of each path", required=True, most=2 * MAX_STAMP_CHARS))
+_AFTER = Field("after", "text", "the `next` of the previous page", most=_MAX_PATH_CHARS)
+RESULT = {"result": str, "reason?": str, "detail?": str}
 
 
 class ImportsApi:
@@ -68,22 +76,24 @@ class ImportsApi:
         return [
             Operation("POST", top, "Start an import of files", self._start,
                       {"tree": str, "path": str, "records": int, "free_bytes": (int, None), "free_files": (int, None),
-                       "warnings": [str]},
+                       "warnings": [str], "regions": [{"path": str, "problem": str, "is_reserved": bool}],
+                       "sync_refusal": str, "restorable_days": int},
                       body=(where, Field("source", "text", "the imported directory, for the audit log"), _DRY)),
             Operation("POST", f"{top}/compare", "Find the paths that are new or have changed since their import",
-                      self._compare, {"pending": [int], "known": int, "superseded": int}, body=(
-                          _TREE, _RESTORES,
-                          Field("paths", "texts", f"up to {MAX_PATHS} paths in the home or folder", required=True,
-                                most=_MAX_PATH_CHARS),
-                          Field("stamps", "texts", "the stamp of each path", required=True)),
-                      most_bytes=MAX_REQUEST_BYTES),
+                      self._compare, {"pending": [int], "known": int, "superseded": int, "foreign": [int]},
+                      body=(_TREE, _RESTORES, *_PATHS), most_bytes=MAX_REQUEST_BYTES),
             Operation("PUT", f"{top}/entries", "Import directories, links and small files, given as MessagePack",
                       self._entries, {"results": [RESULT]}, query=(_TREE, _RESTORES, _DRY)),
             Operation("PUT", f"{top}/content", "Import a large file, whose content is the request's body",
                       self._content, RESULT, query=(_TREE, _RESTORES, *_FILE)),
             Operation("GET", f"{top}/paths", "List the imported entries that are unchanged in the cluster",
-                      self._paths, {"paths": [str], "next": (str, None)}, ADMIN, query=(
-                          where, Field("after", "text", "the `next` of the previous page", most=_MAX_PATH_CHARS))),
+                      self._paths, {"paths": [str], "next": (str, None)}, ADMIN, query=(where, _AFTER)),
+            Operation("GET", f"{top}/records", "List the records of imported entries, in descending order",
+                      self._records, {"records": [{"key": str, "stamp": str, "kind": (int, None), "size": int}],
+                                      "next": (str, None)}, ADMIN, query=(where, _AFTER)),
+            Operation("POST", f"{top}/remove", "Remove imported entries that are unchanged in the cluster",
+                      self._remove, {"results": [{"result": str, "reason": str, "entries": int}]},
+                      body=(_TREE, _DRY, *_PATHS), most_bytes=MAX_REQUEST_BYTES),
         ]
 
     async def _start(self, call: Call) -> Any:
@@ -93,28 +103,22 @@ class ImportsApi:
             name, view, names = machine.browser.locate(path)
             check_path(names)
             quota = machine.imports.quota(view.uid)
+            records, parts = await read_view(machine.path, lambda state: (
+                count_records(state.db, view.uid, names), regions(state, name, view.home, names)))
         warnings = _warnings(name, machine.namespace.gate.policies.get(view.uid))
-        if view.uid > 0 and (seen := machine.namespace.view(name[1:]).label(names)):
-            warnings.append(f"{name[1:]} will not see these files, because a folder is mounted there; to import into "
-                            f"that folder, give {seen} as the path")
+        if len(parts) == 1 and parts[0]["problem"]:
+            warnings.append(parts[0]["problem"])
         if not call.body.get("dry_run"):
             await self._epoch.value(ImportStart(path, call.body.get("source", ""), call.actor))
-
-        def count() -> int:
-            with closing(open_reader(machine.path)) as reader:
-                return count_records(reader, view.uid, names)
-
-        return {"tree": str(view.uid), "path": text_of(b"/".join(names)),
-                "records": await trio.to_thread.run_sync(count),
+        level = machine.settings.level
+        return {"tree": str(view.uid), "path": text_of(b"/".join(names)), "records": records, "regions": parts,
+                "sync_refusal": levels.not_yet(levels.RELEASE_0_5, level) if level < levels.RELEASE_0_5 else "",
+                "restorable_days": RESTORABLE_DAYS,
                 "free_bytes": quota.largest_size() if quota.quota_bytes else None,
                 "free_files": max(0, quota.max_files - quota.files) if quota.max_files else None, "warnings": warnings}
 
     async def _compare(self, call: Call) -> Any:
-        body = call.body
-        if not len(body["paths"]) == len(body["stamps"]) <= MAX_PATHS:
-            raise BadRequest(f"give at most {MAX_PATHS} paths, and one stamp for each")
-        with validating():
-            keys = [bytes_of(path) for path in body["paths"]]
+        body, keys = call.body, _keys(call.body)
         await self._barrier()
         return self._machine.imports.records.compare(
             _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False))._asdict()
@@ -155,6 +159,27 @@ class ImportsApi:
         return {"paths": [text_of(key) for key, is_intact in rows if is_intact],
                 "next": text_of(rows[-1][0]) if len(rows) == PAGE else None}
 
+    async def _records(self, call: Call) -> Any:
+        await self._barrier()
+        with _refusals(), validating():
+            _, view, names = self._machine.browser.locate(call.query["path"])
+            rows = self._machine.imports.records.descending(
+                view.uid, names, bytes_of(call.query.get("after", "")), PAGE)
+        return {"records": [{"key": text_of(key), "stamp": stamp, "kind": kind, "size": size}
+                            for key, stamp, kind, size in rows],
+                "next": text_of(rows[-1][0]) if len(rows) == PAGE else None}
+
+    async def _remove(self, call: Call) -> Any:
+        tree, paths = _tree(call.body), [tuple(key.split(b"/")) for key in _keys(call.body)]
+        candidates = list(zip(paths, call.body["stamps"], strict=True))
+        await self._barrier()
+        with _refusals():
+            for path in paths:
+                check_path(path)
+            if call.body.get("dry_run"):
+                return {"results": await preview_removal(self._machine, tree, candidates)}
+        return {"results": await remove(self._epoch, tree, candidates, call.actor)}
+
     async def _barrier(self) -> None:
         await self._epoch.barrier()
         if (level := self._machine.settings.level) < levels.RELEASE_0_4:
@@ -173,6 +198,13 @@ def _tree(request: dict[str, Any]) -> int:
     if not _TREE_ID.fullmatch(request["tree"]):
         raise BadRequest(f"tree must be {_TREE.help}")
     return int(request["tree"])
+
+
+def _keys(body: dict[str, Any]) -> list[bytes]:
+    if not len(body["paths"]) == len(body["stamps"]) <= MAX_PATHS:
+        raise BadRequest(f"give at most {MAX_PATHS} paths, and one stamp for each")
+    with validating():
+        return [bytes_of(path) for path in body["paths"]]
 
 
 async def _received(call: Call) -> AsyncIterator[bytes]:

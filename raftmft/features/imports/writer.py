@@ -55,7 +55,7 @@ class Writer:
         except Refuse as refusal:
             return _refused(refusal.rejection.code, refusal.rejection.text)
         if is_dry or plan.result == NEEDS_DIGEST:
-            return {"result": plan.result}
+            return self._machine.imports.describe(entry, plan)
         return {"result": NEEDS_CONTENT} if plan.is_written and entry.kind == FILE else None
 
     async def write(self, entries: Sequence[tuple[ImportEntry, bytes | None]]) -> list[Result]:

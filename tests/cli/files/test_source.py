@@ -12,7 +12,7 @@ from raftmft.cli.files.source import Source, Unreadable
 def source(tmp_path):
     (tmp_path / "tree/d").mkdir(parents=True)
     (tmp_path / "tree/d/x").write_bytes(b"old!")
-    with closing(Source(str(tmp_path / "tree"), (), lambda *_: None)) as opened:
+    with closing(Source(str(tmp_path / "tree"))) as opened:
         yield opened
 
 
@@ -29,9 +29,9 @@ def test_the_last_piece_is_withheld_if_the_file_was_rewritten_with_its_size_and_
 
 def test_a_pattern_with_a_slash_matches_the_path_and_another_the_name(source, tmp_path):
     for pattern, expected in (("x", [b"", b"d"]), ("/x", [b"", b"d", b"d/x"]), ("d/*", [b"", b"d"]), ("/d/", [b""])):
-        with closing(Source(str(tmp_path / "tree"), [pattern], lambda *_: None)) as some:
+        with closing(Source(str(tmp_path / "tree"), [pattern])) as some:
             assert [found.path for found in some.walk()] == expected, pattern
-            assert some.lacks(b"d/gone/y") == ("d" not in pattern)
+            assert some.selects(b"d/gone/y", is_directory=False) == ("d" not in pattern)
 
 
 def test_a_directory_that_becomes_a_link_is_not_followed(source, tmp_path):

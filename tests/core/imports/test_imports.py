@@ -93,8 +93,8 @@ def test_a_deleted_file_comes_back_only_if_the_source_has_changed_or_on_request(
     for again in (file(r, "x"), file(r, "x", 20), file(r, "x", 20, restores=True)):
         assert run(r, again) == "new"
         r.ok(c.Remove(r.ann, path("f/x")))
-        assert run(r, replace(again, restores=False, stamp="only its ctime")) == "superseded"
-        assert r.machine.imports.records.compare(again.tree, [b"x"], ["only its ctime"], restores=False) == ([], 1, 1)
+        assert run(r, replace(again, restores=False, stamp="new ctime")) == "superseded"
+        assert r.machine.imports.records.compare(again.tree, [b"x"], ["new ctime"], restores=False) == ([], 1, 1, [])
         assert r.names("f") == [b"d"]
 
 

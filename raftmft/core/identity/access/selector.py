@@ -40,7 +40,7 @@ def checked_exclusions(patterns: Iterable[str]) -> list[str]:
 class Selector:
     """The files below a directory whose names match a pattern list, and that no exclusion matches.
 
-    Patterns ignore the case of A to Z. With `match_case`, exclusions do not.
+    Patterns ignore the case of A to Z. With `match_case`, exclusions are compared byte by byte instead.
     """
 
     def __init__(self, directory: Path = (), names: str = "", exclude: Iterable[str] = (), *,
@@ -76,4 +76,4 @@ class Selector:
                 or any(fnmatchcase(path, one) for one in self._excluded_paths))
 
     def _text(self, name: bytes) -> str:
-        return (name if self._match_case else name.lower()).decode("utf-8", "surrogateescape")
+        return name.decode("latin-1") if self._match_case else name.lower().decode("utf-8", "surrogateescape")
