@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from contextlib import suppress
 from datetime import date
@@ -15,6 +16,7 @@ from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_bytes
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import given, print_problems, print_terms
+from raftmft.cli.rules.rule import selection_options
 from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
 from raftmft.errors import ConfigError
 from raftmft.text.amounts import duration_text, size_text
@@ -36,6 +38,7 @@ _options = combined(
     click.option("--folder", metavar="FOLDER",
                  help="Where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or /USER/path; "
                       "'none' for anywhere."),
+    selection_options,
     click.option("--user", metavar="NAME", help="The user who uploads the files; 'none' for anyone."),
     click.option("--by", metavar="HH:MM", help="The deadline as a time of day. Separate several with commas."),
     click.option("--days", metavar="DAYS", help="With --by: the days of the week, such as mon-fri.  [default: daily]"),
@@ -89,8 +92,8 @@ def expect() -> None:
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add an expectation.
 
-    NAME is the name of the new expectation. Give --folder, --user or both, and one of --by, --schedule and
-    --collect-within.
+    NAME is the name of the new expectation. Give at least one of --path, --folder and --user, and one of --by,
+    --schedule and --collect-within.
     """
     _report(output, client.call("POST", ROUTE, {"name": name, **_body(fields)}), name, "added", fields["dry_run"])
 
@@ -245,7 +248,9 @@ def _is_past(holiday: str) -> bool:
 
 
 def _files(one: dict[str, Any]) -> str:
-    return str(one["names"] + (one["user"] and f" from {one['user']}") + (one["folder"] and f" in {one['folder']}"))
+    where = posixpath.join(one["folder"], one["path"]) if one.get("path") else one["folder"]
+    parts = {"from": one["user"], "in": where, "except": ", ".join(one.get("exclude", ()))}
+    return " ".join([one["names"], *(f"{word} {text}" for word, text in parts.items() if text)])
 
 
 def _progress(one: dict[str, Any]) -> str:

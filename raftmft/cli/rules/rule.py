@@ -23,6 +23,15 @@ from raftmft.text.schedules import FORMS
 
 CONTACT_TIMEOUT_S = 90.0
 """Longer than the node's limit for one test."""
+selection_options = combined(
+    click.option("--path", metavar="DIRECTORY",
+                 help="Match only files in this directory and its subdirectories: /:FOLDER/path, /USER/path, or a "
+                      "relative path such as ready, which starts at every home, folder and granted subdirectory; "
+                      "'none' removes the condition."),
+    click.option("--exclude", multiple=True, metavar="PATTERN",
+                 help="Leave out matching files and whole directories, such as tmp, '.*' or /eu/old. Repeat it to give "
+                      "the whole list; 'none' removes the condition."),
+)
 _rule_options = combined(
     click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
                  help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
@@ -35,6 +44,7 @@ _rule_options = combined(
     *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
                    help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")
       for what in ("user", "group", "folder")),
+    selection_options,
     click.option("--names", metavar="PATTERNS",
                  help="Match only these file names, such as *.csv,!tmp*; 'none' removes the condition."),
     click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE",
@@ -112,7 +122,7 @@ def show(client: Client, output: str, name: str) -> None:
     _warn(value)
 
 
-@rule.command("set", epilog="Example: raftmft rule set orders --names '*.csv,*.xml'")
+@rule.command("set", epilog="Example: raftmft rule set orders --path ready --exclude '.*' --names '*.csv'")
 @click.argument("name")
 @_rule_options
 def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
@@ -229,7 +239,7 @@ def _route(name: str) -> str:
 
 
 def _body(fields: dict[str, Any]) -> dict[str, Any]:
-    if "" in (fields["names"], fields["networks"], fields.get("protocols")):
+    if "" in (fields["names"], fields["networks"], fields.get("protocols"), fields.get("path")):
         raise click.UsageError("a condition is empty; write none to remove it.")
     secrets: dict[str, str] = {}
     actions = tuple(_resolved(line, secrets) for line in fields["actions"])

@@ -1,7 +1,7 @@
 """Turns finished uploads, renames and deliveries into arrivals. It is the UploadObserver of rules/triggers.py.
 
-A file arrives when an expectation begins to select it: at its CLOSE, or when a rename or a rule gives it a name or a
-folder that the expectation selects. A temporary name is never selected. A file that moves within what an expectation
+A file arrives when an expectation begins to select it: at its CLOSE, or when a rename, a link or a rule gives it a
+name that the expectation selects. A temporary name is never selected. A file that moves within what an expectation
 selects does not arrive again, and neither does a copy that a rule makes of it.
 """
 
@@ -15,15 +15,19 @@ from raftmft.core.expectations.deadlines import Deadlines
 from raftmft.core.expectations.records import Arrival, name_of
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
+from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.views import View
 from raftmft.core.imports.records import ImportRecords
 from raftmft.core.names import bytes_of
-from raftmft.core.rules.registry import Facts
+from raftmft.core.rules.registry import Facts, sent_names_of
+from raftmft.core.rules.selection import Selection
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse, State
 
 MAX_MOVED_MATCHES = 10_000
-"""The most pairs of a file and an expectation that are examined when a directory is moved."""
+"""The most pairs of a file and an expectation that are examined when a directory is moved. If an expectation is
+scoped, all are examined, and rules/move_budget.py refuses a move that is too large.
+"""
 MAX_EXISTING_FILES, MAX_EXISTING_TREES = 1000, 8
 """A new expectation looks for files that have already arrived among this many of the newest files of each tree."""
 
@@ -58,15 +62,25 @@ class Arrivals:
             resolved = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
         except Refuse:
             return
-        before = self._registry.facts(user=facts["user"], path=facts["before"])["file"]
+        source = self._registry.facts(user=facts["user"], path=facts["before"])
+        before = source["file"]
         if resolved.kind == DIRECTORY:
-            self._directory_moved(facts["user"], before, facts["file"], resolved.inode)
+            self._directory_moved(facts, source, resolved.inode)
         elif resolved.kind == FILE and (content := self._namespace.content(resolved.inode)) is not None:
             self._collection.file_moved(resolved.inode, facts["file"])
             if not self._uploads.follow_unclosed(facts, resolved.inode):
                 arrival = self._arrival({**facts, "size": content[1].size, "digest": content[2]}, resolved.inode)
                 was_provisional = self._deadlines.withdraw(resolved.inode) is not None
                 self._arrive(arrival, "" if was_provisional else before, from_client=True)
+
+    def linked(self, facts: Facts, file: int) -> None:
+        """Handles a hard link that a client has created."""
+        before = self._registry.facts(user=facts["user"], path=facts["before"])["file"]
+        self._arrive(self._arrival(facts, file), before, from_client=True)
+
+    def entered(self, user: str, before: str, after: str) -> list[Selection]:
+        """Returns the selections of the expectations that can gain files when a user moves a directory."""
+        return [watch.selection for watch in self._store.entered(user, before, after)]
 
     def delivered(self, facts: Facts, file: int) -> None:
         """Handles a file that a rule has copied, written, moved or renamed."""
@@ -83,6 +97,7 @@ class Arrivals:
 
     def count_existing(self, watch: Watch, since_ms: int) -> None:
         """Counts the files that arrived after `since_ms`, before the expectation selected them, and still exist."""
+        names = watch.terms.names_of_any_date
         for tree, root, prefix in self._trees(watch)[:MAX_EXISTING_TREES]:
             for parent, name, user, size, digest, inode, time_ms in self._store.rows(
                     "SELECT parent, d.name, coalesce(u.name, ''), size, i.digest, i.id, 1000 * ctime FROM (SELECT * "
@@ -91,7 +106,7 @@ class Arrivals:
                     "FROM uploads WHERE file = i.id AND file > 0) ORDER BY i.version, parent, d.name LIMIT ?",
                     tree, MAX_EXISTING_FILES, since_ms, MAX_EXISTING_FILES):
                 sent = self._namespace.sent_names.at(parent, name)
-                if (watch.terms.user in ("", user) and watch.patterns.fits_renamed(name, sent)
+                if (watch.terms.user in ("", user) and compiled(names).fits_renamed(name, sent)
                         and not any(map(self._fresh.is_temporary, sent or [name]))):
                     location = prefix + self._namespace.place(View(tree, root), parent, name).text
                     if self._store.selects(watch, location, user) and not self._is_imported(tree, inode):
@@ -139,10 +154,13 @@ class Arrivals:
         else:
             self._deadlines.arrive(watch, arrival, delay_ms=delay_ms)
 
-    def _directory_moved(self, user: str, before: str, after: str, directory: int) -> None:
-        self._collection.directory_moved(before, after)
-        watches = self._store.entered(user, before, after)
-        files = sorted(self._uploads.files_below(directory)) if watches else []
-        for (_, inode, below, size, digest), watch in islice(product(files, watches), MAX_MOVED_MATCHES):
-            if self._store.selects(watch, after + below, user) and not self._is_temporary(after + below):
-                self._pass(watch, Arrival(after + below, user, size, digest, inode, self._state.stamp_ms))
+    def _directory_moved(self, facts: Facts, source: Facts, directory: int) -> None:
+        user, selects = facts["user"], self._store.selects
+        self._collection.directory_moved(source["file"], facts["file"])
+        watches = self._store.entered(user, source["file"], facts["file"])
+        files = self._uploads.moved_files(facts, source, directory) if watches else []
+        limit = None if any(watch.selection.is_scoped for watch in watches) else MAX_MOVED_MATCHES
+        for (after, before, inode), watch in islice(product(files, watches), limit):
+            was_selected = watch.selection.is_scoped and selects(watch, before["file"], user, sent_names_of(after))
+            if not was_selected and selects(watch, after["file"], user) and not self._is_temporary(after["file"]):
+                self._pass(watch, self._arrival(after, inode))

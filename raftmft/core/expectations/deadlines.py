@@ -282,7 +282,7 @@ def _is_repeated(progress: Progress, arrival: Arrival, earlier: list[tuple[int, 
 
 def _miss_text(terms: Terms, progress: Progress, ends_chain: bool) -> str:
     what = clipped(progress.names, 200) + (terms.user and f" from {terms.user}") + (
-        terms.folder and f" in {clipped(terms.folder, 200)}")
+        terms.where and f" in {clipped(terms.where, 200)}")
     parts = [f"{what} did not arrive by {progress.label}" if terms.min_count == 1 else
              f"only {progress.files} of {terms.min_count} files {what} arrived by {progress.label}"]
     if progress.too_small:

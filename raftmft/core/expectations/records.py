@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from dataclasses import dataclass, fields
 from typing import Any, NamedTuple
@@ -22,7 +23,8 @@ PLACEHOLDER = re.compile(r"\{\{(" + "|".join(DATE_PLACEHOLDERS) + r")\}\}")
 class Terms:
     """The part of an expectation's `spec` that the state machine interprets. The node interprets the rest.
 
-    `folder` is a location or "". `collect_s` is 0 for an expectation with deadlines.
+    `folder` is a location or "", and equals `path` if that is absolute. `collect_s` is 0 for an expectation with
+    deadlines.
     """
 
     enabled: bool = True
@@ -33,12 +35,17 @@ class Terms:
     min_bytes: int = 0
     window_s: int = 0
     collect_s: int = 0
+    path: str = ""
+    exclude: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, spec: dict[str, Any]) -> Terms:
         """Picks the terms from a spec. Raises KeyError or TypeError if one is missing or has the wrong type."""
+        spec = {"path": "", **spec, "exclude": tuple(spec.get("exclude", ()))}
         if any(type(spec[field.name]) is not type(field.default) for field in fields(cls)):
             raise TypeError("a term has the wrong type")
+        if spec["path"].startswith("/") or (spec["path"] and spec["folder"].count("/") > 1):
+            spec["folder"] = spec["path"] = posixpath.join(spec["folder"], spec["path"])
         return cls(*(spec[field.name] for field in fields(cls)))
 
     @property
@@ -50,6 +57,11 @@ class Terms:
     def partner(self) -> str:
         """The user whom a miss concerns: the sender, or else the owner of the home, or else ""."""
         return self.user or ("" if self.folder.startswith("/:") else self.folder[1:].partition("/")[0])
+
+    @property
+    def where(self) -> str:
+        """The folder and the path, for messages."""
+        return posixpath.join(self.folder, self.path) if self.path else self.folder
 
     def covers(self, location: str) -> bool:
         """Returns whether a location is the expectation's folder, or is below it."""

@@ -17,6 +17,7 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.rules.selection import check_selection
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context, combine
@@ -34,7 +35,7 @@ class Expectations:
     def __init__(self, context: Context, namespace: Namespace, rules: RulesDomain) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._triggers = rules.triggers
-        self.store = store = ExpectationStore(context.state, context.settings)
+        self.store = store = ExpectationStore(context.state, context.settings, namespace.profiles)
         self.history = Misses(context, store, rules)
         self.deadlines = Deadlines(context.state, store, self.history)
         self.collection = Collection(context.state, store, self.history)
@@ -123,6 +124,7 @@ def _parsed(text: str) -> tuple[dict[str, Any], Terms]:
     try:
         spec = json.loads(text)
         terms = Terms.of(spec)
+        check_selection(spec)
         json.dumps(spec, ensure_ascii=False).encode()
     except (ValueError, TypeError, KeyError):
         raise Refuse(Code.INVALID, "the definition of the expectation is malformed") from None
@@ -133,6 +135,7 @@ def _parsed(text: str) -> tuple[dict[str, Any], Terms]:
 
 
 def _audit_text(name: str, before: dict[str, Any] | None, after: dict[str, Any]) -> str:
+    after = {field: "" for field in ("path", "exclude") if field in (before or ())} | after  # omitted when cleared
     changed = [field for field in after if (after[field] != before.get(field) if before else after[field])]
     changed.sort(key=lambda field: (isinstance(after[field], list), field))  # long lists last, where they are clipped
     details = "; ".join(f"{field}={json.dumps(after[field], ensure_ascii=False)}" for field in changed)

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from functools import cached_property, lru_cache
+from collections.abc import Iterator, Sequence
+from functools import cache, cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import Expectation, Progress, Terms, name_of
 from raftmft.core.fs.sent_names import SentNames
-from raftmft.core.identity.access.patterns import Patterns, compiled, literal_prefixes
+from raftmft.core.identity.access.patterns import compiled, literal_prefixes
+from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.lookups import MAX_KEYS, Key, Lookup, key_of, scope_of
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
+from raftmft.core.rules.selection import RELATIVE, SCOPED, Directory, Selection, compiled_selection
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
@@ -23,24 +25,27 @@ _ENABLED = "enabled"
 
 
 class Watch(NamedTuple):
-    """An enabled expectation, as it is kept in memory. `patterns` match the names of any date."""
+    """An enabled expectation, as it is kept in memory. `selection` matches the names of any date."""
 
     name: str
     terms: Terms
-    patterns: Patterns
+    selection: Selection
     prefixes: tuple[bytes, ...]
 
     @classmethod
     def of(cls, name: str, terms: Terms) -> Watch:
         """Compiles the patterns of an expectation."""
-        return cls(name, terms, compiled(terms.names_of_any_date), literal_prefixes(terms.names_of_any_date))
+        path = terms.path or (terms.folder if terms.exclude else "")
+        return cls(name, terms, compiled_selection(path, terms.names_of_any_date, terms.exclude),
+                   literal_prefixes(terms.names_of_any_date))
 
 
 class ExpectationStore:
     """The stored expectations. Below feature level 10, there are none."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+    def __init__(self, state: State, settings: Settings, profiles: Profiles | None = None) -> None:
+        self._state, self._settings, self._profiles = state, settings, profiles
+        self._has = cache(lambda kind: self.lookup.first(scope_of(kind)) is not None)
         self._sent_names = SentNames(state, settings)
         self.lookup = Lookup(state, settings, "expectation", lambda: (
             (one.name, _keys(one.terms)) for one in self.all()))
@@ -75,19 +80,22 @@ class ExpectationStore:
         """Returns whether the name or a sent name of the file at a location matches a list of patterns."""
         return compiled(patterns).fits_renamed(name_of(location), self._sent_names.of_location(location))
 
-    def selects(self, watch: Watch, location: str, user: str) -> bool:
-        """Returns whether a file has the expectation's folder, sender and name. The size is not checked."""
-        return (watch.terms.user in ("", user) and watch.terms.covers(location)
-                and watch.patterns.fits_renamed(name_of(location), self._sent_names.of_location(location)))
+    def selects(self, watch: Watch, location: str, user: str, sent: Sequence[bytes] | None = None) -> bool:
+        """Returns whether a file has the expectation's directory, sender and name. The size is not checked."""
+        if watch.terms.user not in ("", user) or not watch.terms.covers(location):
+            return False
+        directory = Directory(location.rpartition("/")[0], user, self._profiles) if watch.selection.is_scoped else None
+        return not watch.selection.unmet(directory, name_of(location),
+                                         self._sent_names.of_location(location) if sent is None else sent)
 
     def selecting(self, location: str, user: str) -> Iterator[Watch]:
         """Yields the enabled expectations that select a file of this sender, whatever its size."""
         name, sent = name_of(location), self._sent_names.of_location(location)
         lowered = [one.lower() for one in (name, *sent)]
-        for scope in _scopes_above(location, user):
+        for scope in (*_scopes_above(location, user), *self._path_scopes(location.rpartition("/")[0], user)):
             candidates = {found for one in lowered for found in self.lookup.matching(scope, one)}
             for watch in map(self._watch, sorted(candidates)):
-                if (sent or lowered[0].startswith(watch.prefixes)) and watch.patterns.fits_renamed(name, sent):
+                if (sent or lowered[0].startswith(watch.prefixes)) and self.selects(watch, location, user, sent):
                     yield watch
 
     def entered(self, user: str, before: str, after: str) -> list[Watch]:
@@ -99,12 +107,24 @@ class ExpectationStore:
         for sender in {user, ""}:
             scopes.update(self.lookup.scopes_below(scope_of(sender, f"{after}/")))
         scopes.difference_update(_scopes_above(f"{before}/", user))
-        return [self._watch(name) for names in sorted(map(self.lookup.names, scopes)) for name in names]
+        scopes.update(self._path_scopes(after, user, below=True))
+        watches = [self._watch(name) for names in sorted(map(self.lookup.names, scopes)) for name in names]
+        source, target = (Directory(location, user, self._profiles) for location in (before, after))
+        return [watch for watch in watches if not watch.selection.is_scoped
+                or watch.selection.reaches(target, source if watch.terms.covers(before) else None)]
+
+    def _path_scopes(self, directory: str, user: str, *, below: bool = False) -> list[bytes]:
+        if not self._has(SCOPED):
+            return []
+        bases = [(sender, tree) for sender in (user, "") for tree in (_tree_of(directory), "")]
+        return sorted(Directory(directory, user, self._profiles).scopes(
+            self.lookup, bases, relative=self._has(RELATIVE), below=below))
 
     def forget(self) -> None:
         """Clears the caches."""
         vars(self).pop("is_any_enabled", None)
         self._watch.cache_clear()
+        self._has.cache_clear()
         self.lookup.forget()
 
     def _read_watch(self, name: str) -> Watch:
@@ -116,7 +136,7 @@ class ExpectationStore:
     def index(self, name: str, terms: Terms) -> None:
         """Replaces the keys of an expectation. Raises Refuse(LIMIT)."""
         keys = _keys(terms)
-        self.lookup.put(name, keys)
+        self.lookup.put(name, keys and keys + Watch.of(name, terms).selection.kind_keys)
         if self.lookup.is_crowded(keys[1:], MAX_ALIKE):
             raise Refuse(Code.LIMIT, f"{MAX_ALIKE} other expectations are already checked for the same uploads; limit "
                                      "this one to a user, a subdirectory, or names with a fixed beginning")
@@ -141,8 +161,13 @@ def expectation_of(row: tuple[str, int, int, str]) -> Expectation:
 def _keys(terms: Terms) -> list[Key]:
     if not terms.enabled:
         return []
-    scope, prefixes = scope_of(terms.user, terms.folder), literal_prefixes(terms.names_of_any_date)
+    _, _, selection, prefixes = Watch.of("", terms)
+    scope = scope_of(terms.user, _tree_of(terms.folder) if selection.is_scoped else terms.folder, *selection.key_parts)
     return [key_of(_ENABLED), *((scope, prefix) for prefix in (prefixes if len(prefixes) <= MAX_KEYS else [b""]))]
+
+
+def _tree_of(location: str) -> str:
+    return location[1:].partition("/")[0]
 
 
 def _scopes_above(location: str, user: str) -> Iterator[bytes]:

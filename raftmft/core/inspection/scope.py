@@ -10,16 +10,28 @@ from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Resolved
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.manifest import Manifest
-from raftmft.core.names import path_text, text_of
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry, sent_names_of, with_sent_names
+from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
+from raftmft.core.rules.registry import (
+    SELECTION,
+    SIZES,
+    Facts,
+    Rule,
+    RuleRegistry,
+    sent_names_of,
+    with_sent_names,
+    without,
+)
+from raftmft.core.rules.selection import SCOPED, is_scoped, selection_of
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.rules.uploads import for_any_file
 from raftmft.core.state import State
 
-MAX_NAMES = 256
-"""A file with more names than this is assumed to match every name pattern."""
-_BELOW = """WITH RECURSIVE below(id, name) AS (SELECT ?, x'' UNION ALL SELECT d.inode, d.name FROM below
-    JOIN dentries d ON d.parent = below.id LIMIT ?) SELECT id, name, kind, size FROM below JOIN inodes USING (id)"""
+MAX_NAMES, MAX_NAMES_WITH_PATHS = 256, 16
+"""A file with more names than this is assumed to match every name pattern and every path in its tree. The second
+limit applies while a rule is scoped, because the path of each name must then be looked up.
+"""
+_BELOW = """WITH RECURSIVE below(id, name, parent) AS (SELECT ?, x'', 0 UNION ALL SELECT d.inode, d.name, d.parent
+    FROM below JOIN dentries d ON d.parent = below.id LIMIT ?)
+    SELECT id, name, kind, size, parent FROM below CROSS JOIN inodes USING (id)"""
 
 
 class Case(NamedTuple):
@@ -37,9 +49,7 @@ class Case(NamedTuple):
 
 
 class Scope:
-    """Computes cases, and changes nothing. A rule's conditions depend on a file's tree and its last name, but not on
-    the directories in between.
-    """
+    """Computes cases, and changes nothing."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry) -> None:
         self._state, self._namespace, self._registry = state, namespace, registry
@@ -57,16 +67,23 @@ class Scope:
         place = self._namespace.place(principal.user, parent, name)
         facts = {**self._facts(principal, place.text, content.size, place.label), "digest": digest}
         file = upload.file or (self._namespace.lookup(parent, name) or (0,))[0]
-        rows = self._state.db.execute("SELECT name FROM dentries WHERE inode = ? LIMIT ?", (file, MAX_NAMES + 1))
-        names = [text_of(one) for one, in rows]
-        if len(names) > MAX_NAMES:
-            return Case(self._matching(facts, "names"), facts, content)
-        found = {rule.name: rule for one in {facts["name"], *names} for rule in self._matching({**facts, "name": one})}
+        rows = self._state.db.execute("SELECT parent, name FROM dentries WHERE inode = ? LIMIT ?",
+                                      (file, MAX_NAMES + 1)).fetchall()
+        tree, has_paths = "/" + facts["file"].split("/")[1], self._registry.has(SCOPED)
+        each = [facts, *(facts | {"name": text_of(row[1])} | (
+            {"file": tree + path_text((*self._namespace.gate.path_of(row[0]), row[1]))} if has_paths else {})
+            for row in rows[:MAX_NAMES_WITH_PATHS if has_paths else None] if row != (parent, name))]
+        is_unknown = has_paths and (len(rows) > MAX_NAMES_WITH_PATHS or any(  # a very long path is cut off
+            len(one["file"].encode()) > MAX_PATH_BYTES for one in each))
+        if len(rows) > MAX_NAMES or is_unknown:
+            return Case([rule for rule in self._registry.reaching(INSPECT, facts | {"file": tree})
+                         if not self._registry.unmet(without(rule, *SELECTION), facts)], facts, content)
+        found = {rule.name: rule for one in each for rule in self._matching(one)}
         return Case([found[one] for one in sorted(found)], facts, content)
 
     def may_apply(self, principal: Principal, target: Resolved) -> bool:
         """Returns whether a rule matches an upload to this name for some size of the file."""
-        return self.is_on and bool(self.of_symlink(principal, target))
+        return self.is_on and bool(self._matching(self._facts(principal, path_text(target.path), 0), *SIZES))
 
     def of_move(self, principal: Principal, source: Resolved, target: Resolved) -> Case:
         """Returns the case of a rename or hard link: the rules that match the new name but not the old one."""
@@ -76,13 +93,15 @@ class Scope:
         if source.name == target.name:
             after = with_sent_names(after, sent_names_of(before))
         rules = self._gained(source.kind, before, after)
-        if source.kind == DIRECTORY and source.tree != target.tree:
-            among = [rule for rule in self._registry.candidates(INSPECT, after, any_name=True)
-                     if not self._registry.unmet(for_any_file(rule), after)]
-            for inode, name, kind, size in self.below(source.inode) if among else ():
+        if source.kind == DIRECTORY and (among := self._registry.reaching(INSPECT, after, before)):
+            paths = {source.inode: ""}
+            has_paths = any(is_scoped(rule.spec) for rule in among)
+            for inode, name, kind, size, parent in self.below(source.inode)[1:]:
+                path = paths[inode] = f"{paths[parent]}/{text_of(name)}" if has_paths else ""
                 own = with_sent_names({"name": text_of(name), "size": size},
                                       self._namespace.sent_names.of_file(inode, name))
-                if rules := self._gained(kind, before | own, after | own, among):
+                old, new = (facts | own | {"file": facts["file"] + path} for facts in (before, after))
+                if rules := self._gained(kind, old, new, among):
                     break
         return Case(rules, {**after, "before": before["path"], "digest": digest}, content, version)
 
@@ -102,20 +121,23 @@ class Scope:
         """
         return self._gained(LINK, {}, self._facts(principal, path_text(resolved.path), 0))
 
-    def below(self, directory: int) -> list[tuple[int, bytes, int, int]]:
-        """Returns (inode, name, kind, size) for a directory and everything in it, up to MAX_MOVED + 1 rows."""
+    def below(self, directory: int) -> list[tuple[int, bytes, int, int, int]]:
+        """Returns (inode, name, kind, size, parent) for a directory and up to MAX_MOVED entries, parents first."""
         return self._state.db.execute(_BELOW, (directory, MAX_MOVED + 1)).fetchall()
 
     def _gained(self, kind: int | None, before: Facts, after: Facts, among: Sequence[Rule] = ()) -> list[Rule]:
         if kind == LINK:
-            return self._matching(after, "min_bytes", "max_bytes", among=among)
+            # A link to a directory would show files of any name that were stored outside the selection.
+            return self._matching(after, *SIZES, among=among) or [
+                rule for rule in among or self._registry.reaching(INSPECT, after)
+                if is_scoped(rule.spec) and selection_of(rule.spec).reaches(self._registry.directory(after))]
         if kind != FILE:
             return []
         return [rule for rule in self._matching(after, among=among) if self._registry.unmet(rule, before)]
 
     def _matching(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
-        return [rule for rule in among or self._registry.candidates(INSPECT, facts, any_name="names" in ignored)
-                if not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)]
+        return [rule for rule in among or self._registry.candidates(INSPECT, facts)
+                if not self._registry.unmet(without(rule, *ignored), facts)]
 
     def _facts(self, principal: Principal, path: str, size: int, label: str | None = None) -> Facts:
         return self._registry.facts(user=principal.user, address=principal.address, path=path, size=size,

@@ -1,4 +1,4 @@
-"""Limits the work of moving a directory to another mount or access rule. Requires feature level 7.
+"""Limits the work of moving a directory to another mount, access rule or selection. Requires feature level 7.
 
 In a single log entry, every name below the directory is matched against the user's name patterns and against each rule
 that applies at the target, and may be kept in the trash. This work is estimated first, and a move that would stall the
@@ -19,9 +19,9 @@ from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rules.registry import RuleRegistry
-from raftmft.core.rules.triggers import INSPECT, UPLOAD
-from raftmft.core.rules.uploads import for_any_file
+from raftmft.core.rules.registry import Rule, RuleRegistry
+from raftmft.core.rules.selection import SCOPED, Selection, selection_of
+from raftmft.core.rules.triggers import INSPECT, UPLOAD, Triggers
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
@@ -30,18 +30,21 @@ RULE_NS, KEEP_NS = 15_000, 30_000
 """The cost per file of applying one rule, excluding its name patterns, and of keeping the file in the trash."""
 ORDINARY_PATH_BYTES, PATH_BYTE_NS = 256, 100
 """Both operations cost an additional PATH_BYTE_NS for each byte by which a path exceeds ORDINARY_PATH_BYTES."""
-_BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes) AS (SELECT ?, 0, 0, 0 UNION ALL
-    SELECT inode, d.kind, length(name), path_bytes + length(name) + 1 FROM below JOIN dentries d ON parent = id LIMIT ?)
-    SELECT kind, name_bytes, path_bytes FROM below"""
+SCOPED_NS, EXPECTATION_NS = 15_000, 25_000
+"""The cost per file of matching a path, excluding the exclusions, and of counting the file for one expectation."""
+_BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes, depth) AS (SELECT ?, 0, 0, 0, 0 UNION ALL
+    SELECT inode, d.kind, length(name), path_bytes + length(name) + 1, depth + 1 FROM below JOIN dentries d
+    ON parent = id LIMIT ?) SELECT kind, name_bytes, path_bytes, depth FROM below"""
+Rows = list[tuple[int, int, int, int]]
 
 
 class MoveBudget:
     """Wraps the rename handlers. `handlers` replace the corresponding handlers of `inner`, and call them."""
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace, registry: RuleRegistry,
-                 inner: Handlers) -> None:
+                 triggers: Triggers, inner: Handlers) -> None:
         self._state, self._settings, self._namespace, self._registry = state, settings, namespace, registry
-        self._moves, self._inner = Moves(state, namespace), dict(inner)
+        self._moves, self._triggers, self._inner = Moves(state, namespace), triggers, dict(inner)
         self.handlers: Handlers = dict.fromkeys((Rename, ScreenedRename), self._rename)
 
     def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
@@ -55,29 +58,43 @@ class MoveBudget:
         if source.kind != DIRECTORY:
             return
         target = self._namespace.find(principal.user, command.target, follow=False)
-        if source.rule == target.rule:
+        observer = self._triggers.observer
+        if source.rule == target.rule and not (observer or self._registry.has(SCOPED)):
+            return
+        before, after = (self._registry.facts(user=principal.user, address=principal.address, path=path_text(end.path))
+                         | self._registry.protocol_facts(principal.session) for end in (source, target))
+        rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._registry.reaching(trigger, after, before)]
+        expected = observer.entered(principal.user, before["file"], after["file"]) if observer else []
+        scoped = [one for one in (*(selection_of(rule.spec) for rule in rules), *expected) if one.is_scoped]
+        if source.rule == target.rule and not scoped:
             return
         self._moves.check(principal, source, target, replace=command.replace)
         rows = self._state.db.execute(_BELOW, (source.inode, MAX_MOVED + 1)).fetchall()
-        work_ns = self._work_ns(principal, source, target, rows)
+        work_ns = self._work_ns(principal, source, target, rows, rules)
+        if scoped:
+            if len(rows) > MAX_MOVED:
+                raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")
+            work_ns += len(rows) * len(expected) * EXPECTATION_NS + _scoped_ns(scoped, rows, source, target)
         if work_ns > MAX_WORK_NS and 2 < len(rows) <= MAX_MOVED:
             raise Refuse(Code.LIMIT, f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
                                      f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time")
 
-    def _work_ns(self, principal: Principal, source: Resolved, target: Resolved,
-                 rows: list[tuple[int, int, int]]) -> int:
-        lists, rules, is_kept = self._namespace.profiles.of(principal.user).each("names"), [], False
+    def _work_ns(self, principal: Principal, source: Resolved, target: Resolved, rows: Rows, rules: list[Rule]) -> int:
+        lists, is_kept = self._namespace.profiles.of(principal.user).each("names"), False
+        lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
         if source.tree != target.tree:
-            facts = self._registry.facts(user=principal.user, address=principal.address, path=path_text(target.path))
-            facts |= self._registry.protocol_facts(principal.session)
-            rules = [rule for trigger in (UPLOAD, INSPECT)
-                     for rule in self._registry.candidates(trigger, facts, any_name=True)
-                     if not self._registry.unmet(for_any_file(rule), facts)]
-            lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
             is_kept = (policy := self._namespace.gate.policies.get(source.tree)) is not None and policy.trash_ms > 0
-        names = [name_bytes for kind, name_bytes, _ in rows if kind != DIRECTORY]
+        names = [name_bytes for kind, name_bytes, *_ in rows if kind != DIRECTORY]
         above = max(len(path_text(resolved.path)) for resolved in (source, target))
-        long_paths = sum(max(0, above + path_bytes - ORDINARY_PATH_BYTES) for _, _, path_bytes in rows)
+        long_paths = sum(max(0, above + path_bytes - ORDINARY_PATH_BYTES) for _, _, path_bytes, _ in rows)
         return (len(names) * (len(rules) * RULE_NS + is_kept * KEEP_NS)
                 + long_paths * (len(rules) + is_kept) * PATH_BYTE_NS
                 + sum(compiled(patterns).work_ns(len(names), sum(names)) for patterns in lists))
+
+
+def _scoped_ns(scoped: list[Selection], rows: Rows, *ends: Resolved) -> int:
+    """Estimates the time for matching each old and new path against the selections."""
+    names = sum(len(rows) * len(end.path) + sum(row[3] for row in rows) for end in ends)
+    size = sum(len(rows) * len(path_text(end.path)) + sum(row[2] for row in rows) for end in ends)
+    excess = max(0, size - len(ends) * len(rows) * ORDINARY_PATH_BYTES)
+    return sum(len(rows) * SCOPED_NS + excess * PATH_BYTE_NS + one.selector.work_ns(names, size) for one in scoped)

@@ -16,7 +16,6 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, WEB_ACCESS, Handlers
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
@@ -26,6 +25,7 @@ from raftmft.core.names import NAME_RULE, bytes_of, text_of, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.selection import RELATIVE, SCOPED, Directory, check_selection, is_scoped, selection_of, split
 from raftmft.core.rules.store import MAIL, MAIL_RULE, RuleStore, condition_keys, triggers_of
 from raftmft.core.rules.store import Rule as Rule
 from raftmft.core.settings import Settings
@@ -46,9 +46,15 @@ COUNTS = ("waiting", "failed", "done", "missed", "loops")
 """The counters of a rule: its events in each state, those that were missed because the queue was full, and those that
 were not created because the rule itself had caused them.
 """
+SELECTION, SIZES = ("path", "exclude", "names"), ("min_bytes", "max_bytes")
 Facts = dict[str, Any]
 SENT_AS = "sent_as"
 """The fact with a file's sent names (fs/sent_names.py). Most files lack it."""
+
+
+def without(rule: Rule, *conditions: str) -> Rule:
+    """Returns the rule without these conditions."""
+    return rule._replace(spec=rule.spec | dict.fromkeys(conditions))
 
 
 def sent_names_of(facts: Facts) -> list[bytes]:
@@ -97,8 +103,11 @@ class RuleRegistry:
         """Returns all enabled rules that have this trigger, by name. Where there are facts, use `candidates`."""
         return [self.all[name] for name in self.lookup.names(scope_of(trigger))] if self.has(trigger) else []
 
-    def candidates(self, trigger: str, facts: Facts, *, any_name: bool = False) -> list[Rule]:
-        """Like `on`, but omits most rules that are for other users, groups, folders or names. Not for schedules."""
+    def candidates(self, trigger: str, facts: Facts, *, any_name: bool = False, below: bool = False) -> list[Rule]:
+        """Like `on`, but omits most rules that are for other users, groups, folders, paths or names. Not for schedules.
+
+        With `below`, the facts describe a directory, and the rules are for anything in it.
+        """
         if not self.has(trigger):
             return []
         file_name = None
@@ -107,9 +116,26 @@ class RuleRegistry:
         senders = [("", ""), ("user", facts["user"]), *[("group", group)
                                                         for group in self._profiles.groups_of(facts["user"])]]
         file_names = [file_name, *(sent.lower() for sent in sent_names_of(facts))]
-        names = {name for sender in senders for folder in {"", facts["folder"]} for one in file_names
-                 for name in self.lookup.matching(scope_of(trigger, *sender, folder), one)}
+        bases = [(trigger, *sender, folder) for sender in senders for folder in {"", facts["folder"]}]
+        scopes = {scope_of(*base) for base in bases}
+        if self.has(SCOPED):
+            directory = self.directory(facts, is_parent=not below)
+            scopes |= directory.scopes(self.lookup, bases, relative=self.has(RELATIVE), below=below)
+        names = {name for scope in scopes for one in file_names for name in self.lookup.matching(scope, one)}
         return [self.all[name] for name in sorted(names)]
+
+    def reaching(self, trigger: str, facts: Facts, before: Facts | None = None) -> list[Rule]:
+        """Returns the rules that can match a file below the directory that the facts describe.
+
+        If it was moved there from `before` in the same tree, the rules that cannot gain a file are omitted.
+        """
+        source = self.directory(before) if before and before["folder"] == facts["folder"] else None
+        if source and not self.has(SCOPED):
+            return []
+        directory = self.directory(facts)
+        return [rule for rule in self.candidates(trigger, facts, any_name=True, below=True)
+                if selection_of(rule.spec).reaches(directory, source)
+                and not self.unmet(without(rule, *SELECTION, *SIZES), facts)]
 
     def marked(self, trigger: str, subject: str) -> list[Rule]:
         """Like `on`, but may omit the rules that have no mark for a subject."""
@@ -129,11 +155,12 @@ class RuleRegistry:
             ("users", lambda names: facts["user"] in names),
             ("folders", lambda names: facts["folder"] in names),
             ("groups", lambda names: not set(names).isdisjoint(self._profiles.groups_of(facts["user"]))),
-            ("names", lambda _: facts["name"] and _has_name(spec, facts)),
             ("min_bytes", lambda least: facts["size"] >= least),
             ("max_bytes", lambda most: facts["size"] <= most),
             ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"]))))
         for condition, holds in conditions:
+            if condition == "min_bytes" and (unmet := self._unselected(spec, facts)):  # `rule test` shows this order
+                return unmet
             if spec[condition] and not holds(spec[condition]):
                 return condition
         # Programs that do not know feature level 11 ignore this condition. Only a client's operation has a protocol.
@@ -141,6 +168,23 @@ class RuleRegistry:
         if protocols and facts.get("protocol") not in protocols.split(","):
             return "protocols"
         return ""
+
+    def _unselected(self, spec: dict[str, Any], facts: Facts) -> str:
+        directory = self.directory(facts, is_parent=True) if is_scoped(spec) else None
+        if not (directory or spec["names"]):
+            return ""
+        if not facts["name"]:
+            return "path" if directory else "names"
+        selection, sent = selection_of(spec), sent_names_of(facts)
+        name = split(facts["name"])[0] if directory else bytes_of(facts["name"])
+        if sent and "inspect" in spec["on"]:  # content under a matching name needs a verdict, even if another is exempt
+            return min(selection.unmet(directory, one) for one in (name, *sent))
+        return selection.unmet(directory, name, sent)
+
+    def directory(self, facts: Facts, *, is_parent: bool = False) -> Directory:
+        """Returns the directory that the facts describe or, with `is_parent`, the one that contains their file."""
+        location = facts["file"].rpartition("/")[0] if is_parent else facts["file"]
+        return Directory(location, facts["user"], self._profiles)
 
     def facts(self, *, user: str = "", address: str = "", path: str = "", size: int = 0, file: str = "") -> Facts:
         """Returns the facts of an operation, against which conditions are matched.
@@ -253,16 +297,9 @@ class RuleRegistry:
         self.lookup.put(name)
 
 
-def _has_name(spec: dict[str, Any], facts: Facts) -> bool:
-    patterns, name = compiled(spec["names"]), bytes_of(facts["name"])
-    if SENT_AS not in facts:
-        return patterns.fits(name)
-    # Content under a matching name always needs a verdict, even if it was sent under a name that is exempt.
-    return patterns.fits_renamed(name, sent_names_of(facts)) or ("inspect" in spec["on"] and patterns.fits(name))
-
-
 def _keys(spec: dict[str, Any]) -> list[Key]:
-    return [*map(key_of, triggers_of(spec)), *condition_keys(spec)]
+    return [*map(key_of, triggers_of(spec)), *condition_keys(spec),
+            *(selection_of(spec).kind_keys if spec["enabled"] else ())]
 
 
 def _check(text: str, level: int) -> None:
@@ -271,6 +308,7 @@ def _check(text: str, level: int) -> None:
         spec = json.loads(text)
         is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())
         ",".join([*spec["groups"], spec["names"], spec.get("protocols", "") if level >= WEB_ACCESS else ""]).encode()
+        check_selection(spec)
     except (ValueError, TypeError, KeyError):
         is_sound = False
     if not is_sound or (spec["networks"] and ",".join(parse_sources(spec["networks"])) != spec["networks"]):

@@ -14,6 +14,7 @@ from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.patterns import literal_prefixes
 from raftmft.core.lookups import MAX_KEYS, Key, scope_of
 from raftmft.core.paging import names_in, paged
+from raftmft.core.rules.selection import selection_of
 
 MAX_CACHED_RULES = 2048
 SCHEDULE = "schedule"
@@ -91,7 +92,7 @@ def triggers_of(spec: Mapping[str, Any]) -> list[Any]:
 
 
 def condition_keys(spec: Mapping[str, Any]) -> list[Key]:
-    """Returns a key for each combination of a rule's triggers, users or groups, folders and prefixes.
+    """Returns a key for each combination of a rule's triggers, users or groups, folders and prefixes, with its path.
 
     An empty part matches everything. Schedules need no such keys, because their events name the rule.
     """
@@ -103,5 +104,6 @@ def condition_keys(spec: Mapping[str, Any]) -> list[Key]:
     for longest in sorted(conditions, key=len, reverse=True):
         if len(triggers) * prod(len(values) or 1 for values in conditions) > MAX_KEYS:
             longest.clear()
-    return [(scope_of(trigger, *sender, folder), prefix) for trigger, sender, folder, prefix in product(
+    path = selection_of(spec).key_parts
+    return [(scope_of(trigger, *sender, folder, *path), prefix) for trigger, sender, folder, prefix in product(
         triggers, senders or [("", "")], folders or [""], prefixes or [b""])]

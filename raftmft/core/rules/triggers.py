@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from raftmft.core.audit import kinds
 from raftmft.core.audit.log import FIELDS, Subject
 from raftmft.core.audit.protocols import protocol_of_refusal
-from raftmft.core.command import Handler, Handlers
+from raftmft.core.command import RELEASE_0_5, Handler, Handlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER
@@ -27,9 +27,10 @@ from raftmft.core.protocols import PULL
 from raftmft.core.rules.commands import Happened, RuleRewind
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.selection import Selection, is_scoped
 from raftmft.core.rules.store import SCHEDULE as SCHEDULE
 from raftmft.core.rules.store import triggers_of
-from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, RENAME, UploadEvents, is_level_5_finish
+from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, LINK, RENAME, UploadEvents, is_level_5_finish
 from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -63,6 +64,12 @@ class UploadObserver(Protocol):
 
     def renamed(self, facts: Facts) -> None:
         """A client has renamed something."""
+
+    def linked(self, facts: Facts, file: int) -> None:
+        """A client has created a hard link to a file."""
+
+    def entered(self, user: str, before: str, after: str) -> list[Selection]:
+        """Returns what the files of a directory would be matched against if a user moved it."""
 
     def delivered(self, facts: Facts, file: int) -> None:
         """A rule has copied, written, moved or renamed a file."""
@@ -98,11 +105,11 @@ class Triggers:
         client address trigger nothing, because they describe operations of the cluster itself.
         """
         kind, path, before = record["kind"], record["path"] or "", ""
-        trigger = _OF_RECORD.get(kind, "")
+        trigger = LINK if kind == LINK else _OF_RECORD.get(kind, "")
         is_failure = trigger == UPLOAD_FAILED
         if not trigger or not record["address"] or (path and not is_failure and not record["outcome"].startswith("ok")):
             return "", {}
-        if kind == "rename":
+        if kind in (RENAME, LINK):
             path, before = record["target"], path
         if not self._fresh.is_on and trigger == RENAME and is_level_5_finish(before, path):
             trigger = UPLOAD
@@ -125,7 +132,7 @@ class Triggers:
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """Creates the events for a new audit record. The change that it describes has already been applied."""
-        if fields[2] not in _OF_RECORD or not (self._registry.exist or self.observer):
+        if (fields[2] not in _OF_RECORD and fields[2] != LINK) or not (self._registry.exist or self.observer):
             return
         if fields[2] == "login" and not self._registry.has("login"):  # the most frequent record, and it has no file
             return
@@ -139,6 +146,11 @@ class Triggers:
             facts |= {"session": record["session"] or 0, "sequence": (subject and subject.sequence) or record["index"]}
         if trigger == UPLOAD and self._synced:
             self._await_close(self._synced, facts)
+        elif trigger == LINK:
+            if self._namespace.profiles.catalog.level >= RELEASE_0_5 and (file := self._file(facts, LINK)):
+                self.uploads.entered(facts, file)
+                if self.observer:
+                    self.observer.linked(facts, file)
         elif self._fresh.is_on and trigger == RENAME:
             self.uploads.renamed(facts)
             if self.observer:
@@ -164,17 +176,21 @@ class Triggers:
         """
         if INSPECT in rule.spec["on"]:
             return trigger, self._registry.unmet(rule, facts) if trigger == UPLOAD else "on"
-        if self._fresh.is_on and trigger == RENAME and self.uploads.is_arrival(rule, facts):
+        may_enter = trigger in (RENAME, LINK) and is_scoped(rule.spec) and UPLOAD in rule.spec["on"]
+        if self._fresh.is_on and (trigger == RENAME or may_enter) and self.uploads.is_arrival(rule, facts):
             trigger = UPLOAD
         if trigger not in rule.spec["on"]:
-            return trigger, "on"
+            return trigger, (may_enter and self.uploads.unmet(rule, facts)) or "on"
         unmet = self.uploads.unmet if self._fresh.is_on and trigger == UPLOAD else self._registry.unmet
         return trigger, unmet(rule, facts)
 
     def fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
         """Creates an event for each matching rule, and checks the quota trigger."""
+        notified = self.uploads.entered(facts, file) if trigger == RENAME and "chain" in facts else ()
         for rule in self._registry.matching(trigger, facts):
-            self._events.add(rule, trigger, facts, file)
+            awaits_final_name = trigger == UPLOAD and is_scoped(rule.spec) and self.uploads.unmet(rule, facts)
+            if rule.name not in notified and not awaits_final_name:
+                self._events.add(rule, trigger, facts, file)
         if self.observer and "chain" in facts and trigger in (UPLOAD, RENAME):  # only an action has a chain
             self.observer.delivered(facts, file)
         self._check_quota(facts)
@@ -268,7 +284,7 @@ class Triggers:
                                                           follow=False).inode,))).fetchone()
         except Refuse:
             return 0
-        if row is not None and kind == "rename":
+        if row is not None and kind in (RENAME, LINK):
             facts["size"], facts["digest"] = row[1:]
         # The file of an incomplete download must not be deleted or moved by a rule.
         return row[0] if row is not None and row[2] == facts["digest"] and row[1] <= facts["size"] else 0

@@ -3,20 +3,27 @@
 A rule gets one upload event for a file, as soon as the file matches its conditions under a final name: at CLOSE, when
 the sender renames the upload, or when a user moves the file into a folder that the rule selects. A rule with both the
 upload and the rename trigger gets only one event for such a rename. fs/fresh_uploads.py defines the terms.
+
+For a scoped rule (selection.py), a file arrives whenever it gets a selected name from one that was not selected: by a
+rename, a hard link, the move of its directory or a rule's action, however long ago it was uploaded.
 """
 
 from __future__ import annotations
 
 import json
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.fs.moves import MAX_MOVED
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry, sent_names_of, with_sent_names
+from raftmft.core.rules.selection import SCOPED, is_scoped
 from raftmft.core.state import Refuse, State
 
-UPLOAD, RENAME = "upload", "rename"
+UPLOAD, RENAME, LINK = "upload", "rename", "link"
+ENTERED_MS = "entered_ms"
+"""The fact that says when a client moved or linked the file into a scoped rule's selection, for its tombstone."""
 PROVISIONAL_MS = 5000
 """How long the events of a provisional upload are delayed, in case the sender continues."""
 LEVEL_5_SUFFIXES = (".filepart", ".partial")
@@ -27,11 +34,6 @@ def is_level_5_finish(before: str, path: str) -> bool:
     causes no rename event.
     """
     return before.endswith(LEVEL_5_SUFFIXES) and not path.endswith(LEVEL_5_SUFFIXES)
-
-
-def for_any_file(rule: Rule) -> Rule:
-    """Returns the rule without its conditions on a file's name and size."""
-    return rule._replace(spec=rule.spec | {"names": "", "min_bytes": 0, "max_bytes": 0})
 
 
 class UploadEvents:
@@ -70,7 +72,8 @@ class UploadEvents:
         changes_tree = before["folder"] != facts["folder"]
         if changes_tree and rule.spec["folders"]:
             return True
-        return (changes_tree or is_fresh or self._is_temporary(before)) and bool(self.unmet(rule, before))
+        may_arrive = changes_tree or is_fresh or is_scoped(rule.spec) or self._is_temporary(before)
+        return may_arrive and bool(self.unmet(rule, before))
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def closed(self, facts: Facts, file: int) -> None:
@@ -98,13 +101,31 @@ class UploadEvents:
         if resolved.kind == FILE and (content := self._namespace.content(resolved.inode)) is not None:
             file, facts = resolved.inode, {**facts, "size": content[1].size, "digest": content[2]}
             notified = self._file_renamed(facts, before, file)
-        elif resolved.kind == DIRECTORY and before["folder"] != facts["folder"]:
+        elif resolved.kind == DIRECTORY:
             notified = self._directory_moved(facts, resolved.inode)
         is_unfinished = resolved.kind in (FILE, None) and self._is_temporary(before) and self._is_temporary(facts)
         if not is_unfinished and not (file and is_level_5_finish(before["path"], facts["path"])):
             for rule in self._registry.matching(RENAME, facts):
                 if rule.name not in notified:
                     self._events.add(rule, RENAME, facts, file)
+
+    def entered(self, facts: Facts, file: int) -> set[str]:
+        """Creates the upload events of scoped rules for a file that a client has linked, or that a rule has moved
+        within its tree. Returns those rules.
+        """
+        rules = [rule for rule in (self._registry.candidates(UPLOAD, facts) if self._registry.has(SCOPED) else ())
+                 if is_scoped(rule.spec) and self.is_arrival(rule, facts)]
+        for rule in rules:
+            self._events.add(rule, UPLOAD, self._stamped(rule, facts), file)
+        return {rule.name for rule in rules}
+
+    def _stamped(self, rule: Rule, facts: Facts) -> Facts:
+        return facts | {ENTERED_MS: self._state.stamp_ms} if is_scoped(rule.spec) else facts
+
+    def _is_still_at(self, location: str, file: int) -> bool:
+        """Returns whether a renamed file still has its old name, because both names were links to it."""
+        where = self._namespace.sent_names.locate(location)
+        return where is not None and self._namespace.lookup(*where) == (file, FILE)
 
     def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
         """Creates the upload events for a renamed file. Returns the rules for which the rename is part of an upload."""
@@ -117,10 +138,11 @@ class UploadEvents:
                 bytes_of(before["name"])):
             withdrawn = {event.rule for event in self._events.withdraw(file)}
         rules = [rule for rule in self._registry.candidates(UPLOAD, facts)
-                 if self._arrives(rule, before, facts, is_fresh)
+                 if (self._arrives(rule, before, facts, is_fresh)
+                     and not (is_scoped(rule.spec) and self._is_still_at(before["file"], file)))
                  or (rule.name in withdrawn and not self.unmet(rule, facts))]
         for rule in rules:
-            self._events.add(rule, UPLOAD, facts, file)
+            self._events.add(rule, UPLOAD, self._stamped(rule, facts), file)
         return {rule.name for rule in rules}
 
     def follow_unclosed(self, facts: Facts, file: int) -> bool:
@@ -139,24 +161,32 @@ class UploadEvents:
         """Creates upload events for the files in a moved directory, in the order in which they were published. Returns
         the rules that got events.
         """
-        rules = [rule for rule in self._registry.candidates(UPLOAD, facts, any_name=True)
-                 if not self._registry.unmet(for_any_file(rule), facts)]
-        if not rules:
-            return set()
-        notified, source, files = set[str](), self._before(facts), []
-        for _, file, below, size, digest in sorted(self.files_below(directory)):
-            own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
-            own = with_sent_names(own, self._namespace.sent_names.of_location(facts["file"] + below))
-            paths = {key: facts[key] + below for key in ("path", "file", "before")}
-            files.append((facts | own | paths, source | own, file))
+        notified, source = set[str](), self._before(facts)
+        rules = self._registry.reaching(UPLOAD, facts, source)
+        files = self.moved_files(facts, source, directory) if rules else []
         for rule in rules:
-            arrivals = [(after, file) for after, before, file in files if self._arrives(rule, before, after, False)]
+            arrivals = [(self._stamped(rule, after), file) for after, before, file in files
+                        if self._arrives(rule, before, after, False)]
             if arrivals:
                 self._events.add_all(rule, UPLOAD, arrivals)
                 notified.add(rule.name)
         return notified
 
-    def files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
+    def moved_files(self, facts: Facts, source: Facts, directory: int) -> list[tuple[Facts, Facts, int]]:
+        """Returns the new facts, the old facts and the inode of each file in a moved directory, oldest first.
+
+        From feature level 14, a file that is still open is omitted, and arrives at its CLOSE.
+        """
+        files, follows = [], self._namespace.profiles.catalog.level >= RELEASE_0_5
+        for _, file, below, size, digest in sorted(self._files_below(directory)):
+            own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
+            own = with_sent_names(own, self._namespace.sent_names.of_location(facts["file"] + below))
+            after = facts | own | {key: facts[key] + below for key in ("path", "file", "before")}
+            if not (follows and source["folder"] == facts["folder"] and self.follow_unclosed(after, file)):
+                files.append((after, source | own | {"file": source["file"] + below}, file))
+        return files
+
+    def _files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
         """Returns (version, inode, "/path/below", size, digest) for the files in and below a directory. It stops after
         MAX_MOVED names, which is the most that a rename can move to another tree. Below feature level 13, it counts
         only files, and finishes the directory that it is in.
@@ -178,7 +208,7 @@ class UploadEvents:
 
     def _before(self, facts: Facts) -> Facts:
         before = self._registry.facts(user=facts["user"], address=facts["address"], path=facts["before"],
-                                      size=facts["size"])
+                                      size=facts["size"], file=facts["before"] if "chain" in facts else "")
         return before | self._registry.protocol_facts(None, facts.get("protocol"))
 
     def _is_temporary(self, facts: Facts) -> bool:

@@ -39,4 +39,5 @@ class RulesDomain:
 
     def with_move_budget(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of a rename, which limit the work that one move may cause."""
-        return MoveBudget(self._context.state, self._context.settings, self._namespace, self.registry, inner).handlers
+        return MoveBudget(self._context.state, self._context.settings, self._namespace, self.registry, self.triggers,
+                          inner).handlers

@@ -23,6 +23,7 @@ from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.node.api.fields import Field, fields_of, limit_field, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.config import selection
 from raftmft.node.config.common.model import Fields
 from raftmft.node.config.impact import SHAPE, Amount, Impact
 from raftmft.node.host.clock import now_ms
@@ -194,7 +195,8 @@ class ExpectationsApi:
             if all(mount.folder != folder for mount in profile.view.mounts.values()):
                 lines.append(f"{terms.user} has no access to the folder {folder}, so only files that a rule delivers "
                              "there can count")
-        return lines
+        folders, users = ([one] if one else [] for one in (terms.folder, terms.user))
+        return [*lines, *selection.warnings(terms.path, folders, users, self._machine.namespace)]
 
     def _shown(self, expectation: Expectation, exists: Callable[[str, str], bool]) -> dict[str, Any]:
         name, spec, terms = expectation.name, expectation.spec, expectation.terms

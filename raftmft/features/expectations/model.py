@@ -15,6 +15,7 @@ from raftmft.core.expectations.registry import MAX_PERIOD_S
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import not_yet
 from raftmft.core.names import bytes_of, text_of
+from raftmft.node.config import selection
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.config.common.values import Flag, Size, Text
@@ -122,6 +123,9 @@ class Expectation(Resource):
     folder: Annotated[Text, _optional(location_of)] = Field(
         "", description="where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or "
                         "/USER/path")
+    path: selection.SelectedPath = Field(
+        "", description=f"the directory in which the files arrive, including subdirectories: {selection.PATH_HELP}")
+    exclude: selection.Exclusions = Field([], description=selection.EXCLUDE_HELP)
     user: Annotated[Text, _optional(composed)] = Field("", description="the user who uploads the files")
     by: Annotated[Text, _optional(times_of)] = Field(
         "", description="the deadline as a time of day, like 06:00, or several separated by commas")
@@ -151,7 +155,8 @@ class Expectation(Resource):
 def changed(before: Fields, given: Fields) -> Fields:
     """Returns the spec that results from giving fields to a stored one, or to {}. Raises ValueError.
 
-    It has every field, except for an empty `offset_days`, so that specs of earlier versions compare as equal.
+    It has every field, except for an empty `offset_days`, `path` or `exclude`, so that specs of earlier versions
+    compare as equal.
     """
     fields, defaults = Expectation.read(given), Expectation.defaults()
     resets = {name: defaults[name] for field, names in _REPLACES.items() if fields.get(field) for name in names}
@@ -166,19 +171,23 @@ def changed(before: Fields, given: Fields) -> Fields:
     if not (spec["offset_days"] and spec["date_offset"]):
         del spec["offset_days"]
     _check(spec, defaults)
-    return spec
+    return {field: value for field, value in spec.items() if value or field not in ("path", "exclude")}
 
 
 def check_level(spec: Fields, level: int) -> None:
     """Raises ValueError if a member that supports only this feature level would compute other deadlines or names."""
     schedules.check_level(spec["schedule"], level)
+    selection.check_level(spec, level)
     if "offset_days" in spec and level < RELEASE_0_4:
         raise ValueError(f"offset_days: {not_yet(RELEASE_0_4, level)}")
 
 
 def _check(spec: Fields, defaults: Fields) -> None:
-    if not spec["folder"] and not spec["user"]:
-        raise ValueError("an expectation needs a folder, a user, or both")
+    if not (spec["folder"] or spec["user"] or spec["path"].startswith("/")):
+        raise ValueError("an expectation needs a folder, a user, or both; a path like /:FOLDER/ready also names a "
+                         "folder")
+    for text, _ in selection.contradictions(spec, [spec["folder"]] if spec["folder"] else []):
+        raise ValueError(text)
     if sum(bool(spec[field]) for field in _REPLACES) != 1:
         raise ValueError("an expectation needs exactly one of a time of day (--by), a schedule (--schedule) "
                          "and a time for collection (--collect-within)")

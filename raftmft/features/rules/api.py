@@ -11,7 +11,7 @@ from raftmft.core.audit.formats import iso_or_none
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.connections import store as connections
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
+from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS, owner_of
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
@@ -111,7 +111,8 @@ class RulesApi:
             spec = await self._changed(rule, call.body)
         await self._epoch.value(RuleSet(rule.name, json.dumps(spec), rule.version, call.actor))
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
-        return {"warnings": [*problems, *specs.warnings_of(spec, self._vault)]}
+        return {"warnings": [*problems, *specs.warnings_of(spec, self._vault),
+                             *self._checker().path_warnings(rule.name, spec)]}
 
     async def _changed(self, rule: Rule, body: dict[str, Any]) -> specs.Spec:
         level = self._machine.settings.level
@@ -129,6 +130,9 @@ class RulesApi:
             for name in body.get(SECTIONS[kind], ()):
                 if not self._machine.catalog.has(kind, composed(name)):
                     yield Invalid(f"rule {clipped(rule, 64)}: {missing(kind, name)}", SECTIONS[kind])
+        kind, name = owner_of(body.get("path", "").strip())
+        if kind == FOLDER and name and not self._machine.catalog.has(kind, composed(name)):
+            yield Invalid(f"rule {clipped(rule, 64)}: {missing(kind, name)}", "path")
         quarantine = body.get("quarantine") or "none"
         if quarantine != "none" and not self._machine.catalog.has(FOLDER, composed(quarantine)):
             yield Invalid(f"quarantine of rule {clipped(rule, 64)}: {missing(FOLDER, quarantine)}", "quarantine")
@@ -158,7 +162,8 @@ class RulesApi:
         schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")
         due = schedule and schedules.run_after(schedule, now_ms())
         warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
-                                                  *specs.warnings_of(draft.spec, sealer)]
+                                                  *specs.warnings_of(draft.spec, sealer),
+                                                  *self._checker().path_warnings(name, draft.spec)]
         return {"errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
                 "warnings": warnings, "next_run": iso_or_none(due),
                 "command": drafts.command_of(name, draft, is_new=is_new)}

@@ -13,7 +13,7 @@ from raftmft.features.rules.model import Rule
 from raftmft.features.rules.specs import Spec, Wanted
 from raftmft.node.keys.vault import Sealer
 
-_LISTS = {"on": "--on", "users": "--user", "groups": "--group", "folders": "--folder"}
+_LISTS = {"on": "--on", "users": "--user", "groups": "--group", "folders": "--folder", "exclude": "--exclude"}
 _FLAGS = {"enabled": ("--disabled", "--enabled"), "hold": ("--wait", "--hold")}
 _VALUES = {"min_bytes": "--min-size", "max_bytes": "--max-size"}
 

@@ -12,6 +12,7 @@ from typing import Annotated, ClassVar, NamedTuple
 
 from pydantic import AfterValidator, Field
 
+from raftmft.core.identity.access.fields import FOLDER, owner_of
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.protocols import ALL, SESSION_PROTOCOLS
 from raftmft.core.retention.enforcement.policies import period_text
@@ -20,6 +21,7 @@ from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, I
 from raftmft.features.rules.actions.base import Invalid, Kind, check_template
 from raftmft.features.rules.actions.inspectors import INSPECTORS
 from raftmft.features.rules.actions.kinds import KINDS as ACTIONS
+from raftmft.node.config import selection
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.config.common.model import MAX_TEXTS, Fields, Resource
@@ -32,7 +34,8 @@ from raftmft.text.schedules import FORMS
 KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
 MAX_RULE_BYTES = 128 << 10
-_CONDITIONS = ("users", "groups", "folders", "names", "min_bytes", "max_bytes", "networks", "protocols")
+_CONDITIONS = ("users", "groups", "folders", "path", "names", "exclude", "min_bytes", "max_bytes", "networks",
+               "protocols")
 _KNOWN_TO = {SCHEDULE: (), "member-down": (), BACKUP_FAILED: (), "expiry": ("users", "groups"),
              **dict.fromkeys((FILE_MISSED, FILE_LATE), ("users", "groups", "folders")),
              **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks", "protocols")),
@@ -77,7 +80,10 @@ class Rule(Resource):
         [], description="apply the rule only to members of these groups")
     folders: Annotated[_Names, picker("folders", "--folder {}")] = Field(
         [], description="apply the rule only to files in these shared folders")
+    path: selection.SelectedPath = Field(
+        "", description=f"apply the rule only in this directory and its subdirectories: {selection.PATH_HELP}")
     names: values.Patterns = Field("", description="apply the rule only to matching file names, like *.csv,!tmp*")
+    exclude: selection.Exclusions = Field([], description=selection.EXCLUDE_HELP)
     min_bytes: Annotated[Size, Form(option="--min-size {}"), ADVANCED] = Field(
         0, description="apply the rule only to files of at least this size")
     max_bytes: Annotated[Size, Form(option="--max-size {}"), ADVANCED] = Field(
@@ -194,6 +200,8 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
         raise Invalid("--on schedule and --schedule must be used together", "schedule")
     if 0 < spec["max_bytes"] < spec["min_bytes"]:
         raise Invalid("the minimum size is larger than the maximum size", "min_bytes")
+    for text, field in selection.contradictions(spec, [f"/:{folder}" for folder in spec["folders"]]):
+        raise Invalid(text, field)
     _check_inspection(spec, {action.name for action in actions})
     for trigger in spec["on"]:
         for condition in _CONDITIONS:
@@ -218,6 +226,6 @@ def _check_inspection(spec: Fields, names: set[str]) -> None:
     elif len(spec["on"]) > 1 or names - INSPECTORS.keys():
         raise ValueError(f"a rule with --on inspect can have no other trigger, and only the actions "
                          f"{', '.join(INSPECTORS)}; use two rules")
-    elif spec["quarantine"] in spec["folders"]:
+    elif spec["quarantine"] in spec["folders"] or owner_of(spec["path"]) == (FOLDER, spec["quarantine"]):
         raise Invalid("the quarantine is one of the folders that the rule inspects; use a separate folder",
                       "quarantine")

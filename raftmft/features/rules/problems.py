@@ -17,11 +17,13 @@ from raftmft.core.identity.access.fields import USER
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.server import stored_server
 from raftmft.core.options import HOSTS_KEY
-from raftmft.core.rules.triggers import INSPECT
+from raftmft.core.rules.registry import without
+from raftmft.core.rules.triggers import INSPECT, UPLOAD
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.rules import references, specs
 from raftmft.features.rules.actions import command
 from raftmft.features.rules.references import Spec
+from raftmft.node.config import selection
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.node.members.facts import BrokenRule
@@ -76,6 +78,21 @@ class RuleChecker:
         is_serious = bool(forbidden) or any(one.kind != USER for one in missing)
         return Diagnosis(lines, is_serious and INSPECT in spec["on"])
 
+    def path_warnings(self, name: str, spec: Spec) -> list[str]:
+        """Returns lines about a path that is probably mistyped, or from which another rule also takes the files."""
+        path, folders, rules = spec.get("path", ""), [f"/:{one}" for one in spec["folders"]], self._machine.rules
+        lines = list(selection.warnings(path, folders, spec["users"], self._machine.namespace))
+        if path and UPLOAD in spec["on"] and _takes_files(spec):
+            user = next(iter(spec["users"]), "")
+            sample = os.path.join(next(iter(folders), f"/{user or '_'}"), path, "_")
+            facts = rules.facts(user=user, path=sample, file=sample)
+            lines += [f"rule {other.name} also moves or deletes uploads in {path}, so a file can be delivered twice; "
+                      "limit that rule with --path or --exclude"
+                      for other in rules.candidates(UPLOAD, facts, any_name=True)
+                      if other.name != name and other.spec["names"] in ("", spec["names"])
+                      and not rules.unmet(without(other, "names"), facts) and _takes_files(other.spec)]
+        return lines[:MAX_PROBLEMS]
+
     def _forbidden(self, action: str, options: Mapping[str, str]) -> Iterator[str]:
         if action == "command" and self._settings is not None:
             program = command.words_of(options["run"])[0]
@@ -100,6 +117,11 @@ class RuleChecker:
         prefix = address_text(host, port) if port else address_text(host, 0).removesuffix("0")
         return any(entry in (host, prefix) or (not port and entry.startswith(prefix))
                    for entry in self._machine.options.get(HOSTS_KEY))
+
+
+def _takes_files(spec: Spec) -> bool:
+    return any(action in ("move", "rename", "delete") and options.get("file") != "result"
+               for action, options in references.actions_of(spec))
 
 
 def _servers(options: Mapping[str, str]) -> Iterator[tuple[str, int]]:

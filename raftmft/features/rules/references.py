@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
+from raftmft.core.identity.access.fields import FOLDER, GROUP, USER, owner_of
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.text.display import clipped
 
@@ -19,7 +19,7 @@ Spec = Mapping[str, Any]
 Exists = Callable[[str, str], bool]
 """Given a kind (user, group or folder) and a name, returns whether that exists."""
 
-CONDITION, QUARANTINE, TARGET = "condition", "quarantine", "target"
+CONDITION, PATH, QUARANTINE, TARGET = "condition", "path", "quarantine", "target"
 MAX_NAME_CHARS = 64
 MAX_PARSED_LINES = 4096
 """Status checks all rules every few seconds, and splitting a line is slow."""
@@ -29,8 +29,8 @@ _WRITING_ACTIONS = ("copy", "move", "rename", "encrypt", "decrypt", "zip", "unzi
 
 
 class Reference(NamedTuple):
-    """One use of a user, group or folder. `use` is CONDITION, QUARANTINE or TARGET. A target also has the number of its
-    action, counted from 1, and the action's name.
+    """One use of a user, group or folder. `use` is CONDITION, PATH, QUARANTINE or TARGET. A target also has the number
+    of its action, counted from 1, and the action's name.
     """
 
     kind: str
@@ -43,6 +43,8 @@ class Reference(NamedTuple):
 def references(spec: Spec) -> list[Reference]:
     """Returns everything that the rule names. A target whose user or folder has a placeholder is omitted."""
     found = [Reference(kind, name, CONDITION) for kind, field in _CONDITIONS.items() for name in spec.get(field, ())]
+    if spec.get("path", "").startswith("/"):
+        found.append(Reference(*owner_of(spec["path"]), PATH))
     if spec.get("quarantine"):
         found.append(Reference(FOLDER, spec["quarantine"], QUARANTINE))
     for step, (action, options) in enumerate(actions_of(spec), 1):
@@ -90,7 +92,7 @@ def problems(spec: Spec, exists: Exists) -> list[str]:
 
 def problem_text(spec: Spec, missing: Reference, exists: Exists) -> str:
     """Describes one missing reference and its effect."""
-    role = "" if missing.use == CONDITION else f"{missing.use} "
+    role = "" if missing.use in (CONDITION, PATH) else f"{missing.use} "
     return (f"{role}{missing.kind} {clipped(missing.name, MAX_NAME_CHARS)} does not exist, so "
             f"{consequence(spec, missing, exists)}")
 
@@ -103,6 +105,8 @@ def consequence(spec: Spec, missing: Reference, exists: Exists) -> str:
     if missing.use == TARGET:
         return f"action {missing.step} ({missing.action}) fails"
     subject = "its inspection (virus scan)" if INSPECT in spec["on"] else "the rule"
+    if missing.use == PATH:
+        return f"{subject} applies to no file, because its path is {clipped(spec['path'])}"
     if condition_survives(spec, missing.kind, exists):
         return f"{subject} applies only to the other {missing.kind}s that it names"
     return f"{subject} applies to {'no file' if missing.kind == FOLDER else 'nobody'}"

@@ -31,6 +31,7 @@ from raftmft.features.rules import inputs
 from raftmft.features.rules.actions.base import Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
+from raftmft.node.config import selection
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import Reference, Values
 from raftmft.node.keys.vault import Sealer
@@ -38,7 +39,7 @@ from raftmft.node.runtime import schedules
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults()
-OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable")}
+OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable", "path", "exclude")}
 """These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
@@ -99,6 +100,7 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
         raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
     if level < RELEASE_0_4 and spec["restorable"] != OPTIONAL["restorable"]:
         raise ValueError(f"the setting restorable: {not_yet(RELEASE_0_4, level)}")
+    selection.check_level(spec, level)
     try:
         schedules.check_level(spec["schedule"], level)
     except ValueError as error:

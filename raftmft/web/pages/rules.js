@@ -12,7 +12,8 @@ import {
 const W = T.rules;
 const MAX_PROBLEMS = 5;
 const TONES = { enabled: "good", disabled: "idle", broken: "bad", failing: "bad" };
-const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
+const CONDITIONS = [
+  "folders", "path", "names", "exclude", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
 
 const stateOf = ({ enabled, problems, failed }) =>
   (!enabled ? "disabled" : problems.length ? "broken" : failed ? "failing" : "enabled");

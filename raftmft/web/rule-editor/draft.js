@@ -14,7 +14,7 @@ export const SCHEDULE = "schedule";
 /** The fields of the rule's model on the node. Its actions are the cards. */
 export const FIELDS = definedFields("rule", { without: ["actions"] });
 const namesOf = (fits) => FIELDS.filter(fits).map(({ name }) => name);
-export const LISTS = namesOf(({ multiple }) => multiple);
+export const LISTS = namesOf(({ multiple, type }) => multiple || type === "lines");
 const SIZES = namesOf(({ amount }) => amount === "size");
 const NUMBERS = namesOf(({ type }) => type === "number");
 let lastId = 0;

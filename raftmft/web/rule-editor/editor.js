@@ -14,7 +14,8 @@ import {
 
 const W = T.ruleEditor;
 const CHECK_PAUSE_MS = 300;
-const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
+const CONDITIONS = [
+  "folders", "path", "names", "exclude", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
 const PLACED = ["note", "enabled", "on", SCHEDULE, "quarantine", "hold", ...CONDITIONS];
 /** The last section has every field that no other section has. */
 const OTHERS = FIELDS.filter(({ name }) => !PLACED.includes(name));
@@ -134,8 +135,8 @@ function Editor({ schema, rule, onReload }) {
   // A condition that no longer applies stays until it is cleared, because dropping it would widen the rule unnoticed.
   const conditions = CONDITIONS.filter((one) =>
     fields[one].length || triggers.every((trigger) => trigger.conditions.includes(one)));
-  const condition = (one) =>
-    (LISTS.includes(one) ? bound(one, Picker, { of: one, multiple: true }) : bound(one, Input));
+  const condition = (one) => (one === "exclude" ? bound(one, Input, { type: "lines", value: fields[one].join("\n") })
+    : LISTS.includes(one) ? bound(one, Picker, { of: one, multiple: true }) : bound(one, Input));
   const other = ({ name, type, of, multiple, choices, label, help }) => bound(name, Control, {
     ...(type === "number" ? { inputmode: "numeric" } : { type, of, multiple, choices }),
     ...(!T.labels[name] && { label, hint: help }) });

@@ -42,10 +42,15 @@ export const RULES = {
       actions: ["Then", "The actions run in order. Each starts after the previous one has succeeded."],
       delivery: ["Delivery", "A failed action is retried with increasing delays."],
     },
-    labels: { users: "Users", groups: "Groups", names: "File names", networks: "Client networks", enabled: "Enabled" },
+    labels: {
+      users: "Users", groups: "Groups", names: "File names", networks: "Client networks", enabled: "Enabled",
+      path: "Directory", exclude: "Exclude",
+    },
     hints: {
       schedule: "Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin. The default time zone is UTC.",
       names: "Patterns such as *.csv,!tmp*. A leading ! excludes names.",
+      path: "/:FOLDER/path, /USER/path, or a path such as ready in every home and folder. Includes subdirectories.",
+      exclude: "Files and whole directories to leave out, one on each line. Examples: tmp, .* or /eu/old",
       networks: "Example: 192.0.2.0/24,2001:db8::/32",
       protocols: "Enter a list of sftp, https, ftps and pull.",
       min_bytes: "Example: 1 KiB", max_bytes: "Example: 2 GiB",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cached_property
 
 from raftmft.core.command import Path
 
@@ -26,6 +27,11 @@ class Division:
             if user or USER_PLACEHOLDER not in subdirectory:
                 self.mount_points.setdefault(subdirectory_of(subdirectory, user or ""), set()).add(at)
         self._depth = max(map(len, self.mount_points), default=0)
+
+    @cached_property
+    def ancestors(self) -> set[Path]:
+        """The directories that have a mounted directory below them."""
+        return {path[:length] for path in self.mount_points for length in range(len(path))}
 
     def mounted_above(self, directory: Path) -> list[Path]:
         """Returns the mounted directories at or above a directory, outermost first."""

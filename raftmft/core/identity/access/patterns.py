@@ -52,9 +52,13 @@ class Patterns:
 
     def work_ns(self, names: int, name_bytes: int) -> int:
         """Estimates the worst-case time that `fits` takes for `names` names with a total length of `name_bytes`."""
-        others = self._allowed.others + self._denied.others
-        per_name = _SIMPLE_NS * (self._allowed.count + self._denied.count) + _CALL_NS * (len(others) + 5)
-        return names * per_name + sum(map(len, others)) * (_STEP_NS * name_bytes + _COMPILE_NS)
+        per_name = _SIMPLE_NS * (self._allowed.count + self._denied.count) + _CALL_NS * 5
+        return names * per_name + wildcard_work_ns(self._allowed.others + self._denied.others, names, name_bytes)
+
+
+def wildcard_work_ns(patterns: Sequence[str], names: int, name_bytes: int) -> int:
+    """Like `Patterns.work_ns`, for patterns that each need a regular expression."""
+    return names * _CALL_NS * len(patterns) + sum(map(len, patterns)) * (_STEP_NS * name_bytes + _COMPILE_NS)
 
 
 compiled = lru_cache(maxsize=4096)(Patterns)

@@ -8,10 +8,11 @@ excluded.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 
-from raftmft.core.identity.access.patterns import compiled
+from raftmft.core.identity.access.patterns import compiled, wildcard_work_ns
 
 PATH, EXCLUDE, NAMES = "path", "exclude", "names"
 MAX_EXCLUSIONS, MAX_EXCLUSION_BYTES = 32, 255
@@ -65,8 +66,21 @@ class Selector:
 
     def excludes(self, below: Path) -> bool:
         """Returns whether a path below the selected directory is excluded, or is in an excluded directory."""
-        return bool(self._excluded_names or self._excluded_paths) and any(
-            self.excludes_entry(below[:depth]) for depth in range(1, len(below) + 1))
+        if not below or not (self._excluded_names or self._excluded_paths):
+            return False
+        path = self._text(b"/".join(below))
+        return (any(fnmatchcase(name, one) for name in set(path.split("/")) for one in self._excluded_names)
+                or any(fnmatchcase(f"{path}/", f"{one}/*") for one in self._excluded_paths))
+
+    def excludes_paths_below(self, below: Path) -> bool:
+        """Returns whether an exclusion with a slash may match something in a directory."""
+        path = self._text(b"/".join((*below, b"")))
+        fixed = [re.split(r"[*?\[]", one)[0] for one in self._excluded_paths]
+        return any(path.startswith(one) or one.startswith(path) for one in fixed)
+
+    def work_ns(self, names: int, path_bytes: int) -> int:
+        """Estimates the worst-case time of `excludes` for paths with this many names and bytes in total."""
+        return wildcard_work_ns(self._excluded_names + self._excluded_paths, names, path_bytes)
 
     def excludes_entry(self, below: Path) -> bool:
         """Like `excludes`, for a walk that has already checked the directories above the entry."""

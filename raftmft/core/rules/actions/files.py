@@ -33,6 +33,7 @@ from raftmft.core.rules.commands import EventProgress, EventStep
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry, sent_names_of, with_sent_names
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
+from raftmft.core.rules.selection import is_scoped
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
 
@@ -173,6 +174,11 @@ class FileActions:
             return
         if source == (parent, name):
             return
+        if (is_scoped(self._registry.spec_of(event.version)) and namespace.count_names(event.file) > 1
+                and namespace.tree_of(event.file) != namespace.tree_of(parent)):  # its other names stay in their tree
+            self._events.set_file(self._copy(event, command, parent, name), command.result)
+            self._delete(event)
+            return
         name, sent = self._choose(event, parent, name, command.exists)
         facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name), sent)
         targets.clear(parent, name, command.exists, self._protect_ms(event))
@@ -212,7 +218,7 @@ class FileActions:
         """
         if self._fresh.is_on:
             if event.facts["event"] != DOWNLOAD:
-                self._tombstones.add(event.file, parent, name)
+                self._tombstones.add(event.file, parent, name, event.facts)
                 self._fresh.blocks.taken(event.file)
             self._fresh.forget(event.file)
             if self._namespace.count_names(event.file) == 1:

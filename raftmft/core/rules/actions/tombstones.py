@@ -14,10 +14,12 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
-from raftmft.core.fs.fresh_uploads import FRESH_MS
+from raftmft.core.fs.fresh_uploads import FRESH_MS, Fresh
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved, entry_of
-from raftmft.core.identity.access.rights import WRITE
+from raftmft.core.identity.access.rights import READ, WRITE
 from raftmft.core.rules.actions.commands import TombstonesExpire
+from raftmft.core.rules.registry import Facts
+from raftmft.core.rules.uploads import ENTERED_MS
 from raftmft.core.state import Refuse, State
 
 GRACE_MS, SHORT_GRACE_MS = 30_000, 10_000
@@ -116,9 +118,11 @@ class Tombstones:
             f"SELECT 1 FROM tombstones WHERE {_EXPIRED} LIMIT 1", (now_ms, GRACE_MS)).fetchone() is not None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, file: int, parent: int, name: bytes) -> None:
-        """Creates a tombstone for a file that a rule is about to move or delete, if it was uploaded within GRACE_MS."""
-        fresh = self._fresh.get(file)
+    def add(self, file: int, parent: int, name: bytes, facts: Facts) -> None:
+        """Creates a tombstone for a file that a rule is about to move or delete, if it was uploaded, or moved into the
+        rule's selection, within GRACE_MS. `facts` are those of the event.
+        """
+        fresh = self._mover(file, parent, name, facts) or self._fresh.get(file)
         if fresh is not None and fresh.uid > 0 and self._state.stamp_ms - fresh.since_ms < GRACE_MS:
             self._state.db.execute(
                 "DELETE FROM tombstones WHERE uid = ? AND parent = ? AND name = ? "
@@ -127,6 +131,20 @@ class Tombstones:
                 f"INSERT INTO tombstones ({_COLUMNS}, tree, session, since_ms) SELECT ?, ?, ?, id, version, "
                 "mode, atime, mtime, size, depth, ids, digest, uid, ?, ? FROM inodes WHERE id = ?",
                 (fresh.uid, parent, name, fresh.session, fresh.since_ms, file))
+
+    def _mover(self, file: int, parent: int, name: bytes, facts: Facts) -> Fresh | None:
+        """Returns the client that moved or linked the file into the selection, as if it had uploaded it then.
+
+        A tombstone answers checksum requests, so that user must have sent the content or be allowed to read it.
+        """
+        namespace = self._namespace
+        if ENTERED_MS not in facts or "chain" in facts or (profile := namespace.profiles.get(facts["user"])) is None:
+            return None
+        uid, rights = profile.view.uid, namespace.place(profile.view, parent, name).rights
+        is_first_version = namespace.maker(file) == uid and namespace.is_current(file, file)
+        if rights & READ or is_first_version or self._fresh.is_sender(uid, file, rights):
+            return Fresh(uid, facts["session"], uid, facts["size"], facts[ENTERED_MS])
+        return None
 
     def set(self, tombstone: Tombstone, columns: dict[str, Any]) -> None:
         """Changes a tombstone's mode or times."""

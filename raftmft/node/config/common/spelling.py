@@ -99,7 +99,8 @@ def patterns_of(text: str) -> str:
     """Reads a list of file name patterns."""
     patterns = [re.sub(r"^!\s+", "!", part.strip()) for part in re.split("[,;]", text) if part.strip()]
     if not patterns or "/" in text:
-        raise ValueError("give patterns of names without a slash, like *.csv,!tmp*")
+        raise ValueError("give patterns of names without a slash, like *.csv,!tmp*"
+                         + "; rules, expectations and jobs select a directory with --path" * ("/" in text))
     return ",".join(patterns)
 
 

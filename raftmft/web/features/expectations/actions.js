@@ -14,9 +14,11 @@ const renamed = (name, sentAs, option, more) => field(name, option, { sentAs, em
 const whichFiles = [
   renamed("file_names", "names", "--names {}"),
   renamed("arrives_in", "folder", "--folder {}", picker("places")),
+  renamed("in_directory", "path", "--path {}"),
   renamed("sender", "user", "--user {}", picker("users")),
 ];
 const others = [
+  renamed("excluded_files", "exclude", "--exclude {}", list),
   renamed("least_bytes", "min_bytes", "--min-size {}", bytes),
   renamed("unchecked", "enabled", "--disabled", { ...flag, read: (isOff) => !isOff, otherwise: "--enabled" }),
   field("note", "--note {}"),

@@ -32,7 +32,7 @@ const subjectOf = (one) => ({
   weekdays: daysOf(one.days), time_zone: one.zone, holidays: one.holidays, cron: one.schedule,
   window_s: period(one.window_s), min_count: one.min_count, date_offset: one.date_offset || "",
   least_bytes: one.min_bytes || "", collect_s: period(one.collect_s), unchecked: !one.enabled, note: one.note,
-  offset_days: one.offset_days,
+  offset_days: one.offset_days, in_directory: one.path, excluded_files: one.exclude,
 });
 
 const addButtons = () =>

@@ -27,11 +27,14 @@ export const TEXTS = {
     date_offset: "Date offset", collect_s: "Collect within", unchecked: "Disabled",
     expected: "Expected", due_when: "When", arrivals: "Progress", next_deadline: "Next deadline",
     expectation: "Expectation", deadline: "Deadline", what_happened: "What happened", last_file: "Last file",
+    in_directory: "Directory", excluded_files: "Exclude",
     miss_counts: "Misses", expected_names: "Expected next", collect_by: "To be collected by", arrived_at: "Arrived",
     local_deadline: "In its time zone", your_deadline: "In your time zone",
   },
   hints: {
     file_names: "Examples: orders-*.csv, or orders-{{date}}.csv for the deadline's date. Default: any name.",
+    in_directory: "A path such as ready, in the folder and in each user's subdirectory of it. Includes subdirectories.",
+    excluded_files: "Files and whole directories that do not count, one on each line. Examples: tmp, .* or /eu/old",
     arrives_in: "/:FOLDER for a shared folder, or /USER for a home directory. You can add a path.",
     by_time: "A time of day, such as 06:00. Separate several with commas.",
     weekdays: "If you select none, there is a deadline every day.",
@@ -67,7 +70,11 @@ export const TEXTS = {
     arrivedFiles: "Files for the next deadline", waitingFiles: "Files waiting to be collected",
     none: ["No expected files", "Add an expectation to be alerted when a partner's file does not arrive."],
     noMisses: ["No misses", "A miss appears here, and triggers the rules on file-missed."],
-    files: ({ names, user, folder }) => `${names}${user && ` from ${user}`}${folder && ` in ${folder}`}`,
+    files: ({ names, user, folder, path = "", exclude = [] }) => {
+      const where = path.startsWith("/") ? path : [folder, path].filter(Boolean).join("/");
+      const except = exclude.join(", ");
+      return `${names}${user && ` from ${user}`}${where && ` in ${where}`}${except && ` except ${except}`}`;
+    },
     progress: ({ files, min_count, collect_s }) =>
       (collect_s ? `${number(files)} to collect` : `${number(files)} of ${number(min_count)} arrived`),
     missCounts: ({ open_misses, missed }) => `${number(open_misses)} open, ${number(missed)} in total`,

@@ -1,0 +1,82 @@
+"""Reads and checks the fields `path` and `exclude` of rules and expectations (core/rules/selection.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Annotated
+
+from raftmft.core.fs.namespace import DIRECTORY, Namespace
+from raftmft.core.identity.access.fields import FOLDER, USER, owner_of
+from raftmft.core.identity.access.selector import EXCLUDE, PATH, checked_exclusions
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.levels import RELEASE_0_5, not_yet
+from raftmft.core.names import bytes_of, check_path, text_of
+from raftmft.core.state import Refuse
+from raftmft.node.config.common import spelling, values
+from raftmft.node.config.common.form import Form
+from raftmft.node.config.common.model import Fields
+from raftmft.text.display import clipped
+
+PATH_HELP = "/:FOLDER/path, /USER/path, or a path like ready in every home, folder and granted subdirectory"
+EXCLUDE_HELP = "patterns of files and whole directories to leave out, like tmp or /eu/old"
+
+
+def path_of(text: str) -> str:
+    """Reads a location or a relative path. Raises ValueError."""
+    if text.lower() in ("", "none"):
+        return ""
+    if any(sign in text for sign in ("*", "?", "{{", "{user}")):
+        raise ValueError("a path has no wildcards or placeholders; a relative path like ready applies to every user")
+    names = spelling.tidy_path(text)[1:].split("/")
+    if not names[0].removeprefix(":") or ".." in names:
+        raise ValueError("give a directory like /:FOLDER/ready, /USER/ready or ready, or none for all directories")
+    tree = ["", composed(names.pop(0))] if text.startswith(("/", ":")) else []
+    try:
+        check_path(path := tuple(map(bytes_of, names)))
+    except Refuse as refusal:
+        raise ValueError(str(refusal)) from None
+    return "/".join([*tree, *map(text_of, path)])
+
+
+SelectedPath = Annotated[values.Text, values.from_text(path_of, values.SCALAR), Form(emptied="none")]
+Exclusions = Annotated[list[values.Text], Form(emptied="none"),
+                       values.from_texts(lambda texts: [] if texts == ["none"] else checked_exclusions(texts))]
+
+
+def check_level(spec: Fields, level: int) -> None:
+    """Raises ValueError if a member that supports only this feature level would ignore the path or the exclusions."""
+    for field in (PATH, EXCLUDE):
+        if spec.get(field) and level < RELEASE_0_5:
+            raise ValueError(f"the condition {field}: {not_yet(RELEASE_0_5, level)}")
+
+
+def contradictions(spec: Fields, folders: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yields a message and a field for each condition that cannot work. `folders` are the locations of --folder."""
+    path, exclude = spec.get(PATH, ""), spec.get(EXCLUDE, ())
+    is_absolute = path.startswith("/")
+    if is_absolute and folders and not any(f"{path}/".startswith(f"{folder}/") for folder in folders):
+        remedy = ("remove one of the two conditions" if path.startswith("/:") else
+                  f"for a directory in that folder, write {clipped(path[1:])} without the leading slash")
+        yield f"the path {clipped(path)} is not in {clipped(', '.join(folders))}, so no file can match; {remedy}", PATH
+    for one in exclude:
+        if one.startswith("/:") or (is_absolute and one.startswith(f"{path}/")):
+            yield f"the exclusion {one} must start at the selected directory, like /old", EXCLUDE
+        elif one.lower() in ("*", "**", "/*", "/**", spec["names"].lower()):
+            yield f"the exclusion {one} leaves out every file; remove it", EXCLUDE
+
+
+def warnings(path: str, folders: Sequence[str], users: Sequence[str], namespace: Namespace) -> Iterator[str]:
+    """Yields lines about a path that is valid, but at which no upload can currently arrive."""
+    catalog, (kind, first) = namespace.profiles.catalog, owner_of(path)
+
+    def exists(location: str) -> bool:
+        where = namespace.sent_names.locate(location)
+        return where is not None and (namespace.lookup(*where) or (0, None))[1] == DIRECTORY
+
+    if path.startswith("/"):
+        if kind == USER and users and first not in users:
+            yield f"{path} is in the home of another user, so only files that a rule delivers there can match"
+        elif catalog.has(kind, first) and path.count("/") > 1 and not exists(path):
+            yield f"{path} is not a directory yet; check its spelling, including the case"
+    elif catalog.has(FOLDER, first) and (not folders or f"/:{first}" in folders) and not exists(f"/:{first}/{path}"):
+        yield f"the path {path} starts inside each home or folder; to select the folder {first}, write /:{path}"
