@@ -3,11 +3,13 @@
 import re
 import socket
 import threading
+import zipfile
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import expect
 
+from raftmft.features.transfers.timeline import MAX_LOCATIONS
 from tests.support.browser.accessibility import faults
 from tests.support.browser.pictures import picture_timeline, picture_transfers
 from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
@@ -144,3 +146,27 @@ def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, rec
     expect(row(page, "invoice-0131.pdf").locator("[data-is=open]")).to_be_visible()
     do(page, "Dismiss: 1")
     expect(page.locator("#verdict")).to_have_text("ok")
+
+
+@ONE_NODE
+def test_an_entry_of_a_nested_archive_leads_to_its_upload(page, cluster, tmp_path):
+    with zipfile.ZipFile(tmp_path / "inner.zip", "w") as archive:
+        for number in range(MAX_LOCATIONS + 1):
+            archive.writestr(f"invoice-{number}.csv", "text")
+    with zipfile.ZipFile(tmp_path / "outer.zip", "w") as archive:
+        archive.write(tmp_path / "inner.zip", "inner.zip")
+    for name in ("outer", "inner"):
+        cluster.run("rule", "add", name, "--on", "upload", "--names", f"{name}.zip", "--do", f"unzip to=/demo/{name}/")
+    cluster.sftp("n1", f"put {tmp_path}/outer.zip\n")
+    wait_for("the last entry", lambda: "outer.zip" in str(
+        cluster.run("transfer", "list", "--name", f"invoice-{MAX_LOCATIONS}.csv").stdout))
+
+    page.goto("/")
+    visit(page, "transfers?name=invoice-47")
+    expect(row(page, "outer.zip")).to_contain_text("became /demo/inner/invoice-47.csv")
+    check_layout(page)
+    page.get_by_role("link", name="outer.zip").click()
+    expect(page.get_by_text("Unpacked to")).to_contain_text(["/demo/inner/invoice-47.csv"])
+    expect(page.get_by_text("Unpacked to")).to_have_count(1)
+    page.get_by_role("link", name="Show all files").click()
+    expect(page.get_by_text("Unpacked to")).to_have_count(MAX_LOCATIONS + 2)

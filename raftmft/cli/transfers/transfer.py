@@ -36,7 +36,7 @@ def _check_id(text: str | None) -> None:
 @click.option("--user", help="Only transfers of this user.")
 @click.option("--name", metavar="GLOB",
               help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
-                   "Case is ignored.")
+                   "Case is ignored. An upload is also found by later names, and by files that rules made from it.")
 @click.option("--kind", type=click.Choice(KINDS), help="Only uploads or only downloads.")
 @click.option("--failed", is_flag=True, help="Only transfers that have failed, or whose delivery by a rule has failed.")
 @click.option("--result", type=click.Choice(RESULTS), help="Only transfers with this result.")
@@ -62,7 +62,7 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
         note_removed(page)
     exit_if_json(output, page)
     print_table(("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"), [
-        [one["id"], one["time"], one["kind"], one.get("protocol") or None, _user(one), one["path"] or None,
+        [one["id"], one["time"], one["kind"], one.get("protocol") or None, _user(one), _path(one),
          _size(one), _result(one), one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None]
         for one in page["transfers"]])
     if page["next"]:
@@ -74,7 +74,9 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
 
 @transfer.command(epilog="Example: raftmft transfer show 1234")
 @click.argument("id_", metavar="ID")
-def show(client: Client, output: str, id_: str) -> None:
+@click.option("--name", metavar="GLOB",
+              help="Only the steps of the files that match, such as one entry of an archive, and of their copies.")
+def show(client: Client, output: str, id_: str, name: str | None) -> None:
     """Show a transfer and everything that happened to its file.
 
     ID is from 'raftmft transfer list'. The timeline follows the file across renames and rules. For a download, it is
@@ -82,17 +84,18 @@ def show(client: Client, output: str, id_: str) -> None:
     """
     _check_id(id_)
     _complete(client, "/api/v1/transfers", warns=False, limit=1)
-    one = _complete(client, f"/api/v1/transfers/{quote(id_)}")
+    one = _complete(client, f"/api/v1/transfers/{quote(id_)}", name=name)
     note_removed(one)
     exit_if_json(output, one)
     first = one["timeline"][0]["transfer"]
+    is_whole = not one["more"] and not name
     facts = {
         "transfer": f"{one['id']} ({one['kind']})", "result": ": ".join(filter(None, (_result(one), _reason(one)))),
         "delivery": one["delivery"], "time": one["time"], "user": _user(one), "path": one["path"], "size": _size(one),
         "digest": one["digest"], "from": one["address"], "protocol": one.get("protocol"), "client": one["client"],
         "member": one["member"], "upload": first if first != one["id"] else None,
         "now at": ", ".join(one["locations"]) or (
-            "nowhere" if one["timeline"][0]["step"] == "uploaded" and one["result"] == OK and not one["more"] else "")}
+            "nowhere" if one["timeline"][0]["step"] == "uploaded" and one["result"] == OK and is_whole else "")}
     for label, value in facts.items():
         if value:
             click.echo(f"{label + ':':<10}{one_line(value)}")
@@ -100,7 +103,10 @@ def show(client: Client, output: str, id_: str) -> None:
     print_table(("time", "step", "state", "what happened"), [
         [step["time"], step["step"], step["state"], _text(step, one["id"])] for step in one["timeline"]])
     if one["more"]:
-        click.echo("the timeline is too long to show in full; raftmft audit query --path has all records", err=True)
+        click.echo("the timeline is too long to show in full; select files with --name, or see raftmft audit query "
+                   "--path for all records", err=True)
+    elif name and len(one["timeline"]) == 1 and not one["locations"]:
+        click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
 
 
 def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: bool = False, **query: Any) -> Any:
@@ -136,6 +142,12 @@ def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: 
 
 def _user(one: dict[str, Any]) -> str | None:
     return f"{one['user']} (link {one['link']})" if one.get("link") else one["user"] or None
+
+
+def _path(one: dict[str, Any]) -> str | None:
+    if matched := one.get("matched"):
+        return f"{one['path']} -> {matched[0]}" + " and others" * (len(matched) > 1)
+    return one["path"] or None
 
 
 def _size(one: dict[str, Any]) -> str | None:

@@ -11,7 +11,7 @@ rebuilds.
     pruning.py     deletes the rows of removed audit records
     indexing/      interprets the records
     database.py    the file and its tables
-    search.py      lists transfers, with the search blocks of blocks.py
+    search.py      lists transfers, with the search blocks of blocks.py and the further names of derived.py
     timeline.py    follows one file
     terms.py       tells searches of the audit log which packs they can skip
 """

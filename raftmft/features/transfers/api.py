@@ -36,10 +36,12 @@ STEP = {"time": str, "index": int, "step": str, "text": str, "state": str, "user
 _COMPLETENESS = {"indexing": ({"done": int, "total": int, "error": str}, None), "warnings": [str],
                  "indexed_since": (str, None), **REMOVED}
 ID = Field("id", "text", "the transfer's id", most=64)
+_SHOWN = Field("name", "text", "only the steps of the files that match this glob, such as one entry of an archive",
+               most=MAX_GLOB_CHARS)
 _FILTERS = (
     Field("user", "text", "only transfers of this user"),
     Field("name", "text", "only files whose name matches this glob, or whose path does if it has a slash; case is "
-                          "ignored", most=MAX_GLOB_CHARS),
+                          "ignored; later names and files that rules have derived count too", most=MAX_GLOB_CHARS),
     Field("kind", "text", "only uploads or only downloads", choices=KINDS),
     Field("result", "text", "only transfers with this result", choices=RESULTS),
     Field("failed", "flag", "only transfers that have failed, or whose delivery by a rule has failed"),
@@ -69,9 +71,11 @@ class TransfersApi:
         """Returns the operations."""
         return [
             Operation("GET", f"{V1}/transfers", "List uploads and downloads with their results, newest first",
-                      self._list, {"transfers": [TRANSFER], "next": (str, None), **_COMPLETENESS}, query=_FILTERS),
+                      self._list, {"transfers": [{**TRANSFER, "matched": [str]}], "next": (str, None), **_COMPLETENESS},
+                      query=_FILTERS),
             Operation("GET", f"{V1}/transfers/{{id}}", "Show a transfer and the timeline of its file", self._show,
-                      {**TRANSFER, "locations": [str], "more": bool, "timeline": [STEP], **_COMPLETENESS}, where=(ID,)),
+                      {**TRANSFER, "locations": [str], "more": bool, "timeline": [STEP], **_COMPLETENESS}, where=(ID,),
+                      query=(_SHOWN,)),
         ]
 
     async def _list(self, call: Call) -> Any:
@@ -82,11 +86,12 @@ class TransfersApi:
             query["folder"] = query["folder"].strip("/:")
         page = await self._transfers.page(TransferQuery(**query))
         members = self._machine.members.names()
-        return {"transfers": [_row(transfer, members) for transfer in page.transfers], "next": page.next,
+        rows = [{**_row(transfer, members), "matched": list(transfer.matched)} for transfer in page.transfers]
+        return {"transfers": rows, "next": page.next,
                 **_completeness(page.completeness), **removal(self._machine.audit.removed, query)}
 
     async def _show(self, call: Call) -> Any:
-        if (timeline := await self._transfers.timeline(call.path["id"])) is None:
+        if (timeline := await self._transfers.timeline(call.path["id"], call.query.get("name", ""))) is None:
             raise no_such_transfer(call.path["id"], self._machine.audit.removed)
         # A download's timeline lacks the upload if that was removed.
         removed = self._machine.audit.removed if timeline.steps[0].step == "downloaded" else Removed()

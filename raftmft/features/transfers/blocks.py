@@ -21,12 +21,12 @@ from itertools import product
 from typing import NamedTuple
 from zlib import crc32
 
+from raftmft.features.transfers import derived
 from raftmft.features.transfers.database import start_of
-from raftmft.features.transfers.globs import Glob
+from raftmft.features.transfers.globs import NAMES, PATHS, NamePattern
 from raftmft.features.transfers.model import FAILED, KINDS, RESULTS, TransferQuery, folder_of
 
 BLOCK_RECORDS = 4096
-NAMES, PATHS = 0, 1
 _CLASSES = {combination: number for number, combination in enumerate(product(KINDS, RESULTS, (False, True)))}
 """The number of each (kind, result, whether the delivery has failed)."""
 _KEY = struct.Struct("=Q")
@@ -44,6 +44,14 @@ class Block(NamedTuple):
     starts: bytes
     rows: bytes
     text: str
+
+
+class Candidate(NamedTuple):
+    """A transfer that may match, by itself with `is_direct`, or by the locations of `steps` (derived.py)."""
+
+    no: int
+    is_direct: bool
+    steps: list[int]
 
 
 def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[int]) -> None:
@@ -67,53 +75,56 @@ class BlockSearch:
         self._user = None if query.user is None else struct.pack("=I", _user_hash(query.user))
         self._folder = None if query.folder is None else _folder_hash(query.folder)
         pattern = query.name or ""
-        self._field = PATHS if "/" in pattern else NAMES
-        is_relative = self._field == PATHS and not pattern.startswith(("/", "*"))
-        self._glob = Glob("*/" * is_relative + pattern) if pattern.strip("*") else None
+        self._glob = NamePattern(pattern) if pattern.strip("*") else None
+        self._field = self._glob.field if self._glob else NAMES
 
-    def candidates(self, db: sqlite3.Connection, low: int, high: int) -> Iterator[int]:
-        """Yields the keys of the transfers that may match, with low <= key < high, newest first."""
+    def candidates(self, db: sqlite3.Connection, low: int, high: int) -> Iterator[Candidate]:
+        """Yields the transfers that may match, with low <= key < high, newest first."""
         for number in range((high - 1) // BLOCK_RECORDS, low // BLOCK_RECORDS - 1, -1):
             where = (self._field, number)
             row = db.execute("SELECT rowid, keys FROM blocks WHERE field = ? AND block = ?", where).fetchone()
             block = None if row else _build(_entries(db, number), self._field)
-            if not (sections := self._sections(block.keys if block else row[1])):
+            keys, first = block.keys if block else row[1], number * BLOCK_RECORDS
+            sections = self._sections(keys, self._folder)
+            # A derived file may be in the folder although its transfer is not.
+            anywhere = self._sections(keys, None) if self._glob and self._folder else sections
+            steps = derived.find(db, number, self._glob) if self._glob and anywhere else {}
+            if not sections and not steps:
                 continue
             block = block or Block(row[1], *db.execute(
                 f"SELECT starts, rows, {'text' if self._glob else 'NULL'} FROM blocks WHERE rowid = ?",
                 row[:1]).fetchone())
-            found = sorted((number * BLOCK_RECORDS + one for one in self._rows(block, sections)), reverse=True)
-            yield from (no for no in found if low <= no < high)
+            direct = {first + one for one in self._rows(block, sections, self._glob)}
+            indirect = steps.keys() & {first + one for one in self._rows(block, anywhere, None)} if steps else set()
+            yield from (Candidate(no, no in direct, steps.get(no, []))
+                        for no in sorted(direct | indirect, reverse=True) if low <= no < high)
 
-    def _sections(self, packed: bytes) -> list[tuple[int, int]]:
+    def _sections(self, packed: bytes, in_folder: int | None) -> list[tuple[int, int]]:
         """Returns the ranges of the matching sections."""
         keys, ranges = memoryview(packed).cast("Q"), []
         if self._user is None:
             for number in self._classes:
-                low = _key(number, self._folder or 0, 0)
-                high = _key(number + 1, 0, 0) if self._folder is None else low + (1 << _USER_BITS)
+                low = _key(number, in_folder or 0, 0)
+                high = _key(number + 1, 0, 0) if in_folder is None else low + (1 << _USER_BITS)
                 ranges.append((bisect_left(keys, low), bisect_left(keys, high)))
             return [(first, end) for first, end in ranges if first < end]
         at = -1
         while (at := packed.find(self._user, at + 1)) >= 0:
             section, offset = divmod(at, _KEY.size)
             number, folder = divmod(keys[section] >> _USER_BITS, 1 << _FOLDER_BITS)
-            if offset == _USER_OFFSET and number in self._classes and self._folder in (None, folder):
+            if offset == _USER_OFFSET and number in self._classes and in_folder in (None, folder):
                 ranges.append((section, section + 1))
         return ranges
 
-    def _rows(self, block: Block, sections: list[tuple[int, int]]) -> set[int]:
+    def _rows(self, block: Block, sections: list[tuple[int, int]], glob: NamePattern | None) -> set[int]:
         starts, rows = memoryview(block.starts).cast("I"), memoryview(block.rows).cast("H")
         found: set[int] = set()
         for first, end in sections:
             start, line = starts[2 * first], starts[2 * first + 1]
-            if self._glob is None:
+            if glob is None:
                 found.update(rows[line:starts[2 * end + 1]])
-                continue
-            for position in sorted(self._glob.lines(block.text, start, starts[2 * end])):
-                line += block.text.count("\n", start, position)
-                start = position
-                found.add(rows[line])
+            else:
+                found.update(rows[line + one] for one in glob.line_numbers(block.text, start, starts[2 * end]))
         return found
 
 

@@ -17,7 +17,7 @@ from raftmft.core.settings import Settings
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
-from raftmft.features.transfers import blocks, terms
+from raftmft.features.transfers import blocks, derived, terms
 from raftmft.features.transfers.database import Position, Start, Unusable, boot_id, position_of, start_of
 from raftmft.features.transfers.indexing.indexer import Indexer
 from raftmft.features.transfers.indexing.writer import Record
@@ -101,6 +101,7 @@ class Builder:
                 terms.add(db, records)
             if position != began:
                 blocks.update(db, began.records, position.records, indexer.save())
+                derived.add(db, indexer.arrivals, blocks.BLOCK_RECORDS)
                 db.execute("UPDATE position SET count = ?, idx = ?, head = ?, boot = ?", (*position, boot_id()))
                 self._check_space(began_bytes)
             db.execute("COMMIT")

@@ -23,7 +23,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 8
+FORMAT = 9
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
@@ -79,9 +79,10 @@ _TABLES = (
     "CREATE TABLE reports (idx INTEGER, location TEXT, no INTEGER, PRIMARY KEY (idx, location)) WITHOUT ROWID",
     "CREATE TABLE events (id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, state TEXT)",
     "CREATE INDEX events_by_transfer ON events (transfer, state)",
-    # blocks.py and terms.py
+    # blocks.py, derived.py and terms.py
     """CREATE TABLE blocks (
         field INTEGER, block INTEGER, keys BLOB, starts BLOB, rows BLOB, text TEXT, UNIQUE (field, block))""",
+    "CREATE TABLE derived (id INTEGER PRIMARY KEY, steps BLOB, text TEXT)",
     "CREATE TABLE terms (segment INTEGER PRIMARY KEY, crc INTEGER, text BLOB)",
 )
 

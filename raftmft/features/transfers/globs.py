@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+NAMES, PATHS = 0, 1
 _TOKEN = re.compile(r"\*+|\?|\[!?\]?[^\]]*\]|.", re.DOTALL)
 _ANY = "[^\n]"
 
@@ -50,6 +51,36 @@ class Glob:
         while start < end and (match := self._search(text, start, end + 1)) is not None:
             yield (line := text.rfind("\n", start, match.start() + 1))
             start = text.index("\n", line + 1)
+
+
+class NamePattern(Glob):
+    """The pattern of a search. It applies to the `field` PATHS if it has a slash, and otherwise to NAMES."""
+
+    def __init__(self, pattern: str) -> None:
+        self.field = PATHS if "/" in pattern else NAMES
+        is_relative = self.field == PATHS and not pattern.startswith(("/", "*"))
+        super().__init__("*/" * is_relative + pattern)
+
+    def line_numbers(self, text: str, start: int, end: int) -> Iterator[int]:
+        """Like `lines`, but yields the numbers of the lines in order, counted from `start`."""
+        line = 0
+        for position in sorted(self.lines(text, start, end)):
+            line += text.count("\n", start, position)
+            start = position
+            yield line
+
+    def matches(self, location: str) -> bool:
+        """Returns whether the file at a location matches."""
+        text = "\n".join(["", *lines_of(location, self.field), ""])
+        return next(self.lines(text, 0, len(text) - 1), None) is not None
+
+
+def lines_of(location: str, field: int) -> list[str]:
+    """Returns the lines by which a location is found. One in a home also has the path that its user sees."""
+    line = location.lower().replace("\n", " ")
+    if field == NAMES:
+        return [line.rpartition("/")[2]]
+    return [line] if line.startswith("/:") else [line, "/" + line.split("/", 2)[-1]]
 
 
 def _is_wildcard(token: str) -> bool:

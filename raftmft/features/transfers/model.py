@@ -62,6 +62,7 @@ class Transfer:
     `record_index` and `record_hash` name the audit record with the result. Only `Transfers.get` provides the hash.
     `protocol` is empty for a row that sums up the failures of several sessions, and if the index does not cover the
     login. `link` is the ID of the share link whose visitor made the transfer; `user` is then the link's owner.
+    If a search has found it only by later names or derived files, `matched` has the first of their locations.
     """
 
     id: str
@@ -86,6 +87,7 @@ class Transfer:
     record_hash: str = ""
     protocol: str = ""
     link: int | None = None
+    matched: tuple[str, ...] = ()
 
 
 class Step(NamedTuple):

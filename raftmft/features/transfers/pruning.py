@@ -1,7 +1,7 @@
 """Deletes the rows that were derived from removed audit records. Queries already ignore them. All of this blocks.
 
 A pass walks each table by its key, one slice per transaction. `pruning` has its cursor and the start that it works for,
-so a further removal does not restart it.
+so a further removal does not restart it. The parts of derived.py come last.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import sqlite3
 from typing import Any, NamedTuple
 
-from raftmft.features.transfers import blocks, terms
+from raftmft.features.transfers import blocks, derived, terms
 from raftmft.features.transfers.database import boot_id, first_key, start_of
 
 SLICE_ROWS = 4096
@@ -53,11 +53,15 @@ def step(db: sqlite3.Connection) -> bool:
             if (start := start_of(db)).records == records:
                 return False
             records, index, key, number = start.records, start.raft_index, first_key(db), 0
-        following = _prune_slice(db, _TABLES[number], json.loads(cursor), {
-            "key": key, "index": index, "block": records // blocks.BLOCK_RECORDS,
-            "segment": terms.first_whole_segment(records)})
+        following: list[Any] | int | None
+        if number == len(_TABLES):
+            following = derived.prune(db, key, blocks.BLOCK_RECORDS, json.loads(cursor) or 0)
+        else:
+            following = _prune_slice(db, _TABLES[number], json.loads(cursor), {
+                "key": key, "index": index, "block": records // blocks.BLOCK_RECORDS,
+                "segment": terms.first_whole_segment(records)})
         if following is None:
-            number = number + 1 if number + 1 < len(_TABLES) else None
+            number = number + 1 if number < len(_TABLES) else None
         db.execute("UPDATE pruning SET count = ?, idx = ?, key = ?, number = ?, cursor = ?",
                    (records, index, key, number, json.dumps(following)))
         db.execute("UPDATE position SET boot = ?", (boot_id(),))

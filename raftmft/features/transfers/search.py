@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import islice
 from typing import Any
 
 from raftmft.core.audit.query import END
 from raftmft.core.protocols import SFTP
+from raftmft.features.transfers import derived
 from raftmft.features.transfers.blocks import BlockSearch
 from raftmft.features.transfers.database import first_at, first_key, position_of
 from raftmft.features.transfers.model import FAILED, Page, Transfer, TransferQuery, folder_of, id_text, parse_id
 
 MAX_MERGES = 8
+MAX_MATCHED = 10
 _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
     address, client, member, session, last_idx, protocol, link, session > (SELECT s.idx FROM start s)
     FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
@@ -25,10 +28,17 @@ def matching(db: sqlite3.Connection, query: TransferQuery) -> Iterator[Transfer]
     high = first_at(db, "time", query.until) if query.until < END else position_of(db).records + 1
     if query.before is not None:
         high = min(high, first_at(db, "idx, ordinal", *(parse_id(query.before) or (0, 0))))
-    for no in BlockSearch(query).candidates(db, low, high):
+    for no, is_direct, steps in BlockSearch(query).candidates(db, low, high):
         transfer = transfer_at(db, no)
-        if query.user in (None, transfer.user) and query.folder in (None, folder_of(transfer.location)):
+        if query.user not in (None, transfer.user):
+            continue
+        is_in_folder = query.folder in (None, folder_of(transfer.location))
+        if is_direct and is_in_folder:
             yield transfer
+            continue
+        locations = (one for one in derived.locations(db, no, steps) if is_in_folder or folder_of(one) == query.folder)
+        if matched := tuple(islice(locations, MAX_MATCHED)):
+            yield replace(transfer, matched=matched)
 
 
 def page(db: sqlite3.Connection, query: TransferQuery) -> Page:

@@ -125,12 +125,12 @@ class Transfers:
         return replace(transfer, record_hash=await self._audit.read(lambda audit: next(
             (record["hash"] for record in audit.records(wanted) if record["hash"].startswith(prefix.hex())), "")))
 
-    async def timeline(self, transfer_id: str) -> Timeline | None:
+    async def timeline(self, transfer_id: str, name: str = "") -> Timeline | None:
         """Returns the timeline of a transfer, or None if there is none. Raises Indexing if it may not be indexed yet.
         """
         def find(db: sqlite3.Connection) -> Timeline | None:
             no = search.key_of(db, transfer_id)
-            return None if no is None else timeline_of(db, no)
+            return None if no is None else timeline_of(db, no, name)
 
         timeline, completeness = await self._query(find, self.wait_s)
         if timeline is None and completeness.indexing:

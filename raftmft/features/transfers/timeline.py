@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Callable
 from typing import NamedTuple
 
 from raftmft.core.audit.query import END
 from raftmft.features.transfers.database import first_key
+from raftmft.features.transfers.globs import NamePattern
+from raftmft.features.transfers.indexing.actions import MAX_MOVES_FOLLOWED
 from raftmft.features.transfers.indexing.places import Move, next_move
 from raftmft.features.transfers.indexing.steps import ARRIVES, LEAVES, STEP_KINDS
 from raftmft.features.transfers.model import DOWNLOAD, FAILED, OK, Step, Timeline, Transfer, id_text
@@ -37,24 +40,31 @@ class _Stored(NamedTuple):
     other: int | None = None
 
 
-def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
-    """Returns the timeline of the transfer with a key. A download has the timeline of the upload that it read."""
+def timeline_of(db: sqlite3.Connection, no: int, name: str = "") -> Timeline:
+    """Returns the timeline of the transfer with a key. A download has the timeline of the upload that it read.
+
+    With the pattern `name`, the steps after the first are only those of the matching files and of what became of them.
+    """
     (upload,) = db.execute("SELECT upload FROM transfers WHERE no = ?", (no,)).fetchone()
     owner = upload if upload and upload >= first_key(db) else no
     first = transfer_at(db, owner)
     origin, index = db.execute("SELECT origin, idx FROM transfers WHERE no = ?", (owner,)).fetchone()
     was_held = db.execute("SELECT 1 FROM steps WHERE owner = ?1 AND no = ?1 AND what = 'held'", (owner,)).fetchone()
     was_stored = first.kind != DOWNLOAD and (first.result == OK or origin is not None) and not was_held
-    trail = _Trail(db, owner, index, (origin or first.location) if was_stored else None)
+    is_shown = _selection(db, owner, NamePattern(name)) if name.strip("*") else lambda location: True
+    db.create_function("is_shown", 1, is_shown)
+    origin_shown = was_stored and is_shown(origin or first.location)
+    trail = _Trail(db, owner, index, (origin or first.location) if origin_shown else None)
 
     stored = {*trail.moves}
     downloads = {no} - {owner}
     for order in ("ASC", "DESC"):
         stored.update(map(_Stored._make, db.execute(
-            f"SELECT {_COLUMNS} FROM steps WHERE owner = ? ORDER BY no {order} LIMIT ?", (owner, MAX_STEPS))))
+            f"SELECT {_COLUMNS} FROM steps WHERE owner = ? AND is_shown(location) ORDER BY no {order} LIMIT ?",
+            (owner, MAX_STEPS))))
         downloads.update(one for one, in db.execute(
-            f"SELECT no FROM transfers WHERE upload = ? AND merged IS NULL ORDER BY idx {order} LIMIT ?",
-            (owner, MAX_STEPS)))
+            "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND "
+            f"is_shown(coalesce(label, '/' || user || path)) ORDER BY idx {order} LIMIT ?", (owner, MAX_STEPS)))
     entries = sorted([*stored, *(_download(db, one) for one in downloads)],
                      key=lambda one: (one.no, _RANKS.get(one.what, 1), one.location, one.what, one.other))
     more = trail.is_cut or len(entries) >= MAX_STEPS
@@ -65,6 +75,25 @@ def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
     begins = (_step(db, _download(db, owner)) if first.kind == DOWNLOAD
               else _upload_step(first, origin, was_stored or was_held))
     return Timeline(transfer_at(db, no), [begins, *steps], sorted(trail.locations), more)
+
+
+def _selection(db: sqlite3.Connection, owner: int, pattern: NamePattern) -> Callable[[str], bool]:
+    """Returns a test for the locations that match, and for those to which files went from there."""
+    reached: set[str] = set()
+
+    def is_shown(location: str) -> bool:
+        return location in reached or pattern.matches(location)
+
+    for index, location, source in db.execute(
+            f"SELECT idx, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) ORDER BY no", (owner,)):
+        if is_shown(location) or (source and is_shown(source)):
+            reached.add(location)
+            for _ in range(MAX_MOVES_FOLLOWED):
+                if (move := next_move(db, location, index)) is None or (location := move.apply(location)) is None:
+                    break
+                reached.add(location)
+                index = move.idx
+    return is_shown
 
 
 class _Trail:
@@ -79,7 +108,7 @@ class _Trail:
         if origin is not None:
             self._arrive(origin, index)
         changes = db.execute(f"SELECT idx, what, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) "
-                             "ORDER BY no LIMIT ?", (owner, MAX_CHANGES)).fetchall()
+                             "AND is_shown(location) ORDER BY no LIMIT ?", (owner, MAX_CHANGES)).fetchall()
         for changed_at, what, location, source in changes:
             self._move_until(changed_at)
             if STEP_KINDS[what].effect & LEAVES:

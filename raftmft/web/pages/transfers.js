@@ -63,14 +63,17 @@ export function Transfers({ query }) {
   const mayOnboard = mayDo(useContext(Panel).role, "operator");
   const toOnboarding = html`<a class="button" href=${href("onboard")}>${T.pages.onboard}</a>`;
   const first = emptyState(...WORDS.none, mayOnboard && toOnboarding);
+  const pageOf = ({ id, kind, matched }) =>
+    href("transfer", filters.name && (matched?.length || kind === "download") ? { id, only: filters.name } : { id });
   const show = (answer) => html`
     ${completeness(answer)}
     <${Table} label=${T.pages.transfers} rows=${answer.transfers} sort=${!answer.next && !query.before} filter=${false}
-      open=${({ id }) => href("transfer", { id })} tone=${toneOf} primary=${["file", "result"]}
+      open=${pageOf} tone=${toneOf} primary=${["file", "result"]}
       searched=${Object.values(filters).some(Boolean) || !!query.before}
       empty=${answer.indexing ? emptyState(...WORDS.noneIndexed) : first} columns=${{
-        file: (_, { id, name, path }) => html`
-          <a href=${href("transfer", { id })} title=${path}>${text(name || WORDS.unnamed)}</a>`,
+        file: (_, one) => html`
+          <a href=${pageOf(one)} title=${one.path}>${text(one.name || WORDS.unnamed)}</a>
+          ${one.matched?.length > 0 && html`<div>${text(WORDS.matched(one.matched))}</div>`}`,
         time: (time) => when(time),
         user: (user, { link: id }) => (id ? T.links.visitorOf(id, user) : user),
         kind: (kind) => html`${icon(kind)}${word(kind)}`,
@@ -97,21 +100,24 @@ export function Transfers({ query }) {
     </div>`;
 }
 
-async function loadTransfer(id) {
-  const transfer = await ask("GET", `/transfers/${encodeURIComponent(id)}`);
+/** If the timeline is too long, it is narrowed to the files that match `name`, by which a search has found it. */
+async function loadTransfer(id, name) {
+  const path = `/transfers/${encodeURIComponent(id)}`;
+  let transfer = await ask("GET", path);
+  if (transfer.more && name) transfer = { ...await ask("GET", path, { query: { name } }), only: name };
   return { ...transfer, events: await eventsOf(transfer.timeline) };
 }
 
 /** Returns whether a timeline is likely to get another step soon. */
 const isInProgress = (one) => isIndexing(one) || one.result === "pending" || lacksSteps(one.timeline, one.events);
 
-function whereNow({ locations, timeline, result, more }) {
+function whereNow({ locations, timeline, result, more, only }) {
   if (locations.length) return locations.map((path) => html`<div>${link(path, "file", { path })}</div>`);
-  return timeline[0].step === "uploaded" && result === "ok" && !more && WORDS.nowhere;
+  return timeline[0].step === "uploaded" && result === "ok" && !more && !only && WORDS.nowhere;
 }
 
-export function Transfer({ query: { id = "?" } }) {
-  const state = useLoaded(`transfer ${id}`, () => loadTransfer(id));
+export function Transfer({ query: { id = "?", only: name } }) {
+  const state = useLoaded(`transfer ${id} ${name}`, () => loadTransfer(id, name));
   useFollowing(state, state.value && isInProgress(state.value));
   const show = (one) => {
     const values = {
@@ -134,6 +140,8 @@ export function Transfer({ query: { id = "?" } }) {
       <div class="with-facts">
         <div>
           ${section(WORDS.timeline)}
+          ${one.only && html`
+            <p class="notice">${text(WORDS.only(one.only))} ${link(WORDS.allFiles, "transfer", { id })}</p>`}
           ${one.more && html`<p class="notice">${WORDS.cut}</p>`}
           <${Timeline} label=${WORDS.timeline} steps=${one.timeline} shown=${one.id} events=${one.events} />
         </div>
@@ -147,5 +155,6 @@ export function Transfer({ query: { id = "?" } }) {
         </div>
       </div>`;
   };
-  return html`<${Loaded} state=${state} show=${show} words="transfer show ${quoted(id)}" />`;
+  const option = state.value?.only ? ` --name ${quoted(state.value.only)}` : "";
+  return html`<${Loaded} state=${state} show=${show} words="transfer show ${quoted(id)}${option}" />`;
 }

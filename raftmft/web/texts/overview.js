@@ -60,6 +60,8 @@ export const OVERVIEW = {
     failed: { upload: "The upload failed", download: "The download failed" },
     nowhere: "no longer stored", timeline: "Timeline",
     cut: "This timeline is too long to show in full. The audit log has all records.",
+    matched: (locations) => `became ${locations[0]}${locations.length > 1 ? " and others" : ""}`,
+    only: (name) => `This timeline shows only the files that match ${name}.`, allFiles: "Show all files",
     toTransfer: "Show this transfer", toEvent: "Show the event", toUser: "Other transfers of this user",
     steps: {
       uploaded: "Uploaded", refused: "Refused", interrupted: "Interrupted", scanned: "Inspection", renamed: "Renamed",

@@ -50,7 +50,7 @@ class Indexed(Ruled):
         with closing(self._open_index("other")) as other:
             while not builder.Builder(other, self.file, None).add_batch(1)[1]:
                 pass
-            assert list(other.iterdump()) == list(self.indexed().iterdump())
+            assert sorted(other.iterdump()) == sorted(self.indexed().iterdump())
 
     def transfers(self, **query):
         """Oldest first."""

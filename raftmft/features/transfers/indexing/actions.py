@@ -67,7 +67,9 @@ class Actions:
         no, guess, target = copy
         if not self._db.execute("UPDATE OR REPLACE steps SET owner = ? WHERE owner = ? AND no >= ? AND what != "
                                 "'replaced'", (owner, guess, no)).rowcount:
-            self._writer.step(owner, record._replace(no=no), "copied", target)
+            self._writer.step(owner, record._replace(no=no), "copied", target, source=record.path)
+        else:
+            self._writer.add_name(owner, no, target)
         if (place := self._writer.places.current(target)) is not None:
             self._writer.places.update(place._replace(upload=owner))
 

@@ -50,7 +50,7 @@ class Changes:
         """Handles `link`."""
         source, target = self._ends(record)
         if (place := self._places.current(source)) is not None:
-            self._writer.step(place.upload, record, "linked", target)
+            self._writer.step(place.upload, record, "linked", target, source=source)
             self._put(record, target, place.upload, place.mark)
 
     def copied(self, record: Record) -> None:
@@ -69,7 +69,7 @@ class Changes:
             # The `action` record that follows from level 10 knows the original better, and may add this step again.
             self._writer.note(record, "copy", [record.no, upload, target])
         self._writer.attach_scan(upload, record, target)
-        self._writer.step(upload, record, what, target, detail=size_text(record.size or 0))
+        self._writer.step(upload, record, what, target, source=source, detail=size_text(record.size or 0))
         self._put(record, target, upload, mark_of(record.digest))
 
     def removed(self, record: Record) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
+import struct
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -31,7 +32,7 @@ from raftmft.features.transfers.indexing.uploads import Uploads
 from raftmft.features.transfers.indexing.writer import Record, Writer
 from raftmft.text.temporary_names import TemporaryNames
 
-NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError, struct.error)
 """What an unexpected value in a record or in the file can cause."""
 _ADMIN = re.compile(rf"feature level (?P<level>\d+)|config set {re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
                     r"|(?P<tree>user|folder) remove (?P<name>[^:]+)", re.DOTALL)
@@ -42,6 +43,7 @@ class Indexer:
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._writer = writer = Writer(db)
+        self.arrivals = writer.arrivals
         failures = Failures(writer)
         self._uploads, self._downloads = Uploads(writer, failures), Downloads(writer, failures)
         self._changes = Changes(writer, self._uploads, self._downloads)

@@ -58,3 +58,4 @@ STEP_KINDS = {
     "action retrying": StepKind("action", RETRYING, "{detail}"),
     "action failed": StepKind("action", FAILED, "{detail}"),
 }
+ARRIVALS = frozenset(what for what, kind in STEP_KINDS.items() if kind.effect & ARRIVES)

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 from raftmft.core.names import bytes_of
 from raftmft.features.transfers.indexing.places import Place, Places
 from raftmft.features.transfers.indexing.sessions import Mounts, Session, Sessions
+from raftmft.features.transfers.indexing.steps import ARRIVALS
 from raftmft.text.temporary_names import DEFAULT, TemporaryNames
 
 HASH_BYTES = 4
@@ -83,6 +84,7 @@ class Writer:
     def __init__(self, db: sqlite3.Connection) -> None:
         self.db = db
         self.changed: set[int] = set()
+        self.arrivals: list[tuple[int, int, str]] = []
         self._last_uses: dict[int, int] = {}
         self.state = State(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
         self.places, self.sessions, self.mounts = Places(db, self.state.last_directory), Sessions(db), Mounts(db)
@@ -172,6 +174,14 @@ class Writer:
             self.db.execute("INSERT OR REPLACE INTO steps VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", (
                 owner, record.no, what, record.idx, record.time, record.user, self.client_of(record), location, source,
                 detail, event, other))
+            if what in ARRIVALS:
+                self.add_name(owner, record.no, location)
+
+    def add_name(self, owner: int, no: int, location: str) -> None:
+        """Lets searches find a transfer by the location of its step `no` (derived.py)."""
+        user, path, label = self.columns(owner, "user, path, label")
+        if path is not None and location != (label or f"/{user}{path}"):
+            self.arrivals.append((owner, no, location))
 
     def attach_scan(self, owner: int, record: Record, location: str) -> Scan | None:
         """Adds and returns the result of an inspection that was noted in the same Raft entry, if there is one."""
