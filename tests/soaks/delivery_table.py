@@ -1,4 +1,4 @@
-"""Condenses the results of tests/e2e/clients/test_delivery_matrix.py into the table of the client guide."""
+"""Condenses the results of tests/e2e/clients/test_delivery_*.py into the tables of the client guide."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.support.clients import reader_matrix
 from tests.support.clients.delivery_matrix import CELLS, DELIVERED, FAILS, REFUSED, RESTARTED, RESUMED, Cell
+from tests.support.clients.readers import READERS
 from tests.support.clients.uploaders import UPLOADERS
 
 GUIDE = Path(__file__).parents[2] / "docs/reference/clients.md"
@@ -24,6 +26,7 @@ COLUMNS: dict[str, Callable[[Cell], bool]] = {
     "Home, cut": _direct("home", True), "Drop box, cut": _direct("drop-box", True),
     "Overwrite, cut": _direct("existing", True), "Proxy, cut": lambda cell: cell.has_proxy and cell.is_cut}
 HEADER = "| Client | Protocol | " + " | ".join(COLUMNS) + " |"
+READERS_HEADER = "| Reader | Protocol | " + " | ".join(map(str.capitalize, reader_matrix.READ_SITUATIONS)) + " |"
 
 
 def _entry(results: set[str]) -> str:
@@ -39,14 +42,31 @@ def render(results: dict[str, str]) -> str:
             entries = [_entry({results[str(cell)] for cell in cells if shows(cell)}) for shows in COLUMNS.values()]
             name = client.name + " (unclean close allowed)" * client.needs_unclean_close
             names_by_row.setdefault((client.protocol, *entries), []).append(name)
+    return _table(HEADER, names_by_row)
+
+
+def render_readers(results: dict[str, str]) -> str:
+    """Like `render`, for downloads after an interrupted overwrite."""
+    names_by_row: dict[tuple[str, ...], list[str]] = {}
+    for reader in READERS:
+        if cells := [cell for cell in reader_matrix.CELLS if cell.client is reader and str(cell) in results]:
+            entries = [_entry({results[str(cell)] for cell in cells if cell.situation == situation})
+                       for situation in reader_matrix.READ_SITUATIONS]
+            names_by_row.setdefault((reader.protocol, *entries), []).append(reader.name)
+    return _table(READERS_HEADER, dict(sorted(names_by_row.items())))
+
+
+def _table(header: str, names_by_row: dict[tuple[str, ...], list[str]]) -> str:
     rows = ["| " + " | ".join([", ".join(names), *row]) + " |" for row, names in names_by_row.items()]
-    return "\n".join([HEADER, "|---" * (len(COLUMNS) + 2) + "|", *rows])
+    return "\n".join([header, "|---" * (header.count("|") - 1) + "|", *rows])
 
 
 def update_guide(results: dict[str, str]) -> None:
-    """Replaces the guide's table. Exits with a message unless every cell has run."""
-    if any(results.get(str(cell)) not in (*PRECEDENCE, "FAILED") for cell in CELLS):
+    """Replaces the guide's tables. Exits with a message unless every cell has run."""
+    if any(results.get(str(cell)) not in (*PRECEDENCE, "FAILED") for cell in (*CELLS, *reader_matrix.CELLS)):
         raise SystemExit(f"{GUIDE.name} is unchanged, because some cells did not run; select all with -k delivery")
-    text, count = re.subn(re.escape(HEADER) + r"(\n\|.*)*", lambda _: render(results), GUIDE.read_text())
-    assert count == 1, f"{GUIDE.name} must have one table that begins with {HEADER}"
+    text = GUIDE.read_text()
+    for header, table in ((HEADER, render(results)), (READERS_HEADER, render_readers(results))):
+        text, count = re.subn(re.escape(header) + r"(\n\|.*)*", table, text)
+        assert count == 1, f"{GUIDE.name} must have one table that begins with {header}"
     GUIDE.write_text(text)

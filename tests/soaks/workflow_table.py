@@ -1,6 +1,7 @@
-"""Runs tests/e2e/clients/test_workflow_matrix.py and test_delivery_matrix.py, and prints their results by client.
+"""Runs tests/e2e/clients/test_workflow_matrix.py and test_delivery_*.py, and prints their results by client.
 
---update-guide also writes the second table into docs/reference/clients.md. Other arguments go to pytest.
+--update-guide also writes the tables of deliveries and readers into docs/reference/clients.md.
+Other arguments go to pytest.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tests.soaks.client_table import LONG_LIMIT_S, outcome
 from tests.support import tiers
 from tests.support.clients.workflow_matrix import DESTINATIONS
 
-WORKFLOWS, DELIVERIES = "test_workflow_matrix", "test_delivery_matrix"
+WORKFLOWS, DELIVERIES, READERS = "test_workflow_matrix", "test_delivery_matrix", "test_delivery_readers"
 UPDATE_GUIDE = "--update-guide"
 
 
@@ -48,7 +49,7 @@ def render(results: dict[str, str]) -> str:
 def main() -> int:
     """Returns 0 only if every cell passed: a client that is not installed fails the soak."""
     options = [word for word in sys.argv[1:] if word != UPDATE_GUIDE]
-    files = [f"tests/e2e/clients/{module}.py" for module in (WORKFLOWS, DELIVERIES)]
+    files = [f"tests/e2e/clients/{module}.py" for module in (WORKFLOWS, DELIVERIES, READERS)]
     with tempfile.TemporaryDirectory() as folder:
         report = Path(folder) / "report.xml"
         done = subprocess.run([sys.executable, "-m", "pytest", "-q", f"--junitxml={report}", "-ojunit_family=legacy",
@@ -56,11 +57,12 @@ def main() -> int:
                               stdout=sys.stderr, timeout=LONG_LIMIT_S, check=False,
                               env={**os.environ, tiers.SOAK_VARIABLE: "full"})
         cases = list(ElementTree.parse(report).iter("testcase"))
-    for module, table in ((WORKFLOWS, render), (DELIVERIES, delivery_table.render)):
+    for module, table in ((WORKFLOWS, render), (DELIVERIES, delivery_table.render),
+                          (READERS, delivery_table.render_readers)):
         if results := results_of(module, cases):
             print(table(results), end="\n\n")
     if UPDATE_GUIDE in sys.argv:
-        delivery_table.update_guide(results_of(DELIVERIES, cases))
+        delivery_table.update_guide(results_of(DELIVERIES, cases) | results_of(READERS, cases))
     return done.returncode or int(any(outcome(case) != "ok" for case in cases))
 
 

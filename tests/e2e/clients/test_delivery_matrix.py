@@ -15,25 +15,21 @@ from __future__ import annotations
 import io
 import json
 import os
-import queue
 import random
 import re
 import threading
 import zipfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-import trustme
 
 from raftmft.cli.common.client import NotFound
 from tests.support.clients.delivery_matrix import (
     CELLS,
-    CUT_AFTER_BYTES,
     DELIVERED,
     FAILS,
     REFUSED,
@@ -43,59 +39,35 @@ from tests.support.clients.delivery_matrix import (
     Cell,
 )
 from tests.support.clients.https import Session, demo_login
-from tests.support.clients.network import NGINX, NGINX_PORT, FailingNetwork, is_listening, nginx
+from tests.support.clients.matrix_site import PARALLEL_CELLS, PASSIVE_PORTS, MatrixSite
+from tests.support.clients.network import NGINX, NGINX_PORT, is_listening, nginx
 from tests.support.clients.scenarios import THEN, doors
 from tests.support.clients.through_gateway import gateway_if_selected
-from tests.support.clients.uploaders import FTPS, HTTPS, SFTP, Job
+from tests.support.clients.uploaders import FTPS, HTTPS, Job
 from tests.support.clients.workflow_matrix import ATTEMPTS, MAX_EVENTS, api, grant
 from tests.support.cluster.fixtures import Clusters
-from tests.support.cluster.haproxy import HAPROXY, add_settings, haproxy
+from tests.support.cluster.haproxy import HAPROXY, haproxy
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.suite.ports import own_address
 
 pytestmark = [pytest.mark.soak,
               pytest.mark.skipif(not (NGINX and HAPROXY), reason="a proxy is missing: ./scripts/setup workflows")]
 
-PARALLEL_CELLS = 6
 HAPROXY_PORT = 2121
-PASSIVE_PORTS = [range(first, first + 20) for first in (61000, 61100, 61200)]
-"""Within the ranges that the manual's HAProxy configuration forwards to each node."""
 
 
 def user_of(cell: Cell) -> str:
     return f"partner{CELLS.index(cell)}"
 
 
-class Site:
-    """The cluster, the addresses of its proxies, and an address for each failing network that can exist at a time."""
+class Site(MatrixSite):
+    """Adds the proxies and the rules."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
-        self.cluster, self.folder = cluster, folder
+        super().__init__(cluster, folder)
         self.proxies = {FTPS: (own_address(20), HAPROXY_PORT), HTTPS: (own_address(21), NGINX_PORT)}
-        self._free_addresses: queue.SimpleQueue[str] = queue.SimpleQueue()
         self.archive_lock = threading.Lock()
         """A user may download only a few zip archives at a time."""
-
-    def start(self) -> None:
-        """Starts the nodes with a certificate for all these addresses."""
-        addresses = [own_address(30 + number) for number in range(PARALLEL_CELLS)]
-        for address in addresses:
-            self._free_addresses.put(address)
-        authority = trustme.CA()
-        issued = authority.issue_cert("127.0.0.1", "files.example", *addresses,
-                                      *(host for host, _ in self.proxies.values()))
-        authority.cert_pem.write_to_path(self.folder / "ca.crt")
-        issued.cert_chain_pems[0].write_to_path(self.folder / "server.crt")
-        issued.private_key_and_cert_chain_pem.write_to_path(certificate := str(self.folder / "server.pem"))
-        self.advertised = ", ".join(["auto", *(f"{address}/32={address}" for address in addresses)])
-        for number, ports in enumerate(PASSIVE_PORTS, 1):
-            add_settings(self.cluster, f"n{number}", ftp_passive_ports=f"{ports[0]}-{ports[-1]}",
-                         ftp_advertise=self.advertised, https_certificate=certificate, admin_certificate=certificate)
-        self.cluster.start()
-        self.cluster.about["ca"] = str(self.folder / "ca.crt")
-        self.cluster.pin("n1", "n2")  # so that clients also meet relayed sessions
-        known_hosts = Path(self.cluster.about["known_hosts"]).read_text()
-        (self.folder / "known_hosts").write_text(re.sub(r"(?m)^\S+", "*", known_hosts))
 
     def configure(self, cells: list[Cell]) -> None:
         """Creates the users, folders and rules, and trusts the proxies."""
@@ -116,28 +88,6 @@ class Site:
         run("config", "set", "proxy.trusted", self.proxies[FTPS][0])
         run("config", "set", "https.trusted_proxies", self.proxies[HTTPS][0])
         self.cluster.settle()
-
-    def entrances(self, cell: Cell) -> tuple[str, list[int]]:
-        """The host of the cell's route, and its ports: one for each node, or the proxy's."""
-        protocol = cell.client.protocol
-        if cell.has_proxy:
-            host, port = self.proxies[protocol]
-            return host, [port]
-        key = {SFTP: "sftp", FTPS: "ftp", HTTPS: "https"}[protocol]
-        return "127.0.0.1", [int(node[key].rpartition(":")[2]) for node in self.cluster.about["nodes"]]
-
-    @contextmanager
-    def failing_network(self, cell: Cell) -> Iterator[tuple[str, FailingNetwork]]:
-        """A network in front of the cell's entrances, and its address."""
-        host, ports = self.entrances(cell)
-        if cell.client.protocol == FTPS:
-            ports += [port for passive in PASSIVE_PORTS for port in passive]
-        address = self._free_addresses.get()
-        try:
-            with FailingNetwork(address, host, {*ports}, CUT_AFTER_BYTES, SIZE * cell.client.sends_twice) as network:
-                yield address, network
-        finally:
-            self._free_addresses.put(address)
 
 
 class Trial:
@@ -178,7 +128,7 @@ class Trial:
         client = self._cell.client
         # Many scripts always pass -C - or the like. That is right wherever the name is free.
         resume = self._cell.destination.is_drop_box and not client.resume_needs_file
-        has_succeeded = self._attempt(self._site.entrances(self._cell)[0], resume)
+        has_succeeded = self._attempt(self._site.entrances(client.protocol, self._cell.has_proxy)[0], resume)
         assert has_succeeded != bool(client.refusal), "not refused" if has_succeeded else "failed without a cut"
         if client.refusal:
             wait_for("the cause in a failure record", lambda: re.search(
@@ -186,7 +136,7 @@ class Trial:
         return DELIVERED if has_succeeded else REFUSED
 
     def _run_cut(self) -> str:
-        with self._site.failing_network(self._cell) as (host, network):
+        with self._site.failing_network(self._cell.client, self._cell.has_proxy) as (host, network):
             has_succeeded = self._attempt(host, resume=False)
             assert network.has_cut, "the upload ended before the cut"
             if has_succeeded or self._attempt(host, resume=True):
@@ -197,7 +147,7 @@ class Trial:
     def _attempt(self, host: str, resume: bool) -> bool:
         """Runs the client through the next node, notes any violation, and returns whether it reported success."""
         site, client = self._site, self._cell.client
-        _, ports = site.entrances(self._cell)
+        _, ports = site.entrances(client.protocol, self._cell.has_proxy)
         self._turn += 1
         door = replace(doors(self._cluster, self._local.parent)[0], user=self._user, host=host,
                        port=ports[self._turn % len(ports)], known_hosts=site.folder / "known_hosts")
@@ -221,8 +171,7 @@ class Trial:
             return [event for event in api(self._cluster, "events", state=state, limit=MAX_EVENTS)["events"]
                     if event["facts"]["user"] == self._user]
 
-        wait_for("the end of the sessions", lambda: all(  # those of HTTPS outlive their connections
-            session["protocol"] == "https" for session in api(self._cluster, "sessions", user=self._user)["sessions"]))
+        self._site.wait_for_logout(self._user)
         wait_for("the events", lambda: not events("waiting"))
         return [event["error"] for event in events("failed")]
 

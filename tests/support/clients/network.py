@@ -26,7 +26,8 @@ BUFFER_BYTES = 64 << 10
 class FailingNetwork:
     """Forwards ports of `address` to the same ports of `server`, and connects from `address`.
 
-    Once the client has sent `cut_after_bytes`, all its connections are reset at both ends. New connections work.
+    Once the client has sent `cut_after_bytes`, all its connections are reset at both ends. New connections work,
+    unless `stays_down` is set.
     Up to `ignored_bytes` of its first connection do not count.
     """
 
@@ -36,7 +37,7 @@ class FailingNetwork:
         self._address, self._server, self._ports, self._cut_after_bytes = address, server, ports, cut_after_bytes
         self._connections: list[asyncio.StreamWriter] = []
         self._stop = asyncio.Event()
-        self.has_cut = False
+        self.has_cut = self.stays_down = False
         self.sent_bytes = 0
         """What the client has sent so far, or since the cut."""
 
@@ -61,6 +62,9 @@ class FailingNetwork:
         await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
 
     async def _forward(self, from_client: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        if self.has_cut and self.stays_down:
+            _reset(client)
+            return
         ignored_bytes = 0 if self._connections else self._ignored_bytes
         self._connections.append(client)
         port = client.get_extra_info("sockname")[1]

@@ -81,30 +81,37 @@ class Uploader:
 
     def upload(self, job: Job) -> tuple[bool, str]:
         """Returns whether the client reported success, and its output."""
-        door = job.door
-        environment = {
-            "PATH": os.environ["PATH"], "HOME": door.folder, "LC_ALL": "C.UTF-8", "HOST": door.host, "PORT": door.port,
-            "URL": job.url, "NAME": door.user, "PASSWORD": door.password, "LOCAL": job.local, "REMOTE": job.remote,
-            "RESUME": "1" if job.resume else "", "SSL_CERT_FILE": job.ca, "SSL_CERT_DIR": job.shared / "no-others",
-            "SERVER_CERTIFICATE": job.shared / "server.crt", "NODE_PATH": NODE_MODULES,
-            "XDG_CACHE_HOME": job.shared / "cache",
-            "POWERSHELL_TELEMETRY_OPTOUT": 1, "POWERSHELL_UPDATECHECK": "Off", "DOTNET_EnableDiagnostics": 0}
-        try:
-            done = subprocess.run([str(word) for word in self.command(job)], cwd=door.folder, stdin=subprocess.DEVNULL,
-                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HUNG_AFTER_S,
-                                  start_new_session=True,  # like the nodes (`Cluster.restart`), and without a terminal
-                                  env={name: str(value) for name, value in environment.items()})
-        except subprocess.TimeoutExpired as error:
-            raise AssertionError(f"the client hangs:\n{(error.stdout or b'').decode(errors='replace')}") from None
-        return done.returncode == 0, done.stdout.decode(errors="replace")
+        return execute(self.command, job)
+
+
+def execute(command: Command, job: Job) -> tuple[bool, str]:
+    """Runs a client. Returns whether it reported success, and its output."""
+    door = job.door
+    environment = {
+        "PATH": os.environ["PATH"], "HOME": door.folder, "LC_ALL": "C.UTF-8", "HOST": door.host, "PORT": door.port,
+        "URL": job.url, "NAME": door.user, "PASSWORD": door.password, "LOCAL": job.local, "REMOTE": job.remote,
+        "RESUME": "1" if job.resume else "", "SSL_CERT_FILE": job.ca, "SSL_CERT_DIR": job.shared / "no-others",
+        "SERVER_CERTIFICATE": job.shared / "server.crt", "NODE_PATH": NODE_MODULES,
+        "XDG_CACHE_HOME": job.shared / "cache",
+        "POWERSHELL_TELEMETRY_OPTOUT": 1, "POWERSHELL_UPDATECHECK": "Off", "DOTNET_EnableDiagnostics": 0}
+    try:
+        done = subprocess.run([str(word) for word in command(job)], cwd=door.folder, stdin=subprocess.DEVNULL,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HUNG_AFTER_S,
+                              start_new_session=True,  # like the nodes (`Cluster.restart`), and without a terminal
+                              env={name: str(value) for name, value in environment.items()})
+    except subprocess.TimeoutExpired as error:
+        raise AssertionError(f"the client hangs:\n{(error.stdout or b'').decode(errors='replace')}") from None
+    return done.returncode == 0, done.stdout.decode(errors="replace")
+
+
+def curl_login(job: Job) -> list[object]:
+    options = {SFTP: ["--hostpubsha256", job.door.ecdsa_fingerprint], FTPS: ["--ssl-reqd"], HTTPS: ["--fail"]}
+    return ["curl", "-sSv", "--cacert", job.ca, "-u", f"{job.door.user}:{job.door.password}", *options[job.protocol]]
 
 
 def _curl(job: Job) -> list[object]:
-    resume = ["-C", "-"] if job.resume else []
-    options = {SFTP: ["--hostpubsha256", job.door.ecdsa_fingerprint, *resume], FTPS: ["--ssl-reqd", *resume],
-               HTTPS: ["--fail"]}[job.protocol]
-    return ["curl", "-sSv", "--cacert", job.ca, "-u", f"{job.door.user}:{job.door.password}", *options,
-            "-T", job.local, job.url]
+    resume = ["-C", "-"] if job.resume and job.protocol != HTTPS else []
+    return [*curl_login(job), *resume, "-T", job.local, job.url]
 
 
 def _curl_form(job: Job) -> list[object]:
@@ -117,7 +124,7 @@ def _wget(job: Job) -> list[object]:
             f"--password={job.door.password}", "--method=PUT", f"--body-file={job.local}", job.url]
 
 
-def _lftp(job: Job) -> list[object]:
+def lftp(job: Job, line: str = "") -> list[object]:
     # lftp abandons a challenged request at a random point. The cut must hit the request that the server accepts.
     skip_challenge = [f"set http:authorization {job.door.user}:{job.door.password}"] if job.has_cut else []
     return ["lftp", "--norc", "-c", "; ".join([
@@ -126,36 +133,36 @@ def _lftp(job: Job) -> list[object]:
         "set net:timeout 30",  # it sometimes misses the end of its ssh process, and would wait for five minutes
         f"set sftp:connect-program 'ssh -a -x {' '.join(job.door.ssh_options())}'",
         f"open -u {job.door.user},{job.door.password} {job.server}",
-        f"put {'-c' if job.resume else ''} {job.local} -o {job.path}"])]
+        line or f"put {'-c' if job.resume else ''} {job.local} -o {job.path}"])]
 
 
-def _batch_file(job: Job) -> Path:
+def _batch_file(job: Job, line: str) -> Path:
     file = job.door.folder / "batch"
-    file.write_text(f"{'reput' if job.resume else 'put'} {job.local} {job.remote}\n")
+    file.write_text(line or f"{'reput' if job.resume else 'put'} {job.local} {job.remote}\n")
     return file
 
 
-def _sftp(job: Job) -> list[object]:
-    return ["sftp", "-b", _batch_file(job), "-P", job.door.port, *job.door.ssh_options(),
+def sftp(job: Job, line: str = "") -> list[object]:
+    return ["sftp", "-b", _batch_file(job, line), "-P", job.door.port, *job.door.ssh_options(),
             f"{job.door.user}@{job.door.host}"]
 
 
-def _psftp(job: Job) -> list[object]:
-    return ["psftp", "-batch", "-b", _batch_file(job), "-P", job.door.port, "-pw", job.door.password,
+def psftp(job: Job, line: str = "") -> list[object]:
+    return ["psftp", "-batch", "-b", _batch_file(job, line), "-P", job.door.port, "-pw", job.door.password,
             "-hostkey", f"SHA256:{job.door.fingerprint.rstrip('=')}", f"{job.door.user}@{job.door.host}"]
 
 
 _run_cached = functools.cache(run)
 
 
-def _run_once(*words: object) -> str:
+def run_once(*words: object) -> str:
     with _compiler_lock:
         return _run_cached(*words)
 
 
 def _rclone(name: str, program: str) -> Uploader:
     def command(job: Job) -> list[object]:
-        password = _run_once(program, "--config", os.devnull, "obscure", "--", job.door.password).strip()
+        password = run_once(program, "--config", os.devnull, "obscure", "--", job.door.password).strip()
         return [program, "copy", "-vv", "--dump=headers", "--ftp-explicit-tls", f"--ftp-host={job.door.host}",
                 f"--ftp-port={job.door.port}", f"--ftp-user={job.door.user}", f"--ftp-pass={password}",
                 job.local, f":ftp:{os.path.dirname(job.remote)}"]
@@ -165,7 +172,7 @@ def _rclone(name: str, program: str) -> Uploader:
 
 def _java(*options: str) -> Command:
     def command(job: Job) -> list[object]:
-        _run_once("javac", "-cp", COMMONS_NET, "-d", job.shared, PROGRAMS / "Upload.java")
+        run_once("javac", "-cp", COMMONS_NET, "-d", job.shared, PROGRAMS / "Upload.java")
         return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{COMMONS_NET}:{job.shared}", "Upload",
                 *options]
 
@@ -173,7 +180,7 @@ def _java(*options: str) -> Command:
 
 
 def _mono(job: Job) -> list[object]:
-    _run_once("mcs", f"-out:{job.shared}/Upload.exe", PROGRAMS / "Upload.cs")
+    run_once("mcs", f"-out:{job.shared}/Upload.exe", PROGRAMS / "Upload.cs")
     return ["mono", job.shared / "Upload.exe"]
 
 
@@ -213,7 +220,7 @@ UPLOADERS = (
     _python("fsspec", FTPS),
     _python("smart_open", FTPS),
     Uploader("curl", FTPS, _curl, missing_programs("curl")),
-    Uploader("lftp", FTPS, _lftp, missing_programs("lftp")),
+    Uploader("lftp", FTPS, lftp, missing_programs("lftp")),
     _rclone("old rclone", "rclone"),
     _rclone("current rclone", str(CURRENT / "rclone")),
 
@@ -227,12 +234,12 @@ UPLOADERS = (
     _python("fsspec", HTTPS, needs="aiohttp"),
     Uploader("curl -T", HTTPS, _curl, missing_programs("curl")),
     Uploader("curl -F", HTTPS, _curl_form, missing_programs("curl")),
-    Uploader("lftp", HTTPS, _lftp, missing_programs("lftp")),
+    Uploader("lftp", HTTPS, lftp, missing_programs("lftp")),
     Uploader("wget", HTTPS, _wget, missing_programs("wget"), sends_twice=True),
 
-    Uploader("OpenSSH", SFTP, _sftp, resume_needs_file=True),
-    Uploader("psftp", SFTP, _psftp, missing_programs("psftp"), resume_needs_file=True),
+    Uploader("OpenSSH", SFTP, sftp, resume_needs_file=True),
+    Uploader("psftp", SFTP, psftp, missing_programs("psftp"), resume_needs_file=True),
     Uploader("curl", SFTP, _curl, missing_programs("curl")),
-    Uploader("lftp", SFTP, _lftp, missing_programs("lftp")),
+    Uploader("lftp", SFTP, lftp, missing_programs("lftp")),
 )
 """wget cannot upload by FTPS. smart_open and rclone cannot upload by plain HTTPS requests."""
