@@ -15,7 +15,8 @@ _ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
 def inspection() -> None:
     """Manage uploads that are pending inspection.
 
-    An inspection rule can keep an upload from being published until a scanner has accepted it.
+    An inspection rule can keep an upload from being published until a scanner has accepted it. The files that pull
+    jobs have rescued are listed and dropped here too, and 'raftmft job run' delivers them.
     """
 
 

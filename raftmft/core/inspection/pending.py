@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from raftmft.core.command import AUTOMATION, SAFE_TRASH, Attrs, Path
 from raftmft.core.fs.attributes import columns_of
 from raftmft.core.fs.commands import Publish
-from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
+from raftmft.core.fs.namespace import FILE, FILE_MODE, Entry, Namespace, entry_of
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.inspection import uploaders
@@ -24,6 +24,8 @@ from raftmft.core.state import Refuse, State
 
 MAX_PENDING = 10_000
 """The maximum number of pending files. When it is reached, clients must wait for their verdicts."""
+NOWHERE = -1 << 62
+"""The `parent` of a rescued file (pulls/rescued.py), which waits for its job instead of a verdict."""
 _SELECT = ("SELECT id, parent, name, session, member, address, gid, user, passed, since_ms, error, uid, mode, atime, "
            "mtime, size, depth, ids, digest FROM held JOIN inodes USING (id)")
 
@@ -52,6 +54,11 @@ class PendingFile(NamedTuple):
     depth: int
     ids: bytes
     digest: str
+
+    @property
+    def is_rescued(self) -> bool:
+        """Whether a pull job keeps the file outside every home and folder."""
+        return self.parent == NOWHERE
 
     @property
     def principal(self) -> Principal:
@@ -96,8 +103,8 @@ class PendingFiles:
         return not (self._state.cache.may_have_rows["held"] and self._rows("SELECT 1 FROM held LIMIT 1"))
 
     def owners(self) -> dict[int, str]:
-        """Maps the ID of each pending file to the member that received it, oldest first."""
-        return dict(self._rows("SELECT id, member FROM held ORDER BY id"))
+        """Maps the ID of each file that awaits a verdict to the member that received it, oldest first."""
+        return dict(self._rows("SELECT id, member FROM held WHERE parent != ? ORDER BY id", NOWHERE))
 
     def page(self, limit: int) -> list[PendingFile]:
         """Returns the oldest `limit` pending files."""
@@ -110,8 +117,8 @@ class PendingFiles:
         if self.is_empty():
             return 0, 0, ""
         ((count, since_ms, error),) = self._rows(
-            "SELECT count(*), min(since_ms), (SELECT error FROM held WHERE error != '' ORDER BY id DESC LIMIT 1) "
-            "FROM held WHERE error != '' OR since_ms < ?", before_ms)
+            "SELECT count(*), min(since_ms), (SELECT error FROM held WHERE error != '' AND parent != ?2 ORDER BY id "
+            "DESC LIMIT 1) FROM held WHERE (error != '' OR since_ms < ?1) AND parent != ?2", before_ms, NOWHERE)
         return count, since_ms or 0, error or ""
 
     def get(self, number: int) -> PendingFile | None:
@@ -160,6 +167,13 @@ class PendingFiles:
         self.record_uploader(number, principal.user, *where)
         self.is_stirred = True
 
+    def add_rescued(self, name: bytes, user: str, member: str, content: Manifest, digest: str, reason: str) -> None:
+        """Adds a rescued file. It counts toward no quota, and outlives the user."""
+        number = self.add_inode(0, 0, FILE_MODE, content, digest)
+        self.set(number, nlink=0)
+        self._rows("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
+                   "VALUES (?,?,?,0,?,'',?,'[]',?,?)", number, NOWHERE, name, member, user, self._state.now_ms, reason)
+
     def record_uploader(self, number: int, user: str, parent: int, name: bytes) -> None:
         """Stores the user's current groups and mount with a pending file."""
         if self._settings.level >= SAFE_TRASH:
@@ -191,7 +205,8 @@ class PendingFiles:
         for table in ("held", "inodes"):
             self._state.db.execute(f"DELETE FROM {table} WHERE id = ?", (row.id,))
         charge(self._state, row.tree, files=-1, file_bytes=-row.size)
-        self.on_drop(row.session)
+        if not row.is_rescued:
+            self.on_drop(row.session)
 
     def _uploader(self, row: PendingFile) -> str:
         rows = self._rows("SELECT uploader FROM held WHERE id = ?",

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import EXPECTED_FILES, Handler, Handlers, Verdict
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5, Handler, Handlers, Verdict
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.partials import Partials
@@ -113,6 +113,9 @@ class Inspection:
         self._publisher.check(command, principal)
         is_kept = verdict.is_doubt and self.may_be_only_copy(command.session) and self.pending.count() < MAX_PENDING
         if verdict.rule and not is_kept:
+            if not verdict.is_doubt and self._settings.level >= RELEASE_0_5 and self.may_be_only_copy(command.session):
+                with self._attempt(keep=False):  # if the quarantine is full, the job rescues the file
+                    self._quarantine(principal, case, verdict)
             self._end(upload)
             return self.refuse(principal, case, verdict)
         left = case.without(verdict.passed)
@@ -150,6 +153,8 @@ class Inspection:
         """
         row, verdict = self._known(command.held), command.verdict
         case, error = self.case_of_pending(row), ""
+        if row.is_rescued:
+            return {}
         if self.pending.is_orphan(row):
             self.drop(row, "dropped: its user or folder was removed")
         elif verdict.is_doubt:
@@ -178,6 +183,9 @@ class Inspection:
         self._audit.admin(f"inspection {'release' if command.release else 'drop'} {row.id}", actor=command.actor)
         if not command.release:
             self.drop(row, f"dropped by {command.actor}")
+        elif row.is_rescued:
+            raise Refuse(Code.CONFLICT, f"a pull job has rescued this file ({row.error}); fix that, and deliver it "
+                                        f"with raftmft job run {text_of(row.name.partition(b'/')[0])}")
         elif self.pending.is_orphan(row):
             raise Refuse(Code.CONFLICT, "its user or folder was removed; drop it")
         else:

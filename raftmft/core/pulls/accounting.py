@@ -6,11 +6,9 @@ happens to the transfer or to the node, a later listing that lacks the file show
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any
 
 from raftmft.core.command import Handlers
-from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullAcknowledge, PullLose, PullObserve, PullRecognize, PullSkip
@@ -26,6 +24,7 @@ from raftmft.core.pulls.files import (
     TAKEN,
     WAITING,
     RemoteFile,
+    retired_key,
 )
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.records import MAX_FILES, MAX_RECORDS, FileRecords, decoded
@@ -76,8 +75,7 @@ class FileAccounting:
                 continue
             detail = clipped(command.detail + (record.detail and f"; before that: {record.detail}"), MAX_LINE_CHARS)
             # Without a time, the next file of this name and size has the same key, and would replace the record.
-            kept_as = key if record.mtime is not None else hashlib.sha256(
-                b"%b %d" % (key, self._state.index)).digest()[:KEY_BYTES]
+            kept_as = key if record.mtime is not None else retired_key(key, self._state.index)
             self._store.rows(f"UPDATE pull_files SET key = ?, state = '{LOST}', number = ?, detail = ?, time_ms = ?, "
                              "marker = x'', retry_ms = 0, missing_ms = 0 WHERE job = ? AND key = ?",
                              kept_as, self._state.index, detail, self._state.now_ms, job.id, key)

@@ -5,7 +5,8 @@ A command with `run` and `attempt` is rejected unless that attempt is the curren
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Command, Frees, command
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, Command, Frees, command
+from raftmft.core.manifest import Manifest
 
 
 @command(360, PULL_JOBS)
@@ -196,3 +197,16 @@ class PullSkip(Command):
     version: int
     files: tuple[str, ...]
     actor: str = ""
+
+
+@command(690, RELEASE_0_5)
+class PullRescue(Command):
+    """Keeps the content of a file that was read, and then refused for this `reason` (rescued.py). Value: {}."""
+
+    run: int
+    attempt: int
+    file: str
+    content: Manifest
+    digest: str
+    placement: int
+    reason: str

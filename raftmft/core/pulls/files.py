@@ -23,7 +23,7 @@ TAKEN, HELD, REMOVED, REFUSED, SKIPPED, FAILED, WAITING, READY, EXISTING, LOST, 
 | State        | The file                                                         | It is fetched (again)       |
 |--------------|------------------------------------------------------------------|-----------------------------|
 | taken        | was published                                                    | never                       |
-| held         | awaits inspection, and then becomes taken or refused             | never                       |
+| held         | awaits inspection or was rescued, and becomes taken or refused   | never                       |
 | removed      | was published, and the job or the download has removed it there  | if it appears there again   |
 | refused      | did not pass inspection                                          | never                       |
 | skipped      | has the name of an existing file, and the job skips those        | if that setting is changed  |
@@ -71,6 +71,7 @@ class RemoteFile(NamedTuple):
     """A file as a listing shows it. `marker` is the key of the marker with which it is taken, or b"".
 
     `ctime_ns` is 0 except on a mount. It is not part of the key, because a chmod or a new link changes it too.
+    `rescued_key` is the key of the record of a rescued file (rescued.py), while that is being delivered.
     """
 
     path: bytes
@@ -79,6 +80,7 @@ class RemoteFile(NamedTuple):
     etag: str = ""
     marker: bytes = b""
     ctime_ns: int = 0
+    rescued_key: bytes = b""
 
     @property
     def name(self) -> bytes:
@@ -93,14 +95,14 @@ class RemoteFile(NamedTuple):
     def key(self, connection: str) -> bytes:
         """Returns the file's key."""
         identity = b"%b\0%b\0%d\0%a\0%a" % (connection.encode(), self.path, self.size, self.mtime, self.etag)
-        return hashlib.sha256(identity).digest()[:KEY_BYTES]
+        return self.rescued_key or hashlib.sha256(identity).digest()[:KEY_BYTES]
 
     def encode(self, level: int = 0) -> str:
         """Returns the JSON form, which is also the metadata of the file's resumable upload.
 
         The fields after `marker` are included only if `level` is at least 14.
         """
-        more = [self.ctime_ns] if level >= RELEASE_0_5 else []
+        more = [self.ctime_ns, self.rescued_key.hex()] if level >= RELEASE_0_5 else []
         return json.dumps([self.path.decode("latin-1"), self.size, self.mtime, self.etag, self.marker.hex(), *more],
                           ensure_ascii=False)
 
@@ -114,8 +116,8 @@ class RemoteFile(NamedTuple):
                 match more:
                     case []:
                         return file
-                    case [int(ctime_ns)] if 0 <= ctime_ns < 1 << 63:
-                        return file._replace(ctime_ns=ctime_ns)
+                    case [int(ctime_ns), str(rescued_key)] if 0 <= ctime_ns < 1 << 63:
+                        return file._replace(ctime_ns=ctime_ns, rescued_key=bytes.fromhex(rescued_key))
         raise ValueError("the description of a remote file is malformed")
 
 
@@ -148,6 +150,11 @@ class FileRecord(NamedTuple):
     missing_ms: int
     ctime_ns: int = 0
     """The ctime with which a mounted file last had this digest, or 0. Requires feature level 14."""
+
+
+def retired_key(key: bytes, index: int) -> bytes:
+    """Returns another key for the record of a file that has left the server, whose successor may have the same one."""
+    return hashlib.sha256(b"%b %d" % (key, index)).digest()[:KEY_BYTES]
 
 
 def name_problem(name: bytes) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.resumable_store import Owner
+from raftmft.core.inspection.pending import NOWHERE
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullMark, PullNote
 from raftmft.core.pulls.files import (
@@ -19,6 +20,7 @@ from raftmft.core.pulls.files import (
     LOST,
     OUTSTANDING,
     READY,
+    REFUSED,
     REMOVED,
     SKIPPED,
     STORED,
@@ -26,6 +28,7 @@ from raftmft.core.pulls.files import (
     FileRecord,
     Mark,
     RemoteFile,
+    retired_key,
 )
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
@@ -84,6 +87,9 @@ class FileRecords:
         """Records why a pending file is being deleted. A trigger then changes the state of its record (tables.py)."""
         self._store.rows(f"UPDATE pull_files SET detail = ? WHERE number = ? AND state = '{HELD}'",
                          clipped(reason, MAX_LINE_CHARS), pending)
+        # No run has counted a rescued file, and an administrator who drops it need not acknowledge its loss too.
+        self._store.rows(f"UPDATE pull_files SET state = '{REFUSED}', missing_ms = ? WHERE state = '{HELD}' AND number "
+                         "= (SELECT id FROM held WHERE id = ? AND parent = ?)", self._state.now_ms, pending, NOWHERE)
 
     def count_taken(self, job: int, size: int) -> None:
         """Adds a published file to the totals of a job."""
@@ -108,7 +114,12 @@ class FileRecords:
     def _note(self, command: PullNote) -> dict[str, Any]:
         job, _ = self._store.current(command.run, command.attempt)
         file, now_ms = decoded(command.file), self._settings.schedule_ms
-        if command.state not in (TAKEN, SKIPPED, FAILED):
+        if command.state == HELD and file.rescued_key:
+            if (rescued := self._store.rescued(job).get(file.rescued_key)) is None:
+                return {}
+            self._store.rows("UPDATE held SET error = ? WHERE id = ?", clipped(command.detail, MAX_LINE_CHARS),
+                             rescued.number)
+        elif command.state not in (TAKEN, SKIPPED, FAILED):
             raise Refuse(Code.INVALID, "a file cannot be given this state")
         key = file.key(job.settings.connection)
         record = self._store.file(job.id, key)
@@ -162,6 +173,9 @@ class FileRecords:
 
     def _removed(self, job: Job, run: Run, keys: tuple[bytes, ...]) -> None:
         """Marks the files in all jobs that have taken them, since whatever appears under their keys is new to each."""
+        for key in filter(self._store.rescued(job).__contains__, keys):
+            self._store.rows("UPDATE pull_files SET key = ? WHERE job = ? AND key = ?",
+                             retired_key(key, self._state.index), job.id, key)
         for sharing in self._store.using(job.settings.connection):
             count = self._each(f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
                                f"WHERE job = ?1 AND key = ?2 AND state = '{TAKEN}' AND digest = (SELECT digest FROM "

@@ -152,6 +152,8 @@ class PullJobs:
 
     def _remove(self, command: PullJobRemove) -> Value:
         job = self._store.require(command.name)
+        if problem := self._store.removal_problem(job):
+            raise Refuse(Code.CONFLICT, problem)
         self._cancel_run(job, "the job was removed", command.actor)
         self._records.abandon(job, self._store.partials(job), "the job was removed")
         self._store.rows("DELETE FROM pull_runs WHERE job = ?", job.id)

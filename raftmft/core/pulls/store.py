@@ -8,6 +8,7 @@ from typing import Any
 
 from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.inspection.pending import NOWHERE
 from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
@@ -187,6 +188,18 @@ class PullStore:
         if self._settings.level < RELEASE_0_4:
             return 0
         return int(self.rows(f"SELECT count(*) FROM {LOST_FILES}", job)[0][0])
+
+    def rescued(self, job: Job) -> dict[bytes, FileRecord]:
+        """Returns the records of the job's rescued files (rescued.py) by their keys, oldest first."""
+        rows = self.rows(f"SELECT f.* FROM held CROSS JOIN pull_files f INDEXED BY pull_files_held ON number = id AND "
+                         f"state = '{HELD}' WHERE parent = ? AND name > ? AND name < ? ORDER BY +id",
+                         NOWHERE, f"{job.name}/".encode(), f"{job.name}0".encode())
+        return {record.key: record for record in (FileRecord(*row) for row in rows)}
+
+    def removal_problem(self, job: Job) -> str:
+        """Returns why the job cannot be removed, or "" if it can."""
+        return (f"the job {job.name} has rescued files that may exist nowhere else; deliver them with raftmft job run "
+                f"{job.name}, or delete them with raftmft inspection drop") if self.rescued(job) else ""
 
     def has_live_version(self, job: int, path: bytes) -> bool:
         """Returns whether the job has the record of a file at this path that may still be on the server."""

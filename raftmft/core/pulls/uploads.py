@@ -141,7 +141,10 @@ class PullUploads:
 
     def _check_new(self, job: Job, file: RemoteFile) -> None:
         record = self._store.file(job.id, file.key(job.settings.connection))
-        if record is not None and record.state in STORED:
+        if file.rescued_key:
+            if file.rescued_key not in self._store.rescued(job):
+                raise Refuse(Code.CONFLICT, "the rescued file was delivered or dropped meanwhile")
+        elif record is not None and record.state in STORED:
             raise Refuse(Code.CONFLICT, ALREADY_TAKEN)
 
     def _check_location(self, job: Job) -> None:
@@ -175,8 +178,11 @@ class PullUploads:
         size, digest = command.manifest.size, command.digest
         place = self._namespace.place(who.user, *where)
         state = REFUSED if refusal else HELD if self._pending.get(self._state.index) is not None else TAKEN
+        rescued = self._store.file(job.id, file.rescued_key) if file.rescued_key else None
         self._records.put(job, file, state, detail=refusal, target="" if refusal else place.text, digest=digest,
                           size=size)
+        if rescued is not None and (row := self._pending.get(rescued.number)) is not None:
+            self._pending.drop(row)
         origin = PullOrigin(job.name, job.settings.connection, text_of(file.path))
         self._audit.record(PULL, user=who.user, path=place.text, target=origin.text, member=who.member,
                            address=who.address, session=who.session, size=size, digest=digest,
@@ -193,7 +199,8 @@ class PullUploads:
 
 def _is_resumable(earlier: str, current: str) -> bool:
     """Returns whether two descriptions with one key rule out a rewrite that has kept the size."""
-    file = decoded(current)
+    if (file := decoded(current)).rescued_key:
+        return False
     return (file.mtime is not None or bool(file.etag)) and file.ctime_ns == decoded(earlier).ctime_ns
 
 

@@ -12,6 +12,7 @@ from raftmft.core.members.registry import Members
 from raftmft.core.pulls.accounting import FileAccounting
 from raftmft.core.pulls.records import FileRecords
 from raftmft.core.pulls.registry import PullJobs
+from raftmft.core.pulls.rescued import Rescues
 from raftmft.core.pulls.store import PullStore
 from raftmft.core.pulls.uploads import PullUploads
 from raftmft.core.wiring import Context, combine
@@ -29,4 +30,5 @@ class PullsDomain:
         inspection.on_refusal.append(records.refused)
         uploads = PullUploads(context, fs, inspection.pending, store, records, inner)
         inspection.may_be_only_copy = uploads.may_be_only_copy
-        self.handlers = combine(self.jobs, records, FileAccounting(context, store, records), uploads)
+        self.handlers = combine(self.jobs, records, FileAccounting(context, store, records), uploads,
+                                Rescues(context, fs.uploads, inspection.pending, store, records))

@@ -18,7 +18,7 @@ import trio
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, TAKEN, WAITING, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, Job
+from raftmft.core.pulls.jobs import KEEP, REPLACE, Job
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import MAX_FILES
 from raftmft.core.pulls.runs import Report, Run
@@ -38,6 +38,7 @@ from raftmft.features.pulls.planning import (
 )
 from raftmft.features.pulls.recorder import JobEdited, Recorder
 from raftmft.features.pulls.removal import Removal
+from raftmft.features.pulls.rescue import Rescuer
 from raftmft.features.pulls.taking import Taker
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
@@ -68,6 +69,10 @@ MAX_WASTED_FILES = 2
 """After this many downloads that were not stored, a listing checks whether they have used up the files."""
 LOSING = ("files were lost when they were downloaded, so the job opens no others; fix the cause that raftmft job files "
           "shows, and then run raftmft job acknowledge")
+MAX_RESCUED_FILES, MAX_RESCUED_BYTES = 10, 1 << 30
+AFTER_RESCUED = "it waits for a rescued earlier version, which would replace it; see raftmft inspection list"
+RESCUING = ("the job has rescued as much as it may, so it opens no other files; fix the cause that raftmft inspection "
+            "list shows and run the job, or delete the files with raftmft inspection drop")
 _T = TypeVar("_T")
 
 
@@ -83,14 +88,15 @@ class Attempt:
     """`report` is valid also after `perform` has failed. `has_unsettled` says that files were still changing."""
 
     def __init__(self, machine: Machine, epoch: Epoch, job: Job, run: Run, fetcher: Fetcher, open_session: OpenSession,
-                 progress: Progress) -> None:
+                 progress: Progress, rescuer: Rescuer) -> None:
         self._store, self._job, self._settings, self._run = machine.pulls, job, job.settings, run
         self._fetcher, self._progress, self._profiles = fetcher, progress, machine.profiles
         self._planner = Planner(machine, job, retries_at_once=bool(run.is_manual))
         self._recorder = Recorder(epoch, machine.pulls, job, run)
         self._removal = Removal(machine.pulls, job, run, self._planner, fetcher, self._recorder, progress)
         self._taker = Taker(job, self._planner, fetcher, self._recorder, self._removal, open_session, progress,
-                            self._check_user)
+                            self._check_user, rescuer)
+        self._rescuer = rescuer
         self._first_seen_s: dict[tuple[bytes, int], float] = {}
         self._held: list[RemoteFile] = []
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
@@ -101,6 +107,10 @@ class Attempt:
     async def perform(self) -> None:
         """Does the work of the run. Raises RaftmftError or JobEdited."""
         self._check_user()
+        for record in self._store.rescued(self._job).values():
+            if not self._planner.is_pausing(record):
+                self._progress.begin("fetching", text_of(record.path), record.size)
+                await self._rescuer.deliver(record)
         if self._job.error == LOSING and not self._run.is_manual and self._store.lost_files(self._job.id):
             raise KeepsLosing(LOSING)
         waits = extra_listings = 0
@@ -264,6 +274,11 @@ class Attempt:
         """Takes and removes a file as far as that remains to be done, and counts the result."""
         self._recorder.check_settings()
         self._check_user()
+        rescued = self._store.rescued(self._job).values() if planned.action == Action.TAKE else ()
+        if len(rescued) >= MAX_RESCUED_FILES or sum(record.size for record in rescued) >= MAX_RESCUED_BYTES:
+            raise KeepsLosing(RESCUING)
+        if self._settings.if_exists == REPLACE and any(record.path == planned.file.path for record in rescued):
+            return self._count(Decision(planned.file, Action.PROBLEM, AFTER_RESCUED))
         self._has_worked = True
         file, times = planned.file, Times.REAL
         if file.key(self._settings.connection) in listing.moving:

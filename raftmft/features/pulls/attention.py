@@ -13,7 +13,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
-_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel, c.PullLose)
+_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel, c.PullLose, c.PullRescue, c.HeldDecide)
 """These are never overdue, because a site with many jobs always has runs that are newer than the last walk."""
 
 
@@ -34,6 +34,11 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
         yield Entry("lost-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} left the "
                     "partner's server without being stored. Contact the partner, and then run raftmft job acknowledge.",
                     command_for("job files", next(iter(counts))) + " --state lost", only(counts), FILES_MISSING)
+    if counts := {name: one.rescued_files for name, one in jobs.items() if one.rescued_files}:
+        count = sum(counts.values())
+        yield Entry("rescued-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} could not "
+                    "be delivered, and the cluster may have the only copy. Fix the cause, and then run raftmft job "
+                    "run.", "raftmft inspection list", only(counts), FILES_MISSING)
     if errors := {name: one.problem for name, one in jobs.items() if one.problem}:
         yield _about_jobs("broken-jobs", errors, "cannot run as configured", "cannot run as configured")
     if errors := {name: one.error for name, one in jobs.items() if one.error}:

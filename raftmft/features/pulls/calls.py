@@ -9,6 +9,7 @@ from raftmft.outbound.remote.base import Changed, ChangedDuringRead, FileError, 
 
 ERRORS = (NotFound, ChangedDuringRead, Changed, Truncated, FileError)
 """The errors after which the process remains usable, with subclasses first."""
+SESSION_ENDED = "the session of the job was ended"
 TICK_S = 1.1
 """After this pause, a server's clock shows another second."""
 
@@ -28,7 +29,7 @@ class Fetched(NamedTuple):
     """How a fetch has ended. `reason` and `text` are the worker's Result (wire/pull.py).
 
     `is_verified` says that the server had exactly this content a moment ago. `same_as` is the known digest that the
-    content has, in which case nothing was stored.
+    content has, in which case nothing was stored. `is_spooled` says that the process has all of a refused file.
     """
 
     reason: str
@@ -37,3 +38,4 @@ class Fetched(NamedTuple):
     is_verified: bool = False
     has_vanished: bool = False
     same_as: str = ""
+    is_spooled: bool = False

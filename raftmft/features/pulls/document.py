@@ -32,6 +32,8 @@ def plan_all(plan: Plan) -> None:
     afterwards, unchanged = _accounts_afterwards(plan), []
     for name, job in stored.items():
         if name not in listed and plan.prunes(SECTION):
+            if problem := pulls.removal_problem(job):
+                raise ValueError(problem)
             plan.add(Phase.DEPENDENTS, PullJobRemove(name, plan.actor))
             plan.describe("remove", KIND, name)
             plan.lose(f"remove {KIND} {name}", impact.job_removal(pulls, job).lines)

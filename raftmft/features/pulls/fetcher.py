@@ -7,7 +7,7 @@ starts another one. A lost connection, a hung server, a crashed worker and an en
 from __future__ import annotations
 
 import socket
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
 from typing import Any
@@ -30,6 +30,8 @@ MAX_STALL_S, MIN_PROGRESS_BYTES = 600.0, 64 << 10
 MAX_STORING_S = 3600.0
 """The limit for publishing a file, which includes its inspection."""
 MAX_RESOLVE_S, MAX_LOGOUT_S = 60.0, 2.0
+MAX_SPOOLED_BYTES = 1 << 30
+"""A larger file cannot be rescued. This also ends the reading of an endless file that was refused."""
 _FILE_ERRORS = {kind.__name__: kind for kind in ERRORS}
 OpenSession = Callable[[socket.socket, str], Awaitable[None]]
 """Passes a socket to a worker, with a new session for the server at an address. It does not close the socket."""
@@ -54,13 +56,13 @@ class Fetcher:
     """Methods raise RemoteError. `close` must follow, even after a cancellation.
 
     The process holds one of the `slots` while it is in use. `endpoint` raises Failed or RaftmftError. For
-    `answers`, see `children.Child`.
+    `answers`, see `children.Child`. Without a `spool_directory`, no file can be rescued.
     """
 
     def __init__(self, endpoint: Callable[[], Awaitable[Endpoint]], slots: trio.Semaphore, progress: Progress,
                  idle: IdleProcesses | None = None,
-                 answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None) -> None:
-        self._answers = answers or {}
+                 answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None, spool_directory: str = "") -> None:
+        self._answers, self._spool_directory = answers or {}, spool_directory
         self._endpoint, self._slots, self._progress, self._idle = endpoint, slots, progress, idle
         self._process: FetchProcess | None = None
         self._address = ""
@@ -93,7 +95,18 @@ class Fetcher:
             await open_session(process.for_worker, self._address)
             process.for_worker.close()
             process.for_worker = None
-        return Fetched(*await self._call("fetch", file, offer, list(known), times.value))
+        is_repeatable = file.etag or file.ctime_ns  # S3 and mounts keep their files
+        spool = [] if is_repeatable or file.size > MAX_SPOOLED_BYTES else [self._spool_directory, MAX_SPOOLED_BYTES]
+        return Fetched(*await self._call("fetch", file, offer, list(known), times.value, spool))
+
+    async def spooled(self) -> AsyncGenerator[bytes, None]:
+        """Yields the content of the file that the last fetch has spooled."""
+        if self._process is None:
+            raise RemoteError(Step.TRANSFER, "the fetch process has ended before the file was rescued")
+        number = 0
+        while piece := await self._call("spooled", number):
+            number += 1
+            yield piece
 
     async def digest(self, file: RemoteFile) -> str:
         """Reads a file, and returns its BLAKE3."""

@@ -76,6 +76,11 @@ class JobHealth:
         """The number of lost files that nobody has acknowledged."""
         return self._pulls.lost_files(self.job.id)
 
+    @cached_property
+    def rescued_files(self) -> int:
+        """The number of rescued files that are neither delivered nor dropped."""
+        return len(self._pulls.rescued(self.job))
+
     @property
     def state(self) -> str:
         """DISABLED, BROKEN, FAILED, INCOMPLETE, OK or NEW, whichever applies first."""
@@ -86,7 +91,7 @@ class JobHealth:
             return BROKEN
         if job.error:
             return FAILED
-        if self.failed_files or self.lost_files:
+        if self.failed_files or self.lost_files or self.rescued_files:
             return INCOMPLETE
         return OK if job.succeeded_ms else NEW
 
@@ -119,11 +124,12 @@ class JobSummary(NamedTuple):
     taken_files: int
     taken_bytes: int
     lost_files: int
+    rescued_files: int = 0
 
     @property
     def needs_attention(self) -> bool:
         """Whether the status reports the job."""
-        return bool(self.problem or self.error or self.failed_files or self.lost_files)
+        return bool(self.problem or self.error or self.failed_files or self.lost_files or self.rescued_files)
 
 
 def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
@@ -135,4 +141,4 @@ def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
     return JobSummary(problem, job.error if not problem and health.keeps_failing else "",
                       health.failed_files if job.settings.enabled else 0, job.settings.enabled,
                       health.running is not None, job.succeeded_ms, job.taken_ms, job.failures, job.taken_files,
-                      job.taken_bytes, health.lost_files)
+                      job.taken_bytes, health.lost_files, health.rescued_files)

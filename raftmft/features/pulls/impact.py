@@ -15,7 +15,7 @@ from raftmft.text.display import counted
 
 def job_removal(pulls: PullStore, job: Job) -> Impact:
     """Previews the removal of a job."""
-    impact = Impact()
+    impact = Impact(refusal=pulls.removal_problem(job))
     if (run := pulls.unfinished(job.id)) is not None:
         impact.count("runs", Amount(1))
         impact.lines.append(f"Cancels run {run.id}, which is in progress.")

@@ -126,7 +126,7 @@ class Planner:
             if self.is_touched(file, record):
                 return Decision(file, Action.DONE, TOUCHED, must_settle=bool(self._settings.stable_for_s))
             return Decision(file, Action.DONE, "it has been taken")
-        if record.state in (TAKEN, FAILED) and self._is_pausing(record):
+        if record.state in (TAKEN, FAILED) and self.is_pausing(record):
             return Decision(file, Action.PROBLEM, record.detail)
         if record.state != TAKEN:
             return None
@@ -147,6 +147,8 @@ class Planner:
         """Returns why a held file cannot be decided or published, or "" if its inspection has not failed."""
         if (pending := self._machine.inspection.pending.get(record.number)) is None or not pending.error:
             return ""
+        if pending.is_rescued:
+            return f"it was rescued as pending file {pending.id}, and a later run delivers it: {pending.error}"
         return f"it is stored, but stays pending: {pending.error}; see raftmft inspection list"
 
     @property
@@ -182,7 +184,8 @@ class Planner:
                   if job.id != self._job.id and selection.selects(file.path)]
         return [(job, record) for job, record in others if record is None or record.state != EXISTING]
 
-    def _is_pausing(self, record: FileRecord) -> bool:
+    def is_pausing(self, record: FileRecord) -> bool:
+        """Returns whether it is too early to try a failed step again."""
         is_early = 0 < record.retry_ms - now_ms() <= 2 * MAX_PAUSE_MS  # a later time comes from a wrong clock
         return record.key in self.failed or (is_early and not self._retries_at_once)
 

@@ -23,7 +23,8 @@ from blake3 import blake3
 from raftmft.child.link import Link
 from raftmft.core.names import numbered, text_of
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.features.pulls.calls import ERRORS, TICK_S, Fetched, Times
+from raftmft.features.pulls.calls import ERRORS, SESSION_ENDED, TICK_S, Fetched, Times
+from raftmft.features.pulls.spool import Spool
 from raftmft.outbound.remote import checks, whole_files
 from raftmft.outbound.remote.base import (
     CannotResume,
@@ -45,6 +46,8 @@ from raftmft.wire.pull import Kind, Offer, Result
 
 PROGRESS_EVERY_S = 0.25
 ENTRIES_AT_ONCE = 500
+_OUTAGES = ("unavailable", "no space")
+"""After these, a rescue would fail too, and a server is more likely to keep a file that was not read to its end."""
 
 
 class StreamClosed(Exception):
@@ -115,6 +118,9 @@ class Calls:
 
     def __init__(self, node: Link, worker: Stream) -> None:
         self._node, self._worker, self._reported_s = node, worker, 0.0
+        self._spool = Spool()
+        self._refusal: Result | None = None
+        """The worker's result, if it has come before the end of the current file."""
 
     def connect(self, endpoint: dict[str, Any]) -> str | None:
         """Logs in, and returns the address that answered. This is the first call, and the next one after `check`."""
@@ -142,12 +148,16 @@ class Calls:
             if batch:
                 self._node.send("entries", batch)
 
-    def fetch(self, file: list[Any], offer: list[Any], known: list[str], times: str) -> Fetched:
+    def fetch(self, file: list[Any], offer: list[Any], known: list[str], times: str, spool: list[Any]) -> Fetched:
         """Passes a file to the worker, and has it published unless its digest is `known`."""
         try:
-            return self._fetch(RemoteFile(*file), Offer(*offer), known, Times(times))
+            return self._fetch(RemoteFile(*file), Offer(*offer), known, Times(times), spool)
         except CannotResume:  # the partial upload has been discarded
-            return self._fetch(RemoteFile(*file), Offer(*offer), known, Times(times))
+            return self._fetch(RemoteFile(*file), Offer(*offer), known, Times(times), spool)
+
+    def spooled(self, number: int) -> bytes:
+        """Returns a piece of the file that the last fetch has spooled, or b"" after its end."""
+        return self._spool.piece(number)
 
     def digest(self, fields: list[Any]) -> str:
         """Returns the BLAKE3 of a file."""
@@ -183,12 +193,14 @@ class Calls:
             target = target.removesuffix(file.name) + numbered(file.name, number)
         self._remote.move(file.path, target, _entry_of(file))
 
-    def _fetch(self, file: RemoteFile, offer: Offer, known: Sequence[str], times: Times) -> Fetched:
+    def _fetch(self, file: RemoteFile, offer: Offer, known: Sequence[str], times: Times, spool: list[Any]) -> Fetched:
         self._worker.send(Kind.OFFER, offer)
         kind, value = self._worker.receive()
         if kind == Kind.RESULT:
             return Fetched(*value)
         offset, first = value, Reading(value)
+        self._spool.close()
+        self._spool, self._refusal = Spool() if offset else Spool(*spool), None
         try:
             if not self._send_content(file, first, is_hashed=not offset):
                 return Fetched(*self._end(Kind.SUSPEND), was_opened=True)
@@ -205,15 +217,22 @@ class Calls:
             raise
         same_as = digest if digest in known else ""
         result = self._end(Kind.WITHDRAW if same_as else Kind.PUBLISH)
-        return Fetched(*result, True, is_verified, has_vanished, same_as)
+        if not result.reason:
+            self._spool.close()
+        return Fetched(*result, True, is_verified, has_vanished, same_as, self._spool.is_whole)
 
     def _send_content(self, file: RemoteFile, reading: Reading, *, is_hashed: bool) -> bool:
-        """Returns False if the worker has refused the file before its end."""
+        """Returns False if the worker has refused the file before its end, and it cannot be rescued."""
         with closing(self._read(file, reading)) as pieces:
             for piece in pieces:
-                if self._worker.has_input():
+                self._spool.write(piece)
+                if self._refusal is None and self._worker.has_input():
+                    self._refusal = self._end(Kind.SUSPEND)
+                if self._refusal is None:
+                    with suppress(StreamClosed):  # `_end` reports it
+                        self._worker.send_data(piece)
+                elif not self._spool.is_whole or self._refusal.reason in _OUTAGES:
                     return False
-                self._worker.send_data(piece)
                 if is_hashed:
                     reading.hash.update(piece)
         return True
@@ -261,9 +280,14 @@ class Calls:
         return reading
 
     def _end(self, ending: Kind) -> Result:
+        if self._refusal is not None:
+            return self._refusal
         self._node.send("storing", None)
-        self._worker.send(ending)
-        return Result(*self._worker.receive()[1])
+        try:
+            self._worker.send(ending)
+            return Result(*self._worker.receive()[1])
+        except StreamClosed:
+            return Result("connection lost", SESSION_ENDED)
 
     def _read(self, file: RemoteFile, reading: Reading) -> Generator[memoryview, None, None]:
         """Yields the content from `reading.length` on, in pieces that fit into a frame, and reports the progress."""
@@ -295,4 +319,4 @@ def main(node: Link) -> None:
             kind = next((one for one in ERRORS if isinstance(error, one)), RemoteError)
             node.send("error", [kind.__name__, error.step, str(error).encode(errors="replace").decode()])
         except StreamClosed:
-            node.send("error", [RemoteError.__name__, Step.TRANSFER, "the session of the job was ended"])
+            node.send("error", [RemoteError.__name__, Step.TRANSFER, SESSION_ENDED])

@@ -11,6 +11,7 @@ from typing import Any
 
 import trio
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.pulls import commands
@@ -29,6 +30,7 @@ from raftmft.features.pulls.idle import IdleProcesses
 from raftmft.features.pulls.listing import Listing
 from raftmft.features.pulls.moving_times import list_job
 from raftmft.features.pulls.recorder import JobEdited
+from raftmft.features.pulls.rescue import Rescuer
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.pulls.selection import Selection
 from raftmft.logs.lines import fields
@@ -103,7 +105,8 @@ class PullService:
 
     def _fetcher(self, job: Job, slots: trio.Semaphore, progress: Progress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
-        return Fetcher(endpoint, slots, progress, self._idle, credential_programs.answers(self._node.settings))
+        return Fetcher(endpoint, slots, progress, self._idle, credential_programs.answers(self._node.settings),
+                       str(self._node.data_dir.path) if self._machine.settings.level >= RELEASE_0_5 else "")
 
     def _begin(self, one: Assignment, progress: Progress) -> _AssignedRun | None:
         try:
@@ -134,8 +137,10 @@ class _AssignedRun:
     async def _attempt_once(self) -> bool:
         """Returns False if the job was edited."""
         fetcher, is_done = self._new_fetcher(), False
+        rescuer = Rescuer(self._machine, self._node.epoch, self._node.contents, self._job, self._run,
+                          self._open_session)
         self._attempt = Attempt(self._machine, self._node.epoch, self._job, self._run, fetcher, self._open_session,
-                                self._progress)
+                                self._progress, rescuer)
         if member := await self._substitute(self._job.settings.connection):
             await self._node.epoch.value(PullAssign(self._run.id, self._run.attempt, member))
             return True  # the end of an attempt that is no longer assigned is not committed
@@ -164,6 +169,7 @@ class _AssignedRun:
         node, run, user = self._node, self._run, self._job.settings.user
         if reason := (await revoked_among(node.logins.directories, [user])).get(user):
             raise UserProblem(f"the user {user} has lost access ({reason}); enable the user, or disable the job")
+        await self._await_logout()
         login = await node.epoch.value(PullLogin(run.id, run.attempt, address))
         if (worker := node.workers.least_loaded()) is None:
             raise NotApplied("this node has no worker; see its log")

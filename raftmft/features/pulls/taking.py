@@ -17,6 +17,7 @@ from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
 from raftmft.features.pulls.planning import EXISTS, Action, Planner
 from raftmft.features.pulls.recorder import LONG_PAUSE_MS, SHORT_PAUSE_MS, Recorder
 from raftmft.features.pulls.removal import Removal
+from raftmft.features.pulls.rescue import Rescuer
 from raftmft.features.pulls.survey import has_same_metadata
 from raftmft.outbound.remote.base import Changed, ChangedDuringRead, FileError, NotFound, RemoteError, Step
 from raftmft.wire.pull import Offer
@@ -29,10 +30,11 @@ class Taker:
     """The transfers of one attempt. Methods raise RaftmftError, but no FileError. `check_user` may raise too."""
 
     def __init__(self, job: Job, planner: Planner, fetcher: Fetcher, recorder: Recorder, removal: Removal,
-                 open_session: OpenSession, progress: Progress, check_user: Callable[[], None]) -> None:
+                 open_session: OpenSession, progress: Progress, check_user: Callable[[], None],
+                 rescuer: Rescuer) -> None:
         self._settings, self._planner, self._fetcher = job.settings, planner, fetcher
         self._recorder, self._removal, self._progress = recorder, removal, progress
-        self._open_session, self._check_user = open_session, check_user
+        self._open_session, self._check_user, self._rescuer = open_session, check_user, rescuer
         self._elusive: set[RemoteFile] = set()
         """The listed files that were gone or different when this attempt tried to read them."""
         self._tried: set[bytes] = set()
@@ -140,7 +142,17 @@ class Taker:
                     return Fetched("", "", is_verified=True, same_as=digest)
         return None
 
+    async def _rescue(self, file: RemoteFile, fetched: Fetched) -> None:
+        await self._rescuer.rescue(file, fetched.text, self._fetcher.spooled)
+        self._removal.vanished.add(file.key(self._settings.connection))
+        self._check_user()
+        if fetched.reason in ("unavailable", "connection lost") and (record := self._recorder.record_of(file)):
+            await self._fetcher.log_out()
+            await self._rescuer.deliver(record)
+
     async def _refused(self, file: RemoteFile, fetched: Fetched) -> None:
+        if fetched.is_spooled and ((record := self._recorder.record_of(file)) is None or record.state not in READ):
+            return await self._rescue(file, fetched)
         self._check_user()
         if fetched.reason == "unavailable":
             raise NotApplied(fetched.text)

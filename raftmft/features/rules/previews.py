@@ -108,6 +108,8 @@ def pending_file_drop(machine: Machine, number: int) -> Impact:
     impact = Impact()
     impact.lose("held_files", Amount(1, row.size))
     impact.lines.append(f"The file is {facts['file'] or facts['path']}. Its uploader, {row.user}, is not notified.")
+    if row.is_rescued:
+        impact.warnings.append("A pull job has rescued this file, and the partner's server may no longer have it.")
     return impact
 
 

@@ -137,6 +137,7 @@ def test_a_run_outlasts_refusals_a_changed_file_and_a_lost_connection(lone, tmp_
 
 @pytest.mark.slow
 @pytest.mark.promise(12)
+@pytest.mark.timings({"features.pulls.fetcher.MAX_SPOOLED_BYTES": 8 * MIB})
 @pytest.mark.parametrize("limit", ["--max-upload", pytest.param("--quota", marks=pytest.mark.soak)])
 def test_the_real_bytes_are_stored_counted_and_limited_whatever_size_is_listed(lone, tmp_path, limit):
     jobs = Jobs(lone)

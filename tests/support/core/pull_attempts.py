@@ -140,7 +140,7 @@ class Running(Pulling):
         """Performs a run, or the next attempt of an unfinished one, and returns its report."""
         async def perform():
             self.latest = attempt.Attempt(self.machine, self, self.job, self.machine.pulls.run(self.run), self.server,
-                                          None, Progress())
+                                          None, Progress(), None)
             await self.latest.perform()
 
         if self.machine.pulls.unfinished(self.job.id) is None:

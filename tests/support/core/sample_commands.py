@@ -24,6 +24,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.PullForget("in", b"a", "root"), c.PullLogin(7, 2, "192.0.2.1:22"), c.PullNote(7, 2, "[]", "failed", "no", 5),
     c.PullMark(7, 2, "seen", (b"k",)), c.PullObserve(7, 2, "ready", ("[]",)), c.PullLose(7, 2, (b"k",), "gone"),
     c.PullRecognize(7, 2, (b"k",), ("[]",)), c.PullAcknowledge("in", b"a", 9, "root"),
+    c.PullRescue(1, 2, "[]", Manifest(0), "d", 3, "no space"),
     c.PullSkip("in", 4, ("[]",), "root"),
     c.BackupTargetSet("s3", 4, "{}", b"sealed", True, "root"), c.BackupTargetRemove("s3", "root"),
     c.BackupBegin("s3", "run", "id", '{"a":1}', 5, "root"), c.BackupAssign(7, 1, "id"), c.BackupClaimed("s3"),

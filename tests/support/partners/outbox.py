@@ -126,6 +126,7 @@ class Outbox:
         self.offers: list[Offer] = []
         self.was_truncated = False
         """Whether the latest listing was."""
+        self.on_open = lambda: None
         self._current: dict[str, Offer] = {}
         self._has_archive = False
         self._clock_s = float(int(time.time()))
@@ -202,6 +203,7 @@ class Outbox:
         if offer.fate == Fate.HANDED_OUT:
             raise _collected()
         offer.opens += 1
+        self.on_open()
         if self.habits.spends_on_open:
             self.hand_out(offer)
         return Download(self, offer)

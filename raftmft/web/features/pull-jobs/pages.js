@@ -175,6 +175,7 @@ export const PAGES = {
   job: { component: Job, above: "jobs" },
 };
 export const PROBLEMS = {
+  "rescued-job-files": ["bad", oneOrAll("job", "jobs")],
   "lost-job-files": ["bad", oneOrAll("job", "jobs")],
   "broken-jobs": ["bad", oneOrAll("job", "jobs")],
   "failing-jobs": ["bad", oneOrAll("job", "jobs")],

@@ -15,6 +15,7 @@ export const TEXTS = {
   problems: {
     "broken-jobs": ["Broken jobs", "Show the job"], "failing-jobs": ["Failing jobs", "Show the job"],
     "failed-job-files": ["Remote files", "Show the job"], "lost-job-files": ["Lost files", "Show the job"],
+    "rescued-job-files": ["Rescued files", "Show the job"],
   },
   labels: {
     connection: "Connection", remote_directory: "Remote directory", remote_names: "File names",
