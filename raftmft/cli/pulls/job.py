@@ -20,12 +20,15 @@ from raftmft.text.schedules import FORMS
 SKIP_LIMIT_S = DRY_RUN_LIMIT_S + 300
 _options = combined(
     click.option("--connection", metavar="NAME", help="The partner's server; see 'raftmft connection list'."),
-    click.option("--from", "from", metavar="DIRECTORY",
+    click.option("--from", "--path", "from", metavar="DIRECTORY",
                  help="The directory on that server. A relative path begins at the connection's directory.  "
                       "[default: .]"),
     click.option("--names", "--pattern", metavar="PATTERNS",
-                 help="The file names, such as '*.xml,!test*' (! excludes). Temporary names are never taken.  "
-                      "[default: any name]"),
+                 help="The file names, such as '*.xml,!test*' (! excludes files, but not directories). Temporary "
+                      "names are never taken.  [default: any name]"),
+    click.option("--exclude", multiple=True, metavar="PATTERN",
+                 help="Leave out the files and whole directories with this name or path, such as archive, '.*' or "
+                      "/eu/old. Repeat it for several. It replaces the list; 'none' clears it."),
     click.option("--recursive/--no-recursive", default=None,
                  help="Whether to take the files of subdirectories too.  [default: no]"),
     click.option("--user", metavar="NAME",
@@ -45,6 +48,9 @@ _options = combined(
     click.option("--after", type=click.Choice(["keep", "delete", "move"], case_sensitive=False),
                  help="What to do with the remote file once it is stored here.  [default: keep]"),
     click.option("--move-to", metavar="DIRECTORY", help="With --after move: the directory on the partner's server."),
+    click.option("--former-archive", "former_archives", multiple=True, metavar="DIRECTORY",
+                 help="An earlier --move-to, which a recursive job does not enter. Changing --move-to adds one. Repeat "
+                      "it for several. It replaces the list; 'none' clears it."),
     click.option("--if-exists", type=click.Choice(["rename", "replace", "skip"], case_sensitive=False),
                  help="What to do if the target directory has a file of that name. rename keeps both.  "
                       "[default: rename]"),
@@ -151,9 +157,11 @@ def show(client: Client, output: str, name: str) -> None:
     print_terms({
         "name": one["name"], "state": one["state"], "connection": one["connection"],
         "from": (one["from"] or ".") + ", with subdirectories" * one["recursive"], "names": one["names"],
+        "exclude": ", ".join(one.get("exclude", ())) or "none",
         "user": one["user"], "to": one["to"] + (one["location"] and f" ({one['location']})"),
         "schedule": one["schedule"] or "none", "takes_a_file": _readiness(one),
         "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
+        **({"former_archives": ", ".join(one["former_archives"])} if one.get("former_archives") else {}),
         "if_exists": one["if_exists"], "if_unchanged": one.get("if_unchanged", "take"),  # as an older node does
         "max_wait": duration_text(one["max_wait_s"]) if one.get("max_wait_s") else "none",
         "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
@@ -165,6 +173,7 @@ def show(client: Client, output: str, name: str) -> None:
     if one.get("lost_files"):
         click.echo(f"lost: {job_runs.loss_text(name, one['lost_files'])}")
     print_problems("job", "cannot run", one)
+    print_warnings(one.get("warnings", []))
 
 
 @job.command(cls=PreviewedCommand, epilog="Example: raftmft job remove statements")

@@ -10,7 +10,16 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common.client import Client, Conflict, NodeCommand, NotFound
-from raftmft.cli.common.output import exit_if_json, print_json, print_list, print_table, progress, say, second
+from raftmft.cli.common.output import (
+    exit_if_json,
+    print_json,
+    print_list,
+    print_table,
+    print_warnings,
+    progress,
+    say,
+    second,
+)
 from raftmft.core.pulls.files import STATES
 from raftmft.errors import RaftmftError
 from raftmft.text.amounts import size_text
@@ -78,6 +87,7 @@ def run_job(client: Client, output: str, name: str, dry_run: bool, limit: int | 
         except KeyboardInterrupt:
             click.echo(f"The run continues; to stop it, run: raftmft job cancel {name}", err=True)
             raise
+        print_warnings(run.get("warnings", []))
         _report(output, name, run)
 
 
@@ -143,6 +153,7 @@ def _dry_run(client: Client, output: str, name: str, limit: int | None) -> None:
         click.echo(f"({unlisted} more; raise --limit to list them)")
     others = [f"{counts[action]} {words}" for action, words in _PLANNED.items() if counts[action]]
     click.echo(f"Would take {', '.join([counted(counts['take'], 'file'), *others])}. Dry run: nothing was changed.")
+    print_warnings(plan.get("warnings", []))
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft job cancel statements")

@@ -39,8 +39,8 @@ class Connections(ConnectionStore):
         self.lookup = Lookup(context.state, context.settings, "push", partial(rule_references.indexed_versions, self))
         self.jobs_using: Callable[[str], list[str]] = lambda name: []
         """Returns the sorted names of the pull jobs that need a connection."""
-        self.on_redirect: Callable[[str], None] = lambda name: None
-        """Called with the name of a connection that gets another server, user or directory."""
+        self.on_redirect: Callable[[Connection], None] = lambda before: None
+        """Called with the previous version of a connection that gets another server, user or directory."""
         self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used}
 
     def references(self, name: str) -> list[Reference]:
@@ -119,7 +119,7 @@ class Connections(ConnectionStore):
             self._state.db.execute("INSERT OR REPLACE INTO connections VALUES (?,?,?,?,?)",
                                    (name, self._state.index, self._state.stamp_ms, command.spec, command.sealed))
             if before is not None and leads_elsewhere(before.spec, _parsed(command.spec)):
-                self.on_redirect(name)
+                self.on_redirect(before)
         self._state.db.execute("DELETE FROM connection_uses WHERE name = ?", (name,))
         return {}
 

@@ -199,6 +199,16 @@ class PullSkip(Command):
     actor: str = ""
 
 
+@command(377, RELEASE_0_5, Frees.RARELY)
+class PullMarkShared(Command):
+    """Records that the run has removed files which the job with the id `job` has taken under these keys. Value: {}."""
+
+    run: int
+    attempt: int
+    job: int
+    keys: tuple[bytes, ...]
+
+
 @command(690, RELEASE_0_5)
 class PullRescue(Command):
     """Keeps the content of a file that was read, and then refused for this `reason` (rescued.py). Value: {}."""

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, fields
 from functools import cached_property
 from typing import Any
 
-from raftmft.core.command import Path
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, Path
+from raftmft.core.identity.access.selector import checked_exclusions
 from raftmft.core.names import MAX_NAME_BYTES, MAX_PATH_BYTES, bytes_of
 from raftmft.text.display import clipped
 
@@ -31,6 +32,9 @@ DEFAULT_MAX_WAIT_S, MAX_MAX_WAIT_S = 6 * 3600, 366 * 86_400
 MAX_TEXT_CHARS = 2048
 LEVEL_13_DEFAULTS = {"max_wait_s": DEFAULT_MAX_WAIT_S, "if_unchanged": SKIP}
 """The settings that require feature level 13. Their defaults are not stored, so that older members read the rest."""
+LEVEL_14_LISTS = ("exclude", "former_archives")
+"""Likewise for feature level 14. They are empty by default."""
+MAX_FORMER_ARCHIVES = 100
 
 
 class InvalidSetting(ValueError):
@@ -49,7 +53,8 @@ class JobSettings:
     list like "*.csv,!test*" for the names of files. A job without a `schedule` runs only on request. If there is a
     `marker`, `stable_for_s` applies only where the marker may be left over from an earlier file. A file that has
     waited for `max_wait_s` is a problem, unless that is 0. `if_unchanged` applies to a file that is listed with another
-    time or path than a taken one, and has its content.
+    time or path than a taken one, and has its content. `exclude` has the exclusions of a Selector. An *archive* is a
+    directory that files are moved to, and the job enters neither `move_to` nor its `former_archives`.
     """
 
     connection: str
@@ -67,6 +72,8 @@ class JobSettings:
     enabled: bool = True
     max_wait_s: int = DEFAULT_MAX_WAIT_S
     if_unchanged: str = SKIP
+    exclude: tuple[str, ...] = ()
+    former_archives: tuple[str, ...] = ()
 
     def encode(self) -> str:
         """Returns the JSON form."""
@@ -76,9 +83,16 @@ class JobSettings:
     def decode(cls, text: str) -> JobSettings:
         """Reverses `encode`. Raises ValueError."""
         values, example = json.loads(text), asdict(cls(connection="", user=""))
-        if type(values) is not dict or _types(LEVEL_13_DEFAULTS | values) != _types(example):
+        defaults = LEVEL_13_DEFAULTS | dict.fromkeys(LEVEL_14_LISTS, ())
+        if type(values) is not dict or _types(defaults | _frozen(values)) != _types(example) or any(
+                set(map(type, values[name])) != {str} for name in LEVEL_14_LISTS if name in values):
             raise ValueError("the settings of the job are malformed")
-        return cls(**values)
+        return cls.of(values)
+
+    @classmethod
+    def of(cls, values: dict[str, Any]) -> JobSettings:
+        """Builds settings from valid JSON values."""
+        return cls(**_frozen(values))
 
     @cached_property
     def source_path(self) -> bytes:
@@ -91,6 +105,11 @@ class JobSettings:
         return remote_path(self.move_to)
 
     @cached_property
+    def archive_paths(self) -> list[bytes]:
+        """The current archive, if there is one, and then the former ones."""
+        return [remote_path(one) for one in (self.move_to, *self.former_archives) if one]
+
+    @cached_property
     def target_path(self) -> Path:
         """The names of the target directory."""
         return _names(bytes_of(self.target))
@@ -100,14 +119,18 @@ class JobSettings:
         return ", ".join(f"{name}={value}" for name, value in self._stored().items() if value != "")
 
     def _stored(self) -> dict[str, Any]:
-        return {name: value for name, value in asdict(self).items() if value != LEVEL_13_DEFAULTS.get(name)}
+        return {name: list(value) if name in LEVEL_14_LISTS else value for name, value in asdict(self).items()
+                if value != LEVEL_13_DEFAULTS.get(name, ())}
 
     @property
-    def needs_level_13(self) -> bool:
-        """Whether one of LEVEL_13_DEFAULTS has another value."""
-        return any(getattr(self, name) != value for name, value in LEVEL_13_DEFAULTS.items())
+    def level(self) -> int:
+        """The feature level that these settings require."""
+        if self.exclude or self.former_archives:
+            return RELEASE_0_5
+        is_plain = all(getattr(self, name) == value for name, value in LEVEL_13_DEFAULTS.items())
+        return PULL_JOBS if is_plain else RELEASE_0_4
 
-    def check(self) -> None:
+    def check(self, level: int = RELEASE_0_5) -> None:
         """Raises InvalidSetting. It does not check the schedule, or that the connection and the user exist."""
         for name, value in asdict(self).items():
             if isinstance(value, str) and (len(value) > MAX_TEXT_CHARS or not _is_unicode(value)):
@@ -124,7 +147,16 @@ class JobSettings:
         for name in ("source", "target", "move_to"):
             _check_directory(name, getattr(self, name))
         self._check_marker()
-        self._check_move()
+        self._check_move(level)
+        try:
+            checked_exclusions(self.exclude)
+        except ValueError as error:
+            raise InvalidSetting("exclude", str(error)) from None
+        if len(self.former_archives) > MAX_FORMER_ARCHIVES:
+            raise InvalidSetting("former_archives", f"a job remembers at most {MAX_FORMER_ARCHIVES}; replace them with "
+                                                    "their parent directory, using raftmft job set --former-archive")
+        for archive in self.former_archives:
+            _check_directory("former_archives", archive)
 
     def _check_marker(self) -> None:
         literal = self.marker.replace(NAME_PLACEHOLDER, "", 1)
@@ -134,7 +166,7 @@ class JobSettings:
             raise InvalidSetting("marker", "a marker is a name in the file's directory, like {{name}}.done, "
                                            "{{stem}}.ok or READY")
 
-    def _check_move(self) -> None:
+    def _check_move(self, level: int) -> None:
         if self.after != MOVE:
             if self.move_to:
                 raise InvalidSetting("move_to", "a directory to move files to is used only if they are to be moved")
@@ -144,7 +176,7 @@ class JobSettings:
         source, archive = self.source_path.lower(), self.move_path.lower()
         if source == archive or (self.recursive and below(archive, source) is not None):
             raise InvalidSetting("move_to", "moved files could be taken again; move them to another directory")
-        if self.recursive and source.startswith(b"/") != archive.startswith(b"/"):
+        if level < RELEASE_0_5 and self.recursive and source.startswith(b"/") != archive.startswith(b"/"):
             raise InvalidSetting("move_to", "a recursive job must recognize the directory that it moves files to, so "
                                             "begin either both remote directories with a slash or neither")
 
@@ -186,7 +218,7 @@ class Job:
     def of(cls, row: Sequence[Any]) -> Job:
         """Builds a job from the values of COLUMNS."""
         values = dict(zip(_NAMES, row, strict=True))
-        values["settings"] = JobSettings(**json.loads(values["settings"]))
+        values["settings"] = JobSettings.of(json.loads(values["settings"]))
         return cls(**values)
 
     @property
@@ -218,6 +250,19 @@ def below(directory: bytes, path: bytes) -> Path | None:
     return tuple(path[len(prefix):].split(b"/"))
 
 
+def rebased(path: bytes, old: bytes, new: bytes) -> bytes | None:
+    """Returns a remote path with the directory `new` in the place of `old`, or None if it does not begin with that."""
+    names = () if path == old else below(old, path)
+    return None if names is None else joined(new, *names)
+
+
+def ancestors(path: bytes) -> Iterator[bytes]:
+    """Yields the directories above a remote path. The last one is b"/" or b""."""
+    while path not in (b"", b"/"):
+        parent, slash, _ = path.rpartition(b"/")
+        yield (path := parent or slash)
+
+
 def no_job(name: str) -> str:
     """Returns the error message for an unknown job."""
     return f"there is no job {clipped(name)}; see raftmft job list"
@@ -225,6 +270,10 @@ def no_job(name: str) -> str:
 
 def _names(path: bytes) -> Path:
     return tuple(name for name in path.split(b"/") if name not in (b"", b"."))
+
+
+def _frozen(values: dict[str, Any]) -> dict[str, Any]:
+    return {name: tuple(value) if type(value) is list else value for name, value in values.items()}
 
 
 def _types(values: dict[str, Any]) -> dict[str, type]:

@@ -13,7 +13,7 @@ from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.resumable_store import Owner
 from raftmft.core.inspection.pending import NOWHERE
 from raftmft.core.outcome import Code
-from raftmft.core.pulls.commands import PullMark, PullNote
+from raftmft.core.pulls.commands import PullMark, PullMarkShared, PullNote
 from raftmft.core.pulls.files import (
     FAILED,
     HELD,
@@ -51,11 +51,11 @@ DELETE_AT_ONCE = 2000
 
 
 class FileRecords:
-    """Applies PullNote and PullMark, and writes records for the other handlers."""
+    """Applies PullNote, PullMark and PullMarkShared, and writes records for the other handlers."""
 
     def __init__(self, state: State, settings: Settings, store: PullStore, resumable: ResumableUploads) -> None:
         self._state, self._settings, self._store, self._resumable = state, settings, store, resumable
-        self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark}
+        self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark, PullMarkShared: self._mark_shared}
 
     def put(self, job: Job, file: RemoteFile, state: str, *, detail: str = "", target: str = "",
             digest: str = "", size: int | None = None) -> None:
@@ -144,7 +144,7 @@ class FileRecords:
             raise Refuse(Code.INVALID, f"at most {MAX_KEYS} files can be marked at once")
         match command.mark:
             case Mark.REMOVED:
-                self._removed(job, run, keys)
+                self._removed(job, run, keys, self._store.using(job.settings.connection))
             case Mark.MARKER_REMOVED:
                 self._each("UPDATE pull_files INDEXED BY pull_files_by_marker SET marker = x'' "
                            "WHERE job = ? AND marker = ? AND marker != x''", job, keys)
@@ -171,16 +171,24 @@ class FileRecords:
                 raise Refuse(Code.INVALID, "the mark is unknown")
         return {}
 
-    def _removed(self, job: Job, run: Run, keys: tuple[bytes, ...]) -> None:
+    def _mark_shared(self, command: PullMarkShared) -> dict[str, Any]:
+        _, run = self._store.current(command.run, command.attempt)
+        if len(command.keys) > MAX_KEYS:
+            raise Refuse(Code.INVALID, f"at most {MAX_KEYS} files can be marked at once")
+        if (job := self._store.job_by_id(command.job)) is not None:
+            self._removed(job, run, command.keys, [job])
+        return {}
+
+    def _removed(self, job: Job, run: Run, keys: tuple[bytes, ...], jobs: list[Job]) -> None:
         """Marks the files in all jobs that have taken them, since whatever appears under their keys is new to each."""
         for key in filter(self._store.rescued(job).__contains__, keys):
             self._store.rows("UPDATE pull_files SET key = ? WHERE job = ? AND key = ?",
                              retired_key(key, self._state.index), job.id, key)
-        for sharing in self._store.using(job.settings.connection):
+        for sharing in jobs:
             count = self._each(f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
                                f"WHERE job = ?1 AND key = ?2 AND state = '{TAKEN}' AND digest = (SELECT digest FROM "
                                f"pull_files WHERE job = {job.id} AND key = ?2)", sharing, keys)
-            if sharing.id == job.id:
+            if sharing.id == run.job:
                 self._store.rows("UPDATE pull_runs SET removed = removed + ? WHERE id = ?", count, run.id)
             if count and sharing.records > MAX_REMOVED_RECORDS:
                 self._store.rows(

@@ -6,10 +6,12 @@ owner that is still running can store nothing more.
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
 from raftmft.core.connections.registry import Connections
+from raftmft.core.connections.store import Connection
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.members.registry import Members
@@ -46,6 +48,7 @@ MAX_ATTEMPTS = 20
 RETRY_PAUSES_MS = (60_000, 300_000, 900_000)
 """The pauses before the extra runs that follow a temporary failure, so that it does not cost a daily job a day."""
 MAX_SETTINGS_CHARS = 2000
+MAX_FORMER_CONNECTIONS = 8
 LAST_JOB = "last_pull_job"
 """The key in `settings` of the highest id so far. One entry can add several jobs, so its index is no id."""
 Value = dict[str, Any]
@@ -67,12 +70,21 @@ class PullJobs:
             PullRewind: self._rewind}
 
     # --- jobs ------------------------------------------------------------------------------------
-    def _redirected(self, connection: str) -> None:
+    def _redirected(self, before: Connection) -> None:
         """What was read from one server must neither be continued from another, nor justify a removal there."""
         why = "the job's connection was changed"
-        for job in self._store.using(connection):
+        for job in self._store.using(before.name):
+            self._remember(job, before)
             self._restart(job, why)
             self._records.abandon(job, self._store.partials(job), why)
+
+    def _remember(self, job: Job, connection: Connection) -> None:
+        """Keeps where a connection has led, because the relative paths in the job's records begin there."""
+        if self._settings.level >= RELEASE_0_5 and job.records:
+            latest = [connection.name, {field: value for field, value in connection.spec.items()
+                                        if field in ("url", "implicit_tls") or field.startswith("s3_")}]
+            former = [latest, *(one for one in self._store.former_connections(job.id) if one != latest)]
+            self._update(job, former_connections=json.dumps(former[:MAX_FORMER_CONNECTIONS], sort_keys=True))
 
     def _set(self, command: PullJobSet) -> Value:
         settings = self._checked(command.settings)
@@ -101,8 +113,8 @@ class PullJobs:
     def _checked(self, text: str) -> JobSettings:
         try:
             settings = JobSettings.decode(text)
-            settings.check()
-            if settings.needs_level_13 and self._settings.level < RELEASE_0_4:
+            settings.check(self._settings.level)
+            if settings.level > self._settings.level:
                 raise ValueError
         except InvalidSetting as error:
             raise Refuse(Code.INVALID, str(error)) from None
@@ -133,6 +145,8 @@ class PullJobs:
         if job.version != command.base:
             raise Refuse(Code.CONFLICT, f"the job {job.name} was changed meanwhile; try again")
         self._index(job.id, settings)
+        if settings.connection != old.connection:
+            self._remember(job, self._connections.require(old.connection))
         uid = self._uid_of(settings.user) if command.binds_user or settings.user != old.user else job.uid
         location = command.location or job.location
         if not command.location and has_other_target(old, settings):

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from raftmft.text.display import clipped
 
 RUNNING, DONE, FAILED, CANCELLED = STATES = ("running", "done", "failed", "cancelled")
-MAX_PROBLEMS = 20
+MAX_PROBLEMS, MAX_WARNINGS = 20, 5
 MAX_LINE_CHARS = 400
 LEVEL_13_COUNTS = ("ignored", "unchanged", "lost")
 """These are 0 below feature level 13, and are then not stored, so that older members read the report."""
@@ -25,7 +25,7 @@ class Report:
     an earlier one. `problems` has the remote path and the reason for the first MAX_PROBLEMS of the failed files.
 
     `ignored` are the entries that do not match the job. `unchanged` had a new time or path, but known content. `lost`
-    are those whose loss the run has found.
+    are those whose loss the run has found. `warnings` are about subdirectories, and require feature level 14.
     """
 
     listed: int = 0
@@ -36,6 +36,7 @@ class Report:
     ignored: int = 0
     unchanged: int = 0
     lost: int = 0
+    warnings: list[str] = field(default_factory=list)
 
     def add_problem(self, path: str, reason: str) -> None:
         """Counts a failed file."""
@@ -45,17 +46,19 @@ class Report:
 
     def encode(self) -> str:
         """Returns the JSON form."""
-        return json.dumps({name: value for name, value in asdict(self).items() if value or name not in LEVEL_13_COUNTS},
-                          sort_keys=True)
+        return json.dumps({name: value for name, value in asdict(self).items()
+                           if value or name not in (*LEVEL_13_COUNTS, "warnings")}, sort_keys=True)
 
     @classmethod
     def decode(cls, text: str) -> Report:
         """Reverses `encode`. Raises ValueError or TypeError."""
         report = cls(**json.loads(text))
-        if any(type(count) is not int for name, count in asdict(report).items() if name != "problems"):
+        if any(type(count) is not int for name, count in asdict(report).items()
+               if name not in ("problems", "warnings")):
             raise ValueError("a count is not an integer")
         report.problems = [(clipped(str(path), MAX_LINE_CHARS), clipped(str(reason), MAX_LINE_CHARS))
                            for path, reason in report.problems[:MAX_PROBLEMS]]
+        report.warnings = [clipped(str(line), MAX_LINE_CHARS) for line in report.warnings[:MAX_WARNINGS]]
         return report
 
 

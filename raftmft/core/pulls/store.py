@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.inspection.pending import NOWHERE
 from raftmft.core.lookups import Key, Lookup, key_of
@@ -90,6 +90,13 @@ class PullStore:
                                 "(SELECT min(version) FROM pull_jobs WHERE version > ?)", version):
             yield from rows
             version = rows[0][0]
+
+    def former_connections(self, job: int) -> list[Any]:
+        """Returns the name and the address fields of the connections that the job had before, latest first."""
+        if self._settings.level < RELEASE_0_5:
+            return []
+        return [one for text, in self.rows("SELECT former_connections FROM pull_jobs WHERE id = ?", job)
+                for one in json.loads(text)]
 
     def removed_job(self) -> int:
         """Returns the id of a removed job that may still have records, or 0."""

@@ -47,6 +47,6 @@ def of_connection_change(pulls: PullStore, before: Connection | None, spec: Fiel
              "files; check with raftmft job run --dry-run"]
     if any(job.records for job in jobs):
         lines.append("jobs keep their records: a file with the path, size and time of a taken one counts as taken, and "
-                     "any other is fetched, even if only its path or time has changed; for a server with unrelated "
-                     "files, add a new connection instead")
+                     "any other is fetched, unless only the spelling of its directory has changed; for a server with "
+                     "unrelated files, add a new connection instead")
     return lines

@@ -16,8 +16,9 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import Job, JobSettings, no_job
+from raftmft.core.pulls.runs import MAX_WARNINGS
 from raftmft.errors import RaftmftError
-from raftmft.features.pulls import impact
+from raftmft.features.pulls import impact, subdirectories
 from raftmft.features.pulls.descriptions import STATUS, Document, progress_of, shown_status
 from raftmft.features.pulls.health import JobHealth
 from raftmft.features.pulls.model import PullJob, changed, fields_in
@@ -59,16 +60,16 @@ class PullJobsApi:
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        every, one, saved = f"{V1}/jobs", f"{V1}/jobs/{{name}}", JOB | {"warnings": [str]}
+        every, one = f"{V1}/jobs", f"{V1}/jobs/{{name}}"
         return [
             Operation("GET", every, "List the pull jobs with their last and next runs", self._list, {"jobs": [JOB]}),
-            Operation("POST", every, "Add a pull job", self._set, saved | {"skipped": int},
+            Operation("POST", every, "Add a pull job", self._set, JOB | {"skipped": int},
                       body=(Field("name", "text", "the new job's name", required=True), *_BODY,
                             Field("skip_existing", "flag", "never take the files that are on the server now"))),
             Operation("POST", f"{one}/skip-existing", "Make a pull job skip the files that are on the server now",
                       self._skip_existing, {"files": int}),
             Operation("GET", one, "Show a pull job", self._show, JOB),
-            Operation("PATCH", one, "Change the given fields of a pull job", self._set, saved, body=_BODY),
+            Operation("PATCH", one, "Change the given fields of a pull job", self._set, JOB, body=_BODY),
             Operation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
             Operation("GET", f"{V1}/impact/job-remove",
                       "Preview the effects of `raftmft job remove`, without changing anything", self._preview, SHAPE,
@@ -113,7 +114,10 @@ class PullJobsApi:
         job = await known_job(machine, self._epoch, name)
         shown = self._shown(job, {})
         doubts = await warnings_of(machine, name, job.settings, current_target(machine, job.settings))
-        shown["warnings"] = [*shown["problems"], *impact.of_change(before, settings, machine.settings.level), *doubts]
+        others = {one.name: one.settings for one in machine.pulls.using(settings.connection)}
+        doubts += [line for *names, line in subdirectories.of_archives(others) if name in names][:MAX_WARNINGS]
+        shown["warnings"] = [*shown["problems"], *impact.of_change(before, settings, machine.settings.level),
+                             *dict.fromkeys([*shown["warnings"], *doubts])]
         return shown if before else shown | {"skipped": skipped}
 
     async def _skip_and_enable(self, name: str, settings: JobSettings, actor: str) -> int:

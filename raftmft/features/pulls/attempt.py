@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import trio
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, TAKEN, WAITING, RemoteFile
@@ -23,7 +24,9 @@ from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import MAX_FILES
 from raftmft.core.pulls.runs import Report, Run
 from raftmft.errors import RaftmftError
+from raftmft.features.pulls import subdirectories
 from raftmft.features.pulls.calls import Times
+from raftmft.features.pulls.directories import Directories, JobIndex
 from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
 from raftmft.features.pulls.listing import Listing, sliced
 from raftmft.features.pulls.moving_times import list_job
@@ -88,10 +91,11 @@ class Attempt:
     """`report` is valid also after `perform` has failed. `has_unsettled` says that files were still changing."""
 
     def __init__(self, machine: Machine, epoch: Epoch, job: Job, run: Run, fetcher: Fetcher, open_session: OpenSession,
-                 progress: Progress, rescuer: Rescuer) -> None:
+                 progress: Progress, rescuer: Rescuer, index: JobIndex) -> None:
         self._store, self._job, self._settings, self._run = machine.pulls, job, job.settings, run
         self._fetcher, self._progress, self._profiles = fetcher, progress, machine.profiles
-        self._planner = Planner(machine, job, retries_at_once=bool(run.is_manual))
+        self._directories = Directories(machine, index, job, fetcher)
+        self._planner = Planner(machine, job, self._directories, retries_at_once=bool(run.is_manual))
         self._recorder = Recorder(epoch, machine.pulls, job, run)
         self._removal = Removal(machine.pulls, job, run, self._planner, fetcher, self._recorder, progress)
         self._taker = Taker(job, self._planner, fetcher, self._recorder, self._removal, open_session, progress,
@@ -146,8 +150,9 @@ class Attempt:
         self._recorder.check_settings()
         self._progress.begin("listing")
         self._has_worked = self._taker.may_have_lost = False
+        selection = await self._persistently(self._directories.selection)
         listing = await self._persistently(partial(list_job, self._fetcher, self._store, self._job,
-                                                   self._planner.selection, is_suspected=self._has_moving_times))
+                                                   selection, is_suspected=self._has_moving_times))
         self._has_moving_times |= bool(listing.moving)
         return listing
 
@@ -173,7 +178,14 @@ class Attempt:
         for path, reason in listing.problems:
             self.report.add_problem(path, reason)
         await self._removal.record_vanished(listing)
-        survey = await self._planner.survey(listing)
+        survey = await self._persistently(partial(self._planner.survey, listing))
+        await self._recorder.recognize([(record, self._planner.with_marker(listing, key))
+                                        async for key, record in sliced(survey.respelled.items())])
+        self._taker.unchanged += len(survey.respelled)
+        self.report.unchanged = self._taker.unchanged
+        if self._planner.level >= RELEASE_0_5:
+            self.report.warnings = await subdirectories.of_listing(self._job.name, self._settings, listing,
+                                                                   self._directories)
         for record in survey.held:
             if problem := self._planner.inspection_problem(record):
                 self.report.add_problem(text_of(record.path), problem)

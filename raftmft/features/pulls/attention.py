@@ -48,6 +48,9 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
         yield Entry("failed-job-files", count, f"{counted(count, 'remote file')} of {named('job', counts)} could not "
                     "be taken, deleted or moved.", command_for("job show", next(iter(counts))), only(counts),
                     FILES_MISSING)
+    if names := {name: one for name, one in jobs.items() if one.empties_subdirectories}:
+        yield Entry("job-subdirectories", len(names), f"The {named('job', names)} may be emptying remote directories "
+                    "that should be left out with --exclude.", command_for("job show", next(iter(names))), only(names))
 
 
 def _about_jobs(kind: str, errors: Mapping[str, str], singular: str, plural: str) -> Entry:

@@ -15,6 +15,7 @@ from raftmft.core.pulls.files import REFUSED, FileRecord
 from raftmft.core.pulls.runs import DONE, Run
 from raftmft.features.pulls.health import INCOMPLETE, JobHealth, next_run
 from raftmft.features.pulls.service import PullService
+from raftmft.features.pulls.subdirectories import of_names
 from raftmft.node.host.clock import now_ms
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
@@ -27,10 +28,10 @@ _PROGRESS = {"phase": str, "file": str, "done": int, "total": int, "files_left":
 RUN = {"id": int, "state": str, "text": str, "actor": str, "member": str, "attempt": int, "began": str,
        "ended": (str, None), "error": str, "files": int, "bytes": int, "removed": int, "listed": int, "waiting": int,
        "skipped": int, "failed": int, "failures": [{"path": str, "reason": str}], "repeats": int,
-       "ignored": int, "unchanged": int, "lost": int, "progress": (_PROGRESS, None)}
+       "ignored": int, "unchanged": int, "lost": int, "warnings": [str], "progress": (_PROGRESS, None)}
 STATUS = {"state": str, "problems": [str], "running": (RUN, None), "last_run": (RUN, None), "next_run": (str, None),
           "last_success": (str, None), "failed_runs": int, "files": int, "bytes": int, "records": int,
-          "lost_files": int}
+          "lost_files": int, "warnings": [str]}
 FILE = {"id": int, "path": str, "size": int, "modified": (str, None), "state": str, "detail": str, "target": str,
         "digest": str, "time": str, "retry": (str, None)}
 Document = dict[str, Any]
@@ -50,7 +51,8 @@ def shown_status(machine: Machine, health: JobHealth, progress: Document | None 
         "last_run": health.last and shown_run(machine, health.last),
         "next_run": None if machine.settings.is_paused else iso_or_none(next_run(job, now_ms())),
         "last_success": iso_or_none(job.succeeded_ms), "failed_runs": job.failed_runs, "files": job.taken_files,
-        "bytes": job.taken_bytes, "records": job.records, "lost_files": health.lost_files}
+        "bytes": job.taken_bytes, "records": job.records, "lost_files": health.lost_files,
+        "warnings": sorted({*of_names(job.settings), *health.warnings})}
 
 
 def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> Document:
@@ -65,7 +67,7 @@ def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> D
         "removed": run.removed, "listed": report.listed, "waiting": report.waiting, "skipped": report.skipped,
         "failed": report.failed, "failures": [{"path": path, "reason": reason} for path, reason in report.problems],
         "ignored": report.ignored, "unchanged": report.unchanged, "lost": report.lost,
-        "repeats": run.repeats, "progress": progress or None}
+        "warnings": report.warnings, "repeats": run.repeats, "progress": progress or None}
 
 
 def shown_file(record: FileRecord) -> Document:

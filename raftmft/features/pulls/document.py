@@ -11,7 +11,7 @@ from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.features.accounts.impact import without_grants
-from raftmft.features.pulls import impact
+from raftmft.features.pulls import impact, subdirectories
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
 from raftmft.features.pulls.warnings import of_home
@@ -46,6 +46,10 @@ def plan_all(plan: Plan) -> None:
     for job in unchanged:
         with about(KIND, job.name):
             _check_connection(plan, job.settings)
+    planned = {step.name: JobSettings.decode(step.settings) for step in plan.steps if isinstance(step, PullJobSet)}
+    for name, owner, line in subdirectories.of_archives({job.name: job.settings for job in unchanged} | planned):
+        if name in planned or owner in planned:
+            plan.warn(line)
     plan.lose("pull jobs", impact.target_changes(unchanged, functools.cache(plan.stored.catalog.show), afterwards))
 
 
@@ -59,7 +63,7 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
-    settings = changed(None, given, plan.stored.level)
+    settings = changed(present.settings if present else None, given, plan.stored.level, is_complete=True)
     _check_connection(plan, settings)
     target = target_of(settings, afterwards)
     if target is None and (present is None or present.settings.user != settings.user):
@@ -84,6 +88,8 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     if target and not keeps_target:
         for line in of_home(settings, target, functools.partial(plan.exists, FOLDER)):
             plan.warn(f"{KIND} {name}: {line}")
+    for line in subdirectories.of_names(settings):
+        plan.warn(f"{KIND} {name}: {line}")
     if words:
         # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.
         location = target.location if target and not keeps_target else ""

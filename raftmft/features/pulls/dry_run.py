@@ -12,6 +12,8 @@ from raftmft.core.names import path_text, text_of
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.jobs import REPLACE, Job
 from raftmft.core.state import Refuse
+from raftmft.features.pulls import subdirectories
+from raftmft.features.pulls.directories import Directories
 from raftmft.features.pulls.listing import Listing, sliced
 from raftmft.features.pulls.planning import BEFORE_RESTORE, EXISTS, Action, Decision, Planner, oldest_first
 
@@ -34,11 +36,12 @@ class DryRun(NamedTuple):
 
     files: list[PlannedFile]
     counts: dict[str, int]
+    warnings: list[str]
 
 
-async def dry_run(machine: Machine, job: Job, listing: Listing, limit: int) -> DryRun:
+async def dry_run(machine: Machine, job: Job, listing: Listing, directories: Directories, limit: int) -> DryRun:
     """Returns the plan of a run on request. It has every listed entry, and the files that the run finds lost."""
-    planner = Planner(machine, job, retries_at_once=True)
+    planner = Planner(machine, job, directories, retries_at_once=True)
     survey = await planner.survey(listing)
     decisions = [_foreseen(machine, job, planner, planner.decide(listing, key)) async for key in sliced(listing.files)]
     decisions.sort(key=lambda decision: (_RANKS[decision.action], oldest_first(decision)))
@@ -51,7 +54,9 @@ async def dry_run(machine: Machine, job: Job, listing: Listing, limit: int) -> D
     files.sort(key=lambda file: _RANKS[Action(file.action)])
     counts = Counter(decision.action for decision in decisions)
     counts.update({Action.PROBLEM: len(problems), Action.IGNORE: len(listing.ignored)})
-    return DryRun(files[:limit], {action.value: counts[action] for action in Action})
+    warnings = {*subdirectories.of_names(job.settings),
+                *await subdirectories.of_listing(job.name, job.settings, listing, directories)}
+    return DryRun(files[:limit], {action.value: counts[action] for action in Action}, sorted(warnings))
 
 
 def _foreseen(machine: Machine, job: Job, planner: Planner, decision: Decision) -> Decision:

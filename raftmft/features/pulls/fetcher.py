@@ -108,6 +108,10 @@ class Fetcher:
             number += 1
             yield piece
 
+    async def real_path(self, directory: bytes) -> bytes:
+        """See `outbound.remote.base.Resolver`."""
+        return bytes(await self._call("real_path", directory))
+
     async def digest(self, file: RemoteFile) -> str:
         """Reads a file, and returns its BLAKE3."""
         return str(await self._call("digest", file))
@@ -168,7 +172,7 @@ class Fetcher:
     async def _call(self, *call: Any, on_entries: Callable[[Any], bool] = lambda batch: True) -> Any:
         """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
         process = await self._connected()
-        process.is_reusable &= call[0] in ("connect", "entries", "close")
+        process.is_reusable &= call[0] in ("connect", "real_path", "entries", "close")
         child, reached = process.child, 0
         step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
         error = RemoteError(step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft "

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.jobs import KEEP, Job
 from raftmft.core.pulls.locations import moved_text
 from raftmft.core.pulls.runs import DONE, FAILED, Run
 from raftmft.features.pulls.targets import Target, current_target
@@ -72,6 +73,15 @@ class JobHealth:
         return (rows[0][0] or 0) if rows else 0
 
     @cached_property
+    def warnings(self) -> list[str]:
+        """The warnings of the last run that examined all files, unless the job was changed since."""
+        if not self.job.settings.recursive:
+            return []
+        rows = self._pulls.rows("SELECT json_extract(report, '$.warnings') FROM pull_runs WHERE job = ? AND state = ? "
+                                "AND id > ? ORDER BY id DESC LIMIT 1", self.job.id, DONE, self.job.version)
+        return [line for text, in rows for line in json.loads(text or "[]")]
+
+    @cached_property
     def lost_files(self) -> int:
         """The number of lost files that nobody has acknowledged."""
         return self._pulls.lost_files(self.job.id)
@@ -111,6 +121,7 @@ class JobHealth:
 class JobSummary(NamedTuple):
     """What the status and the metrics report about a job. `problem` says why it is broken, and `error` why it keeps
     failing otherwise. Both are empty, and `failed_files` is 0, if it is disabled. Lost files count in any case.
+    `empties_subdirectories` says that it is enabled, removes files, and has warnings about subdirectories.
     """
 
     problem: str
@@ -125,11 +136,13 @@ class JobSummary(NamedTuple):
     taken_bytes: int
     lost_files: int
     rescued_files: int = 0
+    empties_subdirectories: bool = False
 
     @property
     def needs_attention(self) -> bool:
         """Whether the status reports the job."""
-        return bool(self.problem or self.error or self.failed_files or self.lost_files or self.rescued_files)
+        return bool(self.problem or self.error or self.failed_files or self.lost_files or self.rescued_files
+                    or self.empties_subdirectories)
 
 
 def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
@@ -141,4 +154,5 @@ def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
     return JobSummary(problem, job.error if not problem and health.keeps_failing else "",
                       health.failed_files if job.settings.enabled else 0, job.settings.enabled,
                       health.running is not None, job.succeeded_ms, job.taken_ms, job.failures, job.taken_files,
-                      job.taken_bytes, health.lost_files, health.rescued_files)
+                      job.taken_bytes, health.lost_files, health.rescued_files,
+                      job.settings.enabled and job.settings.after != KEEP and bool(health.warnings))

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from raftmft.core.command import RELEASE_0_4
-from raftmft.core.pulls.jobs import KEEP, SKIP, Job, JobSettings
+from raftmft.core.identity.access.selector import Selector
+from raftmft.core.names import text_of
+from raftmft.core.pulls.jobs import KEEP, SKIP, Job, JobSettings, ancestors, below
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.targets import Lookup, target_of
 from raftmft.node.config.impact import Amount, Impact, some_of
@@ -32,20 +34,43 @@ def job_removal(pulls: PullStore, job: Job) -> Impact:
     return impact
 
 
-def of_change(before: Job | None, settings: JobSettings, level: int) -> list[str]:
-    """Returns what new settings do to the files that a job has already taken."""
-    if before is None or not before.records:
-        return []
-    old = before.settings
+def of_change(before: Job | None, settings: JobSettings, level: int) -> Iterator[str]:
+    """Yields what new settings do to the files that a job has already taken, or has left out."""
+    if before is None:
+        return
+    old, also = before.settings, "" if settings.after == KEEP else f", and {settings.after}s them"
+    if again := [text_of(one) or "." for one in old.archive_paths if _enters(settings, one) and not _enters(old, one)]:
+        yield (f"the next run takes the files that were moved to {some_of(again)} again{also}; check with raftmft job "
+               "run --dry-run")
+    elif settings.recursive and old.move_to in settings.former_archives:
+        yield (f"the job still leaves out its former archive {old.move_to}; to change that, use raftmft job set "
+               "--former-archive")
+    if lifted := [one for one in old.exclude if one not in settings.exclude]:
+        yield (f"the job no longer excludes {some_of(lifted)}, so it takes those files{also}; to keep an exclusion, "
+               "give it again")
+    if not before.records:
+        return
     if (old.connection, old.source_path) != (settings.connection, settings.source_path):
         if level >= RELEASE_0_4 and settings.if_unchanged == SKIP:
-            return ["the next run reads the files that it has taken under another connection or path, and does not "
-                    "store those whose name and content are unchanged; check with raftmft job run --dry-run"]
-        return ["files are recognized by their connection and remote path, so any that the job now finds under another "
-                "one are taken again; check with raftmft job run --dry-run"]
+            yield ("unless this is the same directory, the next run reads its files, and does not store those whose "
+                   "name and content are unchanged; check with raftmft job run --dry-run")
+        else:
+            yield ("unless the job recognizes the directory as the same one, the files that it finds there are taken "
+                   "again; check with raftmft job run --dry-run")
     if old.after == KEEP != settings.after:
-        return [f"the next run also {settings.after}s the files that the job has taken earlier and left on the server"]
-    return []
+        yield f"the next run also {settings.after}s the files that the job has taken earlier and left on the server"
+
+
+def _enters(settings: JobSettings, archive: bytes) -> bool:
+    """Returns whether a job may list an archive or a part of it. Only the server can compare all spellings."""
+    source = settings.source_path
+    if archive in (source, *ancestors(source)):
+        return True
+    if not settings.recursive or {archive, *ancestors(archive)} & set(settings.archive_paths):
+        return False
+    if (names := below(source, archive)) is None:
+        return source.startswith(b"/") != archive.startswith(b"/")
+    return not Selector(exclude=settings.exclude).excludes(names)
 
 
 def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iterator[str]:

@@ -13,7 +13,7 @@ import trio
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.core.pulls.files import MAX_MTIME, RemoteFile, name_problem
-from raftmft.core.pulls.jobs import JobSettings, joined
+from raftmft.core.pulls.jobs import JobSettings, ancestors, joined
 from raftmft.features.pulls.fetcher import Fetcher
 from raftmft.features.pulls.selection import Selection
 from raftmft.outbound.remote.base import Entry, FileError, NotFound, RemoteError, Step
@@ -35,7 +35,7 @@ class Listing:
     `files` are by their keys, and `markers` by their paths in lower case. `problems` has the path and the reason for
     everything that the job should use but cannot, and `ignored` for the other entries that are not in `files`.
     `unlisted` are the directories whose content is not completely known. `moving` are the keys of the files whose times
-    were dropped (moving_times.py).
+    were dropped (moving_times.py). `directories` are the subdirectories that were listed.
     """
 
     began_s: float
@@ -46,16 +46,12 @@ class Listing:
     ignored: list[tuple[bytes, str]] = field(default_factory=list)
     moving: set[bytes] = field(default_factory=set)
     unlisted: set[bytes] = field(default_factory=set)
+    directories: list[bytes] = field(default_factory=list)
     is_cut: bool = False
 
     def covers(self, path: bytes) -> bool:
         """Returns whether the listing would have shown a file at this path."""
-        while self.unlisted and path:
-            parent, slash, _ = path.rpartition(b"/")
-            if (parent or slash) in self.unlisted:
-                return False
-            path = parent
-        return not self.is_cut
+        return not self.is_cut and (not self.unlisted or self.unlisted.isdisjoint(ancestors(path)))
 
     def add(self, file: RemoteFile, settings: JobSettings, selection: Selection) -> bytes:
         """Adds a file, and returns its key."""
@@ -79,6 +75,8 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
         directory, depth = directories.popleft()
         try:
             entries = await fetcher.entries(directory, MAX_ENTRIES - count, partial(listing.add_unlisted, directory))
+            if depth:
+                listing.directories.append(directory)
         except FileError as error:
             if not depth:
                 raise RemoteError(Step.DIRECTORY, str(error)) from None
@@ -91,8 +89,9 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
             if entry.is_directory and (reason := selection.reason_not_to_enter(path)):
                 listing.ignored.append((path, reason))
             elif problem := _problem(entry, path, depth):
-                if problem != SPECIAL_FILE and selection.wants(entry.name, is_directory=entry.is_directory):
-                    advice = "; to ignore it, exclude it with --names" if entry.left_out else ""
+                if (problem != SPECIAL_FILE and selection.wants(entry.name, is_directory=entry.is_directory)
+                        and not selection.leaves_out(path)):
+                    advice = "; to ignore it, use --exclude" if entry.left_out else ""
                     listing.problems.append((text_of(path), problem + advice))
                 else:
                     listing.ignored.append((path, problem))

@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
+from raftmft.core.identity.access.selector import checked_exclusions
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, not_yet
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
 from raftmft.core.pulls.jobs import (
     DEFAULT_MAX_WAIT_S,
     DEFAULT_STABLE_FOR_S,
+    LEVEL_14_LISTS,
+    MAX_FORMER_ARCHIVES,
     MAX_TEXT_CHARS,
     MOVE,
     InvalidSetting,
@@ -90,6 +94,8 @@ class PullJob(Resource):
                                       "directory, which is the default")
     names: Annotated[_Text, values.from_text(_names, values.STRINGS), Form(emptied="none")] = Field(
         "*", description="the file names, like *.xml,!test*; default: any name that is not a temporary one")
+    exclude: Annotated[list[str], values.from_texts(checked_exclusions), Form(emptied="none")] = Field(
+        [], description="the files and whole directories to leave out, like archive, .* or /eu/old")
     user: Annotated[_Text, _text(composed), picker("users"), REQUIRED] = Field(
         "", description="the user whose uploads the files become")
     to: Annotated[_Text, _text(_target_directory), Form(emptied="/")] = Field(
@@ -99,6 +105,9 @@ class PullJob(Resource):
         "keep", description="what happens to the remote file once it is stored here; default: keep")
     move_to: Annotated[_Text, _text(_move_directory), Form(emptied="none")] = Field(
         "", description="if after is move: the directory on the server that files are moved to")
+    former_archives: Annotated[list[str], values.from_texts(lambda texts: [*filter(None, map(_move_directory, texts))]),
+                               Form(option="--former-archive {}", emptied="none"), ADVANCED] = Field(
+        [], description="earlier values of move_to, which a recursive job does not enter; apply only adds to them")
     recursive: Annotated[Flag, ADVANCED] = Field(False, description="also take the files in subdirectories")
     stable_for_s: Annotated[int, Field(ge=0), values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
                             Form("duration", option="--stable-for {}"), ADVANCED] = Field(
@@ -122,14 +131,18 @@ class PullJob(Resource):
 
 def fields_in(settings: JobSettings) -> Fields:
     """Returns stored settings as the fields of PullJob."""
-    return {field: getattr(settings, _SETTING_OF.get(field, field)) for field in PullJob.fields()}
+    fields = {field: getattr(settings, _SETTING_OF.get(field, field)) for field in PullJob.fields()}
+    return fields | {field: list(fields[field]) for field in LEVEL_14_LISTS}
 
 
-def changed(before: JobSettings | None, given: Fields, level: int) -> JobSettings:
-    """Returns the settings that result from giving fields to a job, or to a new one. Raises ValueError."""
+def changed(before: JobSettings | None, given: Fields, level: int, *, is_complete: bool = False) -> JobSettings:
+    """Returns the settings that result from giving fields to a job, or to a new one. Raises ValueError.
+
+    With `is_complete`, the other fields get their defaults. Former archives stay, because a file does not know of them.
+    """
     fields = PullJob.read(given)
     resets = {"move_to": ""} if fields.get("after", MOVE) != MOVE else {}
-    spec: Fields = (PullJob.defaults() if before is None else fields_in(before)) | resets | fields
+    spec: Fields = (PullJob.defaults() if before is None or is_complete else fields_in(before)) | resets | fields
     if not spec["connection"]:
         raise ValueError("a job needs a connection (--connection); see raftmft connection list")
     if not spec["user"]:
@@ -139,11 +152,15 @@ def changed(before: JobSettings | None, given: Fields, level: int) -> JobSetting
     if spec["after"] != MOVE and spec["move_to"]:
         raise ValueError(f"--move-to needs --after move, but after is {spec['after']}; give both, or omit --move-to")
     schedules.check_level(spec["schedule"], level, interval_level=PULL_JOBS)
-    settings = JobSettings(**{_SETTING_OF.get(field, field): value for field, value in spec.items()})
+    settings = JobSettings.of({_SETTING_OF.get(field, field): value for field, value in spec.items()})
+    if before is not None and level >= RELEASE_0_5:
+        known = (*(before.former_archives if is_complete else ()), *settings.former_archives, before.move_to)
+        former = tuple(one for one in dict.fromkeys(known) if one not in ("", settings.move_to))
+        settings = replace(settings, former_archives=former if settings.recursive else former[-MAX_FORMER_ARCHIVES:])
     try:
-        settings.check()
+        settings.check(level)
     except InvalidSetting as error:
         raise ValueError(f"{_FIELD_OF.get(error.field, error.field)}: {error}") from None
-    if settings.needs_level_13 and level < RELEASE_0_4:
-        raise ValueError(not_yet(RELEASE_0_4, level))
+    if settings.level > level:
+        raise ValueError(not_yet(settings.level, level))
     return settings

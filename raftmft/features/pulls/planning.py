@@ -12,6 +12,7 @@ from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, T
 from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
 from raftmft.core.pulls.records import MAX_PAUSE_MS
 from raftmft.core.state import Refuse
+from raftmft.features.pulls.directories import Directories
 from raftmft.features.pulls.listing import Listing
 from raftmft.features.pulls.selection import Selection
 from raftmft.features.pulls.survey import Survey, Surveyor, has_same_metadata
@@ -58,32 +59,36 @@ class Decision(NamedTuple):
 class Planner:
     """The decisions for one job. With `retries_at_once`, the pauses after failures do not apply."""
 
-    def __init__(self, machine: Machine, job: Job, *, retries_at_once: bool) -> None:
+    def __init__(self, machine: Machine, job: Job, directories: Directories, *, retries_at_once: bool) -> None:
         self._machine, self._store, self._job, self._settings = machine, machine.pulls, job, job.settings
-        self._retries_at_once = retries_at_once
+        self.directories, self._retries_at_once = directories, retries_at_once
         self.selection = Selection(job.settings, machine.namespace.fresh.names)
-        self._sharing: list[tuple[Job, Selection]] = []
-        self._sharing_as_of = -1
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
         self.level = machine.settings.level
         self.is_accounting = self.level >= RELEASE_0_4
         """Whether files are recorded before they are stored (core/pulls/accounting.py)."""
         self._predecessors: dict[bytes, list[FileRecord]] = {}
+        self._respelled: dict[bytes, FileRecord] = {}
 
     async def survey(self, listing: Listing) -> Survey:
-        """Compares a new listing with the records. Call it before `decide`."""
+        """Compares a new listing with the records. Call it before `decide`. Raises RemoteError."""
+        self.selection = await self.directories.selection()
+        if listing.files:
+            await self.directories.check_archive()
+        if listing.directories or (listing.files and self._settings.after != KEEP):
+            await self.directories.find_neighbors()
         survey = await Surveyor(self._store, self._job, self.selection, listing,
-                                is_accounting=self.is_accounting).survey()
-        self._predecessors = survey.predecessors
+                                is_accounting=self.is_accounting).survey(self.directories)
+        self._predecessors, self._respelled = survey.predecessors, survey.respelled
         return survey
 
     def decide(self, listing: Listing, key: bytes) -> Decision:
         """Returns the decision for a listed file."""
         file = listing.files[key]
-        if reason := self.selection.reason_to_ignore(file.name):
+        if reason := self.selection.reason_to_ignore(file.path):
             return Decision(file, Action.IGNORE, reason)
-        record = self._store.file(self._job.id, key)
+        record = self._respelled.get(key) or self._store.file(self._job.id, key)
         if record is not None and (decision := self.by_record(file, record)) is not None:
             return self.unless_overdue(decision)
         for earlier in self._predecessors.get(key, ()):
@@ -110,7 +115,7 @@ class Planner:
         if since_ms is None or now_ms() - since_ms < 1000 * limit_s:
             return decision
         return Decision(decision.file, Action.PROBLEM, f"it has waited for more than {duration_text(limit_s)}, because "
-                        f"{decision.reason}; fix that, exclude it with --names, or raise --max-wait")
+                        f"{decision.reason}; fix that, use --exclude, or raise --max-wait")
 
     def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
         """Returns the decision that follows from a file's record, or None if the file is to be taken."""
@@ -130,7 +135,7 @@ class Planner:
             return Decision(file, Action.PROBLEM, record.detail)
         if record.state != TAKEN:
             return None
-        return self._needed_by_others(file, record) or Decision(
+        return self._needed_by_others(file) or Decision(
             file, Action.REMOVE, BEFORE_RESTORE if self.is_from_backup(record) else
             f"it has been taken, and is {self.removal} on the server if its content is the same",
             must_settle=bool(self._settings.stable_for_s) and self.is_touched(file, record))
@@ -170,18 +175,16 @@ class Planner:
         except Refuse:
             return False
 
-    def sharing(self) -> list[tuple[Job, Selection]]:
-        """Returns all jobs on the same connection, including this one and those that are disabled."""
-        if self._sharing_as_of != self._machine.applied:
-            names, self._sharing_as_of = self._machine.namespace.fresh.names, self._machine.applied
-            self._sharing = [(job, Selection(job.settings, names))
-                             for job in self._store.using(self._settings.connection)]
-        return self._sharing
+    def with_marker(self, listing: Listing, key: bytes) -> RemoteFile:
+        """Returns a listed file with the key of its marker, if that is listed."""
+        file = listing.files[key]
+        marker = listing.markers.get(self.selection.marker_of(file.path))
+        return file if marker is None else file._replace(marker=marker.key(self._settings.connection))
 
-    def records_of_others(self, file: RemoteFile, key: bytes) -> list[tuple[Job, FileRecord | None]]:
+    def records_of_others(self, file: RemoteFile) -> list[tuple[Job, FileRecord | None]]:
         """Returns the other jobs that want a file, each with its record of it."""
-        others = [(job, self._store.file(job.id, key)) for job, selection in self.sharing()
-                  if job.id != self._job.id and selection.selects(file.path)]
+        others = [(one.job, self._store.file(one.job.id, listed.key(one.job.settings.connection)))
+                  for one, listed in self.directories.sharing(file)]
         return [(job, record) for job, record in others if record is None or record.state != EXISTING]
 
     def is_pausing(self, record: FileRecord) -> bool:
@@ -189,8 +192,8 @@ class Planner:
         is_early = 0 < record.retry_ms - now_ms() <= 2 * MAX_PAUSE_MS  # a later time comes from a wrong clock
         return record.key in self.failed or (is_early and not self._retries_at_once)
 
-    def _needed_by_others(self, file: RemoteFile, own: FileRecord) -> Decision | None:
-        for job, record in self.records_of_others(file, own.key):
+    def _needed_by_others(self, file: RemoteFile) -> Decision | None:
+        for job, record in self.records_of_others(file):
             if record is None or record.state != TAKEN:
                 is_stuck = not job.settings.enabled or (record is not None and record.state in (REFUSED, SKIPPED))
                 return Decision(file, Action.PROBLEM if is_stuck else Action.WAIT,

@@ -16,12 +16,12 @@ import time
 from collections.abc import Generator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, cast
 
 from blake3 import blake3
 
 from raftmft.child.link import Link
-from raftmft.core.names import numbered, text_of
+from raftmft.core.names import MAX_PATH_BYTES, numbered, text_of
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.features.pulls.calls import ERRORS, SESSION_ENDED, TICK_S, Fetched, Times
 from raftmft.features.pulls.spool import Spool
@@ -35,6 +35,7 @@ from raftmft.outbound.remote.base import (
     NotFound,
     Remote,
     RemoteError,
+    Resolver,
     Step,
     Touched,
 )
@@ -134,6 +135,10 @@ class Calls:
 
     def check(self) -> None:
         """Shows that an idle process still answers."""
+
+    def real_path(self, directory: bytes) -> bytes:
+        """See Resolver."""
+        return cast(Resolver, self._remote).real_path(directory)[:MAX_PATH_BYTES]
 
     def entries(self, directory: bytes) -> None:
         """Sends the entries of a directory in batches, also those before an error."""

@@ -10,7 +10,7 @@ import trio
 
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
-from raftmft.core.pulls.commands import PullLose, PullMark, PullNote, PullObserve, PullRecognize
+from raftmft.core.pulls.commands import PullLose, PullMark, PullMarkShared, PullNote, PullObserve, PullRecognize
 from raftmft.core.pulls.files import TAKEN, WAITING, FileRecord, Mark, RemoteFile
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.records import MAX_FILES, MAX_KEYS
@@ -81,6 +81,11 @@ class Recorder:
         for start in range(0, len(keys), MAX_KEYS):
             await self._epoch.value(PullMark(self._run.id, self._run.attempt, mark.value,
                                              tuple(keys[start : start + MAX_KEYS])))
+
+    async def mark_shared(self, job: int, keys: Sequence[bytes]) -> None:
+        """Records the removal of files that another job has taken under these keys."""
+        for batch in _batches(keys):
+            await self._epoch.value(PullMarkShared(self._run.id, self._run.attempt, job, tuple(batch)))
 
     async def observe(self, state: str, files: Sequence[RemoteFile]) -> None:
         """Records files as WAITING or READY."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import trio
 
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import TAKEN, FileRecord, Mark, RemoteFile
 from raftmft.core.pulls.jobs import Job
@@ -38,6 +39,8 @@ class Removal:
         self._fetcher, self._recorder, self._progress = fetcher, recorder, progress
         self._read_s: dict[tuple[bytes, int], float] = {}
         self._unrecorded: list[bytes] = []
+        self._shared: dict[int, list[bytes]] = {}
+        """The keys of the unrecorded removals in the jobs that spell the directory differently."""
         self._recorded_s = trio.current_time()
         self.count = 0
         """The number of files that the attempt has removed."""
@@ -57,6 +60,10 @@ class Removal:
                     return True
                 await self._recorder.note_different(file, record)
                 return False
+            await self._planner.directories.find_neighbors()
+            others = self._planner.records_of_others(file)
+            if any(other is None or other.state != TAKEN for _, other in others):
+                return True  # a job was added or changed meanwhile
             if reason := self._reason_to_keep(file, record):
                 await self.give_up(file, reason)
                 return True
@@ -72,6 +79,9 @@ class Removal:
             await self.give_up(file, f"it has been taken, but cannot be {self._planner.removal}: {error}")
             return True
         self._unrecorded.append(record.key)
+        for job, other in others:
+            if other is not None and other.key != record.key and self._planner.level >= RELEASE_0_5:
+                self._shared.setdefault(job.id, []).append(other.key)
         self.count += 1
         if trio.current_time() - self._recorded_s >= RECORD_EVERY_S:
             await self.record()
@@ -84,6 +94,8 @@ class Removal:
 
     async def record(self) -> None:
         """Records the removals so far. Call it before the next listing, which could show new files with their keys."""
+        while self._shared:
+            await self._recorder.mark_shared(*self._shared.popitem())
         await self._recorder.mark(Mark.REMOVED, self._unrecorded)
         self._unrecorded, self._recorded_s = [], trio.current_time()
 
@@ -99,9 +111,13 @@ class Removal:
 
     async def remove_markers(self, listing: Listing, report: Report) -> None:
         """Removes the markers that the job has used and that no listed file of any job needs."""
-        with_markers = [selection for job, selection in self._planner.sharing() if job.settings.marker]
-        needed = {selection.marker_of(file.path) async for file in sliced(listing.files.values())
-                  for selection in with_markers if selection.selects(file.path)}
+        directories, own, needed = self._planner.directories, self._planner.selection, set()
+        await directories.find_neighbors()
+        async for file in sliced(listing.files.values()):
+            if own.selects(file.path):
+                needed.add(own.marker_of(file.path))
+            needed.update(one.selection.marker_of(file.path) for one, _ in directories.sharing(file)
+                          if one.job.settings.marker)
         removed = []
         async for path, marker in sliced(sorted(listing.markers.items())):
             key = marker.key(self._job.settings.connection)
@@ -135,7 +151,7 @@ class Removal:
         if record.size < file.size and self._planner.selection.moved_path(file.path) is None:
             return (f"it has been taken, but is not deleted, because the server sent {record.size} of the {file.size} "
                     "bytes that it lists; check the stored copy and remove it there, or use --after move")
-        for job, other in self._planner.records_of_others(file, record.key):
+        for job, other in self._planner.records_of_others(file):
             if other is None or other.digest != record.digest:
                 return (f"the job {job.name} has taken other content with this name, size and time; to fetch it again, "
                         f"run raftmft job forget {job.name}")

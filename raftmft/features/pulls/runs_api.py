@@ -28,7 +28,7 @@ LOOK_EVERY_S = 0.1
 DEFAULT_FILES, DEFAULT_PLANNED_FILES = 100, 1000
 _PLAN = {"files": [{"path": str, "size": (int, None), "modified": (str, None), "action": str, "reason": str,
                     "target": str}],
-         "counts": {action.value: int for action in Action}}
+         "counts": {action.value: int for action in Action}, "warnings": [str]}
 
 
 class PullRunsApi:
@@ -78,11 +78,11 @@ class PullRunsApi:
 
     async def _dry_run(self, call: Call) -> Any:
         job = await self._job(call)
-        plan = await dry_run(self._machine, job, await self._service.listing(job),
-                             call.query.get("limit", DEFAULT_PLANNED_FILES))
+        async with self._service.listed(job) as listed:
+            plan = await dry_run(self._machine, job, *listed, call.query.get("limit", DEFAULT_PLANNED_FILES))
         return {"files": [{"path": file.path, "size": file.size, "modified": mtime_text(file.mtime),
                            "action": file.action, "reason": file.reason, "target": file.target} for file in plan.files],
-                "counts": plan.counts}
+                "counts": plan.counts, "warnings": plan.warnings}
 
     async def _cancel(self, call: Call) -> Any:
         cancelled = await self._epoch.value(PullCancel((await self._job(call)).name, call.actor))

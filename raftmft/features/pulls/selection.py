@@ -3,42 +3,51 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.identity.access.selector import EXCLUDE, NAMES, Selector
 from raftmft.core.pulls.files import name_problem
-from raftmft.core.pulls.jobs import MOVE, NAME_PLACEHOLDER, STEM_PLACEHOLDER, JobSettings, below, joined
+from raftmft.core.pulls.jobs import MOVE, NAME_PLACEHOLDER, STEM_PLACEHOLDER, JobSettings, ancestors, below, joined
 from raftmft.text.temporary_names import TemporaryNames
 
 _NAME, _STEM = NAME_PLACEHOLDER.encode(), STEM_PLACEHOLDER.encode()
+_UNMET = {EXCLUDE: "it is excluded", NAMES: "its name does not match the patterns"}
 
 
 class Selection:
-    """The paths of one job. Markers and the directory for moved files match without regard to the case of A to Z."""
+    """The paths of one job. `archives` are further spellings of its archives. The case of A to Z is ignored."""
 
-    def __init__(self, settings: JobSettings, temporary_names: TemporaryNames) -> None:
+    def __init__(self, settings: JobSettings, temporary_names: TemporaryNames, archives: Iterable[bytes] = ()) -> None:
         self._settings, self._temporary_names = settings, temporary_names
+        self._selector = Selector(names=settings.patterns, exclude=settings.exclude)
+        self._archives = {one.lower() for one in (*settings.archive_paths, *archives)
+                          if below(settings.source_path.lower(), one.lower())}
         self._marker = settings.marker.encode().lower()
         literal_parts = self._marker.replace(_STEM, _NAME).split(_NAME)
         self._any_marker = re.compile(b".+".join(map(re.escape, literal_parts)), re.DOTALL)
 
-    def reason_to_ignore(self, name: bytes) -> str:
-        """Returns why the job does not take files with this name, or "" if it does."""
-        if self.is_marker(name):
+    def reason_to_ignore(self, path: bytes) -> str:
+        """Returns why the job does not take a listed file, or "" if it does."""
+        names = self._names_of(path)
+        if self.is_marker(name := names[-1]):
             return "it is a marker"
-        if not name_fits(self._settings.patterns, name):
-            return "its name does not match the patterns"
+        if unmet := self._selector.unmet(names):
+            return _UNMET[unmet]
         if self._temporary_names.is_temporary(name):
             return "its name is temporary (option upload.temporary_names)"
         return ""
 
     def reason_not_to_enter(self, directory: bytes) -> str:
         """Returns why the job does not list a subdirectory, or "" if it does."""
-        if self.is_archive(directory):
-            return "it is the directory that files are moved to"
+        if directory.lower() in self._archives:
+            return "it is a directory that files are or were moved to"
+        if self.leaves_out(directory):
+            return _UNMET[EXCLUDE]
         return "" if self._settings.recursive else "it is a directory, and the job is not recursive"
 
     def wants(self, name: bytes, *, is_directory: bool) -> bool:
-        """Returns whether an entry that cannot be used is a problem. Only an exclusion applies to a directory."""
+        """Returns whether an entry that cannot be used is a problem. Only a "!" pattern applies to a directory."""
         patterns = self._settings.patterns
         if is_directory:
             patterns = ",".join(["*", *(one for one in patterns.split(",") if one.startswith("!"))])
@@ -49,12 +58,12 @@ class Selection:
         names = below(self._settings.source_path, path)
         if names is None or (len(names) > 1 and not self._settings.recursive) or any(map(name_problem, names)):
             return False
-        return not self.reason_to_ignore(names[-1]) and not (len(names) > 1 and self.is_archive(path))
+        return not self.reason_to_ignore(path) and self._archives.isdisjoint(ancestors(path.lower()))
 
-    def is_archive(self, path: bytes) -> bool:
-        """Returns whether a path is, or is below, the directory to which the job moves files."""
-        archive = self._settings.move_path.lower()
-        return self._settings.after == MOVE and (path.lower() == archive or below(archive, path.lower()) is not None)
+    def leaves_out(self, path: bytes) -> bool:
+        """Returns whether any remote path is excluded, or is in an excluded directory or in an archive."""
+        return (self._selector.excludes(below(self._settings.source_path, path) or ())
+                or not self._archives.isdisjoint(ancestors(path.lower())))
 
     def is_marker(self, name: bytes) -> bool:
         """Returns whether a name has the form of the job's markers."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import logging
 import socket
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -25,6 +25,7 @@ from raftmft.features.base import Node
 from raftmft.features.connections.endpoints import endpoint_of, refusal
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.pulls.attempt import Attempt, KeepsLosing, UserProblem
+from raftmft.features.pulls.directories import Directories, JobIndex
 from raftmft.features.pulls.fetcher import Fetcher, Progress
 from raftmft.features.pulls.idle import IdleProcesses
 from raftmft.features.pulls.listing import Listing
@@ -32,7 +33,6 @@ from raftmft.features.pulls.moving_times import list_job
 from raftmft.features.pulls.recorder import JobEdited
 from raftmft.features.pulls.rescue import Rescuer
 from raftmft.features.pulls.scheduler import PullScheduler
-from raftmft.features.pulls.selection import Selection
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.revocations import revoked_among
 from raftmft.node.egress import credential_programs
@@ -65,6 +65,7 @@ class PullService:
         self._scheduler = PullScheduler(self._machine, node.epoch, node.driver, node.view)
         self._slots, self._dry_run_slots = trio.Semaphore(MAX_PROCESSES), trio.Semaphore(MAX_DRY_RUNS)
         self._idle, self._mounts = IdleProcesses(), node.features.get(ConnectionsFeature).mounts
+        self._index = JobIndex(self._machine)
         self._runs = JobRunner(JobKind(
             name="pull", noun="run", commands=_COMMANDS, new_progress=Progress, begin=self._begin,
             assignments=lambda: map(Assignment._make, self._machine.pulls.assignments()),
@@ -88,16 +89,22 @@ class PullService:
 
     async def listing(self, job: Job) -> Listing:
         """Lists the job's remote files from this member, outside any run. Raises RaftmftError."""
+        async with self.listed(job) as (listing, _):
+            return listing
+
+    @asynccontextmanager
+    async def listed(self, job: Job) -> AsyncIterator[tuple[Listing, Directories]]:
+        """Like `listing`, and stays connected during the block."""
         if problem := (refusal(self._machine, self._node.settings) or self._machine.pulls.user_problem(job, now_ms())
                        or location_problem(job, self._machine.profiles)):
             raise RaftmftError(problem)
         fetcher = self._fetcher(job, self._dry_run_slots, Progress())
-        selection = Selection(job.settings, self._machine.namespace.fresh.names)
+        directories = Directories(self._machine, self._index, job, fetcher)
         try:
             with trio.move_on_after(MAX_DRY_RUN_S):
-                listing = await list_job(fetcher, self._machine.pulls, job, selection)
+                yield await list_job(fetcher, self._machine.pulls, job, await directories.selection()), directories
                 await fetcher.log_out()
-                return listing
+                return
         finally:
             await fetcher.close()
         raise RaftmftError(f"the server was not listed within {MAX_DRY_RUN_S:g} s; check it with raftmft connection "
@@ -114,17 +121,17 @@ class PullService:
         except Refuse:
             return None
         return _AssignedRun(self._node, job, run, progress, partial(self._fetcher, job, self._slots, progress),
-                            self._mounts.substitute)
+                            self._mounts.substitute, self._index)
 
 
 class _AssignedRun:
     """A run on this member, with its session. It begins a new Attempt after each outage or edit."""
 
     def __init__(self, node: Node, job: Job, run: Run, progress: Progress, new_fetcher: Callable[[], Fetcher],
-                 substitute: Callable[[str], Awaitable[str]]) -> None:
+                 substitute: Callable[[str], Awaitable[str]], index: JobIndex) -> None:
         self._node, self._machine, self._job, self._run = node, node.state.machine, job, run
         self._progress, self._new_fetcher, self._substitute = progress, new_fetcher, substitute
-        self._session = 0
+        self._index, self._session = index, 0
 
     async def perform(self) -> None:
         with trio.move_on_after(MAX_ATTEMPT_S):
@@ -140,7 +147,7 @@ class _AssignedRun:
         rescuer = Rescuer(self._machine, self._node.epoch, self._node.contents, self._job, self._run,
                           self._open_session)
         self._attempt = Attempt(self._machine, self._node.epoch, self._job, self._run, fetcher, self._open_session,
-                                self._progress, rescuer)
+                                self._progress, rescuer, self._index)
         if member := await self._substitute(self._job.settings.connection):
             await self._node.epoch.value(PullAssign(self._run.id, self._run.attempt, member))
             return True  # the end of an attempt that is no longer assigned is not committed

@@ -30,6 +30,7 @@ from raftmft.core.pulls.files import (
 from raftmft.core.pulls.jobs import KEEP, Job, below
 from raftmft.core.pulls.records import FORGET_AFTER_MS
 from raftmft.core.pulls.store import PullStore
+from raftmft.features.pulls.directories import Directories
 from raftmft.features.pulls.listing import SLICE, Listing, sliced
 from raftmft.features.pulls.selection import Selection
 from raftmft.node.host.clock import now_ms
@@ -47,13 +48,15 @@ class Survey:
     """`marks` and `lost` are the changes to the records, and `lost` is by reason.
 
     `predecessors` has, by the key of a listed file, the records of files that are no longer listed and may be that one.
-    `held` are the files that await inspection, and are no longer listed.
+    `held` are the files that await inspection, and are no longer listed. `respelled` has, by the key of a listed file,
+    its record under another spelling of its directory.
     """
 
     marks: dict[Mark, list[bytes]] = field(default_factory=lambda: defaultdict(list))
     lost: dict[str, list[FileRecord]] = field(default_factory=lambda: defaultdict(list))
     predecessors: dict[bytes, list[FileRecord]] = field(default_factory=dict)
     held: list[FileRecord] = field(default_factory=list)
+    respelled: dict[bytes, FileRecord] = field(default_factory=dict)
 
 
 def has_same_metadata(record: FileRecord, file: RemoteFile) -> bool:
@@ -85,8 +88,8 @@ class Surveyor:
         self._unlisted: list[FileRecord] = []
         """The records of known files that are not listed, while a file of their name is."""
 
-    async def survey(self) -> Survey:
-        """Returns the survey."""
+    async def survey(self, directories: Directories) -> Survey:
+        """Returns the survey. Raises RemoteError."""
         async for file in sliced(self._listing.files.values()):
             self._by_path[file.path] = file
             name = file.name.lower()
@@ -97,6 +100,8 @@ class Surveyor:
                 self._examine(record)
             after = records[-1].key
             await trio.lowlevel.checkpoint()
+        if self._unlisted:
+            await self._find_respelled(directories)
         claimed = await self._find_predecessors() if self._unlisted else set()
         async for record in sliced(self._unlisted):
             if record.key not in claimed:
@@ -114,6 +119,9 @@ class Surveyor:
                 marks[Mark.DROPPED].append(record.key)
             elif record.missing_ms:
                 marks[Mark.SEEN].append(record.key)
+        elif record.state != HELD and self._selection.leaves_out(record.path):
+            if is_outstanding:  # the others are kept, in case the exclusion is lifted
+                marks[Mark.DROPPED].append(record.key)
         elif self._may_be_hidden(record):
             return
         elif is_outstanding:
@@ -166,6 +174,16 @@ class Surveyor:
             self._survey.marks[Mark.MISSING].append(record.key)
         elif self._listing.files and now_ms() - record.missing_ms >= FORGET_AFTER_MS:
             self._survey.marks[Mark.EXPIRED].append(record.key)
+
+    async def _find_respelled(self, directories: Directories) -> None:
+        new = {(file.name.lower(), file.mtime) async for key, file in sliced(self._listing.files.items())
+               if key not in self._known}
+        if records := [one async for one in sliced(self._unlisted) if (_name_of(one), one.mtime) in new]:
+            found = await directories.respelled(records, self._listing)
+            self._survey.respelled = {key: one for key, one in found.items() if key not in self._known}
+            self._known.update(found)
+            moved = {one.key for one in self._survey.respelled.values()}
+            self._unlisted = [one for one in self._unlisted if one.key not in moved]
 
     async def _find_predecessors(self) -> set[bytes]:
         """Returns the keys of all predecessors.

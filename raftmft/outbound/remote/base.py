@@ -100,6 +100,13 @@ class Entry(NamedTuple):
     ctime_ns: int = 0
 
 
+class Resolver(Protocol):
+    """A Remote whose server has a login directory and symbolic links: SFTP or FTPS."""
+
+    def real_path(self, directory: bytes) -> bytes:
+        """Returns the server's name for a directory, or b"". Here, a relative path begins at the login directory."""
+
+
 class Remote(Protocol):
     """A connection that has logged in. Methods raise RemoteError. Unless that is a FileError, close the connection."""
 

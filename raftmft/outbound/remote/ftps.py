@@ -67,6 +67,16 @@ class FtpsRemote:
         self._enter(self._directory)
         return checks.shown(self._directory)
 
+    def real_path(self, directory: bytes) -> bytes:
+        """See Resolver."""
+        self._begin(Step.LIST)
+        if not directory or not self._control.home.startswith(b"/"):
+            return self._control.home
+        if self._is_directory(checks.joined(self._control.home, directory)):
+            if (reply := self._control.ask("PWD")).is_ok:
+                return parsing.directory_in(reply.text).encode("latin-1")
+        return b""
+
     def entries(self, directory: bytes) -> Iterator[Entry]:
         """See Remote."""
         path = self._begin(Step.LIST, directory)

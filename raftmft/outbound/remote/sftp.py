@@ -71,6 +71,11 @@ class SftpRemote:
                 return checks.shown(os.fsencode(self._session.call(lambda: self._sftp.realpath(path))))
         return checks.shown(path)
 
+    def real_path(self, directory: bytes) -> bytes:
+        """See Resolver."""
+        with self._errors("resolve", directory, Step.LIST):
+            return os.fsencode(self._session.call(lambda: self._sftp.realpath(directory or b".")))
+
     def entries(self, directory: bytes) -> Iterator[Entry]:
         """See Remote."""
         path = self._path(directory)

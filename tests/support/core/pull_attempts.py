@@ -1,16 +1,20 @@
 """Performs the attempts of a pull job in simulated time. The state machine is real, and the server is not."""
 
+import posixpath
+import re
+
 import pytest
 import trio
 from blake3 import blake3
 from trio.testing import MockClock
 
 from raftmft.core import commands as c
+from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls import attempt, moving_times, planning, survey
 from raftmft.features.pulls.calls import Fetched
+from raftmft.features.pulls.directories import Directories, JobIndex
 from raftmft.features.pulls.dry_run import dry_run
 from raftmft.features.pulls.fetcher import Progress
-from raftmft.features.pulls.selection import Selection
 from raftmft.features.pulls.skipping import skip_listed
 from raftmft.files.errors import Refused
 from raftmft.files.failures import reason_of
@@ -57,9 +61,16 @@ class Server:
     def count(self, operation):
         return sum(call[0] == operation for call in self.calls)
 
+    async def real_path(self, directory):
+        return _real(directory)
+
+    def _key(self, path):
+        server = server_of(self.w.machine.connections.get(self.w.job.settings.connection).spec)
+        return _real(posixpath.join(server.directory.encode(), path)).removeprefix(HOME)
+
     async def entries(self, directory, limit, on_truncated=None):
         self._begin("list", directory)
-        directory = directory.removeprefix(HOME)
+        directory = self._key(directory)
         below = {path[len(directory) + 1:]: file for path, file in self.files.items()
                  if path.startswith(directory + b"/")}
         entries = [*(Entry(name, False, self.size_of(data), self.time_of(mtime), ctime_ns=self.ctime_ns)
@@ -76,7 +87,7 @@ class Server:
         if not (outcome := w.apply(w.creating(file))).ok:
             return _refusal(outcome)
         data = self._read("fetch", file)
-        digest, is_there = blake3(data).hexdigest(), file.path.removeprefix(HOME) in self.files
+        digest, is_there = blake3(data).hexdigest(), self._key(file.path) in self.files
         if digest in known:
             w.ok(c.ResumableDelete(w.session, offer.key, False))
             return Fetched("", "", True, is_there, not is_there, digest)
@@ -93,9 +104,9 @@ class Server:
 
     async def remove(self, file, target, number):
         self._read("remove", file)
-        removed = self.files.pop(file.path.removeprefix(HOME))
+        removed = self.files.pop(self._key(file.path))
         if target is not None:
-            self.files[target] = removed
+            self.files[self._key(target)] = removed
         self._begin("removed", file.path)
 
     async def log_out(self):
@@ -107,7 +118,7 @@ class Server:
 
     def _read(self, operation, file):
         self._begin(operation, file.path)
-        if (path := file.path.removeprefix(HOME)) not in self.files:
+        if (path := self._key(file.path)) not in self.files:
             raise NotFound("gone")
         data, mtime = self.files[path]
         if self.size_of(data) != file.size or file.mtime not in (None, self.time_of(mtime)):
@@ -116,6 +127,11 @@ class Server:
             del self.files[path]
             self.before("opened", path)
         return data
+
+
+def _real(path):
+    """/link is a symbolic link to the directory out."""
+    return re.sub(b"^/link", HOME + b"out", posixpath.normpath(posixpath.join(HOME, path)))
 
 
 def _refusal(outcome):
@@ -127,7 +143,7 @@ class Running(Pulling):
 
     def __init__(self, file):
         super().__init__(file)
-        self.server = Server(self)
+        self.server, self.index = Server(self), JobIndex(self.machine)
         self.edit(stable_for_s=0)
 
     async def value(self, command):
@@ -140,7 +156,7 @@ class Running(Pulling):
         """Performs a run, or the next attempt of an unfinished one, and returns its report."""
         async def perform():
             self.latest = attempt.Attempt(self.machine, self, self.job, self.machine.pulls.run(self.run), self.server,
-                                          None, Progress(), None)
+                                          None, Progress(), self.index)
             await self.latest.perform()
 
         if self.machine.pulls.unfinished(self.job.id) is None:
@@ -156,13 +172,16 @@ class Running(Pulling):
         self.server.heal()
         self.ok(c.PullAssign(*self.attempt_now, "id-n2"))
 
+    def directories(self):
+        return Directories(self.machine, self.index, self.job, self.server)
+
     def listing(self):
-        selection = Selection(self.job.settings, self.machine.namespace.fresh.names)
+        selection = trio.run(self.directories().selection)
         return trio.run(moving_times.list_job, self.server, self.machine.pulls, self.job, selection,
                         clock=MockClock(autojump_threshold=0))
 
     def plan(self, limit=100):
-        return trio.run(dry_run, self.machine, self.job, self.listing(), limit)
+        return trio.run(dry_run, self.machine, self.job, self.listing(), self.directories(), limit)
 
     def skip_existing(self):
         return trio.run(skip_listed, self.machine, self, self.job, self.listing(), "root")

@@ -25,7 +25,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.PullMark(7, 2, "seen", (b"k",)), c.PullObserve(7, 2, "ready", ("[]",)), c.PullLose(7, 2, (b"k",), "gone"),
     c.PullRecognize(7, 2, (b"k",), ("[]",)), c.PullAcknowledge("in", b"a", 9, "root"),
     c.PullRescue(1, 2, "[]", Manifest(0), "d", 3, "no space"),
-    c.PullSkip("in", 4, ("[]",), "root"),
+    c.PullSkip("in", 4, ("[]",), "root"), c.PullMarkShared(7, 2, 1, (b"k",)),
     c.BackupTargetSet("s3", 4, "{}", b"sealed", True, "root"), c.BackupTargetRemove("s3", "root"),
     c.BackupBegin("s3", "run", "id", '{"a":1}', 5, "root"), c.BackupAssign(7, 1, "id"), c.BackupClaimed("s3"),
     c.BackupEnd(7, 2, "full", "none", '{"a":1}', "snapshot", 9, ("old",)), c.BackupCancel("s3", "root"),

@@ -6,7 +6,7 @@ import { admin, fieldsOf, needed, operator } from "../../actions/fields.js";
 /** The fields whose names in the API already have other labels in the panel. */
 const RENAMED = {
   from: "remote_directory", names: "remote_names", user: "job_user", to: "target_directory", schedule: "job_schedule",
-  after: "afterwards",
+  after: "afterwards", exclude: "remote_exclude",
 };
 const settings = fieldsOf("job", { without: ["enabled"] })
   .map((one) => (RENAMED[one.name] ? { ...one, name: RENAMED[one.name], sentAs: one.name } : one));

@@ -72,6 +72,7 @@ function Job({ query: { name = "?", state, before } }) {
     ${pageActions(buttons([runAction(job, role), "jobDryRun", "jobSet", job.enabled ? "jobDisable" : "jobEnable",
       !job.running && "jobSkipExisting", "jobRemove"], subjectOf(job), name))}
     ${problems(job)}
+    ${job.warnings.map((line) => html`<p class="notice warn">${text(WORDS.warning(line))}</p>`)}
     ${job.state === "failed" && job.last_run.state === "failed" && errorNotice(WORDS.failed(job))}
     ${job.lost_files > 0 && html`<${Lost} job=${job} />`}
     ${job.running && html`<${Running} run=${job.running} />`}
@@ -79,8 +80,11 @@ function Job({ query: { name = "?", state, before } }) {
       state: badge(job.state),
       connection: mayDo(role, "operator") ? link(job.connection, "connection", { name: job.connection })
         : job.connection,
-      remote_directory: WORDS.source(job), remote_names: job.names, taken_when: WORDS.readiness(job),
-      afterwards: WORDS.afterwards(job), job_user: link(job.user, "user", { name: job.user }),
+      remote_directory: WORDS.source(job), remote_names: job.names,
+      ...(job.exclude.length > 0 && { remote_exclude: job.exclude.join(", ") }),
+      taken_when: WORDS.readiness(job), afterwards: WORDS.afterwards(job),
+      ...(job.former_archives.length > 0 && { former_archives: job.former_archives.join(", ") }),
+      job_user: link(job.user, "user", { name: job.user }),
       target_directory: WORDS.target(job), if_exists: job.if_exists,
       job_schedule: code(job.schedule) || WORDS.onRequest,
       ...(job.next_run && { next_run: when(job.next_run) }), last_success: when(job.last_success),
@@ -179,5 +183,6 @@ export const PROBLEMS = {
   "lost-job-files": ["bad", oneOrAll("job", "jobs")],
   "broken-jobs": ["bad", oneOrAll("job", "jobs")],
   "failing-jobs": ["bad", oneOrAll("job", "jobs")],
+  "job-subdirectories": ["warn", oneOrAll("job", "jobs")],
   "failed-job-files": ["warn", oneOrAll("job", "jobs")],
 };

@@ -7,6 +7,7 @@ const PLANNED = {
   wait: "not ready yet", remove: "to remove from the server", done: "taken earlier", skip: "to skip",
   problem: "with problems", ignore: "ignored",
 };
+const warning = (line) => `Warning: ${line}.`;
 const SAVED = "The job is saved.";
 
 export const TEXTS = {
@@ -16,11 +17,12 @@ export const TEXTS = {
     "broken-jobs": ["Broken jobs", "Show the job"], "failing-jobs": ["Failing jobs", "Show the job"],
     "failed-job-files": ["Remote files", "Show the job"], "lost-job-files": ["Lost files", "Show the job"],
     "rescued-job-files": ["Rescued files", "Show the job"],
+    "job-subdirectories": ["Remote directories", "Show the job"],
   },
   labels: {
     connection: "Connection", remote_directory: "Remote directory", remote_names: "File names",
     job_user: "Store as user", target_directory: "Target directory", job_schedule: "Schedule",
-    afterwards: "Remote file afterwards",
+    afterwards: "Remote file afterwards", remote_exclude: "Exclude", former_archives: "Former archives",
     move_to: "Move to", recursive: "Include subdirectories", stable_for_s: "Unchanged for", marker: "Marker file",
     if_exists: "If the name exists", last_run: "Last run", last_success: "Last success", run_result: "Result",
     taken_when: "Takes a file", taken_total: "Taken in total", remote_file: "Remote file", remote_files: "Remote files",
@@ -30,6 +32,8 @@ export const TEXTS = {
   hints: {
     remote_directory: "A relative path begins at the connection's directory, which is the default.",
     remote_names: "Example: *.xml,!test*. Default: any name. Temporary names are never taken.",
+    remote_exclude: "Files and whole directories to leave out. Examples: archive, .*, /eu/old.",
+    former_archives: "Directories that files were moved to earlier. The job does not enter them.",
     job_user: "The files become this user's uploads, so the user's rights, quota and rules apply.",
     target_directory: "As that user sees it, such as /inbox/bank. Default: /.",
     job_schedule: "Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin. Leave it empty to run only on request.",
@@ -84,6 +88,7 @@ export const TEXTS = {
       `${count > 1 ? `The last ${number(count)} runs` : "The last run"} failed: ${last_run.error}`,
     lost: (count) => `${counted(count, "file")} left the partner's server without being stored.`,
     skipped: (count) => `The job skips ${counted(count, "file")}.`,
+    warning,
     showLost: "Show lost files",
     otherFailures: (count) => `${counted(count, "other file")} failed too.`,
     newFiles: (count) => `The job has taken ${counted(count, "more file")} since this list was loaded.`,
@@ -92,15 +97,16 @@ export const TEXTS = {
     saved: ({ next_run, enabled, schedule, warnings }) => ({ outcome: [
       next_run ? `Its next run is at ${time(next_run)}.` : !enabled ? "It is disabled."
         : schedule ? "It does not run while the cluster is paused." : "It runs only on request.",
-      ...warnings.map((line) => `Warning: ${line}.`)].join(" ") }),
-    plan: ({ files, counts }) => {
+      ...warnings.map(warning)].join(" ") }),
+    plan: ({ files, counts, warnings }) => {
       const others = Object.keys(PLANNED).filter((key) => counts[key])
         .map((key) => `${number(counts[key])} ${PLANNED[key]}`);
       const unlisted = Object.values(counts).reduce((sum, count) => sum + count) - files.length;
       const line = (file) => `${file.action.padEnd(8)}${file.path}${file.size === null ? "" : ` (${size(file.size)})`}`
         + `${file.action === "take" ? ` to ${file.target}` : ""}${file.reason && `: ${file.reason}`}`;
       return {
-        outcome: sentence([`would take ${counted(counts.take, "file")}`, ...others].join(", ")),
+        outcome: [sentence([`would take ${counted(counts.take, "file")}`, ...others].join(", ")),
+          ...warnings.map(warning)].join(" "),
         remote_files: [...files.map(line), ...(unlisted ? [`${number(unlisted)} more are not shown.`] : [])],
       };
     },
