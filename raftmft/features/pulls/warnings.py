@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-import posixpath
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 
@@ -16,6 +16,7 @@ from raftmft.core.names import bytes_of, text_of
 from raftmft.core.pulls.jobs import DELETE, KEEP, REPLACE, JobSettings, below
 from raftmft.core.state import Refuse
 from raftmft.features.connections.urls import server_of
+from raftmft.features.pulls.directories import account_of, whole_path
 from raftmft.features.pulls.targets import Target
 from raftmft.node.config.view import StateView, plain_part, read_view
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
@@ -71,47 +72,41 @@ def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str
     """Yields a line for each other job that may take the same files, if either of them deletes or moves files."""
     if not (servers := _same_servers(view, settings.connection)):
         return
-    source_of = partial(_source_of, servers)
-    directory = source_of(settings)
+    directory = whole_path(own := servers[settings.connection], settings.source_path)
     for job in sorted((job for one in servers for job in view.pulls.using(one)), key=lambda job: job.name):
         other = job.settings
         if job.name == name or (settings.after, other.after) == (KEEP, KEEP) or not _may_share_names(settings, other):
             continue
-        other_directory = source_of(other)
+        other_directory = whole_path(servers[other.connection], other.source_path)
         if not (directory == other_directory or (settings.recursive and below(directory, other_directory))
                 or (other.recursive and below(other_directory, directory))):
             continue
         verb = "takes" if other.after == KEEP else f"takes and {other.after}s"
-        if other.connection != settings.connection:
-            yield (f"the job {job.name} {verb} the same files through the connection {other.connection}, so one job "
-                   "may remove a file before the other has taken it; let both use one connection")
+        if account_of(servers[other.connection]) != account_of(own):
+            yield (f"the job {job.name} {verb} the same files if the connection {other.connection} leads to the same "
+                   "server, so one job may remove a file before the other has taken it; let both use one connection")
         else:
             yield (f"the job {job.name}{' (disabled)' * (not other.enabled)} {verb} the same files; each job stores "
                    "its own copy, and a file stays on the server until both have taken it")
 
 
 def _same_servers(view: StateView, connection: str) -> dict[str, Endpoint]:
-    """Returns the connections that have the same server and account as this one, including itself."""
+    """Returns the connections that have this one's account, or its user and host key, including itself."""
     if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", connection)):
         return {}
-    own = server_of(json.loads(rows[0][0]))
+    own = _pinned(rows[0][0])
     part = json.dumps(own.directory)[1:-1] if own.kind == DIRECTORY else plain_part(own.bucket or own.user)
     rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%') OR name = ?",
                      part.lower(), connection)
     if own.kind == DIRECTORY:  # the connections to the directories above it
         rows += view.rows("SELECT name, spec FROM connections "
                           "WHERE instr(?, replace(json_extract(spec, '$.url'), 'file://', '')) = 1", own.directory)
-    return {name: server for name, spec in rows if _account(server := server_of(json.loads(spec))) == _account(own)}
+    return {name: server for name, spec in rows if account_of(server := _pinned(spec)) == account_of(own)
+            or (server.user == own.user and set(server.host_keys) & set(own.host_keys))}
 
 
-def _account(server: Endpoint) -> tuple[object, ...]:
-    return server.kind, server.host, server.port, server.user, server.bucket
-
-
-def _source_of(servers: dict[str, Endpoint], settings: JobSettings) -> bytes:
-    """Returns the job's directory on its server."""
-    directory = posixpath.join(servers[settings.connection].directory.encode(), settings.source_path)
-    return directory.rstrip(b"/") or directory
+def _pinned(text: str) -> Endpoint:
+    return replace(server_of(spec := json.loads(text)), host_keys=spec.get("host_key", "").splitlines())
 
 
 def _wanted(settings: JobSettings) -> list[str]:

@@ -21,7 +21,7 @@ def shift(w, seconds):
 
 
 @pytest.mark.parametrize("stable_for_s", [0, 30])
-@pytest.mark.parametrize("change", ["time", "spelling", "connection", "move", "everything"])
+@pytest.mark.parametrize("change", ["time", "connection", "move", "everything"])
 def test_only_the_content_decides_whether_a_file_that_looks_different_is_new(w, change, stable_for_s):
     w.edit(recursive=True, stable_for_s=stable_for_s)
     w.server.put("same", b"1")
@@ -30,10 +30,10 @@ def test_only_the_content_decides_whether_a_file_that_looks_different_is_new(w, 
     w.server.put("rewritten", b"3")
     if change in ("time", "everything"):
         shift(w, 12_345)
-    if change in ("spelling", "everything"):
+    if change == "everything":
         w.edit(source="/home/out")
     if change in ("connection", "everything"):
-        w.ok(c.ConnectionSet("new", json.dumps({"url": "sftp://u@bank.example"})))
+        w.ok(c.ConnectionSet("new", json.dumps({"url": "sftp://u@new.bank.example"})))
         w.edit(connection="new")
     if change == "move":
         w.server.files = {path.replace(b"/", b"/old/"): file for path, file in w.server.files.items()}

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import Verdict
+from raftmft.core.command import RELEASE_0_4, Verdict
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import records, registry
 from raftmft.core.pulls.files import Mark, RemoteFile
@@ -347,7 +347,7 @@ def test_a_job_needs_its_connection(w):
     ("after", {"after": "burn"}), ("stable_for_s", {"stable_for_s": -1})])
 def test_bad_settings_name_their_field(field, changes):
     with pytest.raises(InvalidSetting) as caught:
-        replace(SETTINGS, **changes).check()
+        replace(SETTINGS, **changes).check(RELEASE_0_4)
     assert caught.value.field == field
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import PULL_JOBS, WEB_ACCESS
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, WEB_ACCESS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
@@ -108,7 +108,8 @@ async def test_doubtful_settings_cause_warnings(cluster):
     assert await warnings("b", names="*.csv") == ""
     assert await warnings("c", **{"from": "elsewhere"}) == ""
     assert "the job a takes and deletes the same files; each job" in await warnings("d", names="day*")
-    assert "through the connection bank" in await warnings("e", connection="root", **{"from": "/home"})
+    assert "the job a takes and deletes the same files; each job" in await warnings("e", connection="root",
+                                                                                  **{"from": "/home"})
     assert "not to the shared folder other" in await warnings("f", to="/other")
     assert "still writing" in await warnings("g", stable_for_s=0, after="delete")
 
@@ -252,3 +253,54 @@ async def test_one_failure_of_a_daily_job_needs_attention_unless_it_is_retried(c
     await cluster.apply_file(ACCOUNTS + JOB.replace("5m", "'0 6 * * *'"))
     run(cluster, error="the login was refused", retry=is_retried)
     assert ("failing-jobs" in problems(cluster)) != is_retried
+
+
+MOVING = JOB.replace("after: delete", "recursive: yes, after: move, move_to: out/2026")
+
+
+@pytest.mark.slow
+async def test_former_archives_survive_apply_and_export_until_they_are_cleared(cluster, tmp_path):
+    await cluster.apply_file(ACCOUNTS + MOVING)
+    assert "former archive out/2026" in (await cluster.do("PATCH", "/jobs/in", move_to="out/2027"))["warnings"][0]
+    deleting = JOB.replace("}}", ", recursive: yes, exclude: [./old/], former_archives: [out/2026]}}")
+    await cluster.apply_file(deleting)
+    assert (await cluster.apply_file(deleting))["changes"] == []
+    other = await with_connection(tmp_path / "other")
+    await other.apply_file(await cluster.export())
+    job = await other.do("PATCH", "/jobs/in", names="*.xml")
+    assert (job["former_archives"], job["exclude"]) == (["out/2026", "out/2027"], ["/old"])
+    again, lifted = (await other.do("PATCH", "/jobs/in", former_archives=[], exclude=[]))["warnings"]
+    assert "again, and deletes them" in again and "no longer excludes /old" in lifted
+    assert "out/2027 again" in (await cluster.do("PATCH", "/jobs/in", **{"from": "out/2027"}))["warnings"][0]
+
+
+@pytest.mark.slow
+async def test_below_level_14_exclusions_are_refused_and_another_archive_causes_a_warning(tmp_path):
+    cluster = Cluster(tmp_path, RELEASE_0_4)
+    await cluster.do("POST", "/connections", name="bank", url="ftpes://u@bank.example/home", password="secret")
+    await cluster.apply_file(ACCOUNTS + MOVING)
+    assert "level 14" in (await cluster.api.refused("PATCH", f"{V1}/jobs/in", {"exclude": ["old"]}))[1]
+    assert "slash" in (await cluster.api.refused("PATCH", f"{V1}/jobs/in", {"move_to": "/done"}))[1]
+    assert "out/2026 again" in (await cluster.do("PATCH", "/jobs/in", move_to="out/2027"))["warnings"][0]
+    assert "[" not in cluster.machine.pulls.job("in").settings.encode()
+
+
+@pytest.mark.slow
+async def test_a_recursive_job_that_enters_doubtful_directories_is_advised_to_exclude_them(cluster):
+    applied = await cluster.apply_file(ACCOUNTS + MOVING.replace("}}", ", names: '*.xml,!old,!test*'}}"))
+    for [line] in (applied["warnings"], (await cluster.do("GET", "/jobs/in"))["warnings"]):
+        assert line.endswith("--exclude old")
+    assert (await cluster.do("PATCH", "/jobs/in", exclude=["old"]))["warnings"] == []
+    applied = await cluster.apply_file("jobs: {all: {connection: bank, user: ann, recursive: yes, names: '*.csv'}}")
+    for [line] in (applied["warnings"], (await cluster.do("PATCH", "/jobs/all", after="delete"))["warnings"]):
+        assert "archive of the job in" in line and line.endswith("--exclude /out/2026")
+
+
+@pytest.mark.slow
+async def test_jobs_on_two_host_names_with_one_host_key_get_a_warning(cluster):
+    await cluster.apply_file(ACCOUNTS)
+    for name in ("a", "b"):
+        await cluster.do("POST", "/connections", name=name, url=f"sftp://u@{name}.example", password="secret",
+                         host_key="SHA256:" + "A" * 43)
+        job = await cluster.do("POST", "/jobs", name=name, connection=name, user="ann", after="delete")
+    assert "let both use one connection" in job["warnings"][0]

@@ -143,7 +143,7 @@ class Running(Pulling):
 
     def __init__(self, file):
         super().__init__(file)
-        self.server, self.index = Server(self), JobIndex(self.machine)
+        self.server, self.job_index = Server(self), JobIndex(self.machine)
         self.edit(stable_for_s=0)
 
     async def value(self, command):
@@ -156,7 +156,7 @@ class Running(Pulling):
         """Performs a run, or the next attempt of an unfinished one, and returns its report."""
         async def perform():
             self.latest = attempt.Attempt(self.machine, self, self.job, self.machine.pulls.run(self.run), self.server,
-                                          None, Progress(), self.index)
+                                          None, Progress(), None, self.job_index)
             await self.latest.perform()
 
         if self.machine.pulls.unfinished(self.job.id) is None:
@@ -173,7 +173,7 @@ class Running(Pulling):
         self.ok(c.PullAssign(*self.attempt_now, "id-n2"))
 
     def directories(self):
-        return Directories(self.machine, self.index, self.job, self.server)
+        return Directories(self.machine, self.job_index, self.job, self.server)
 
     def listing(self):
         selection = trio.run(self.directories().selection)
