@@ -103,6 +103,7 @@ nav:
       - reference/exit-codes.md
       - reference/backup-format.md
       - reference/clients.md
+      - reference/client-guesses.md
       - reference/partner-servers.md
       - reference/glossary.md
       - contract.md

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 
 from raftmft.core.command import Attrs
 from raftmft.core.manifest import MAX_FILE_SIZE
@@ -16,16 +15,9 @@ from raftmft.files.handles import OrdinaryHandle, ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
-from raftmft.files.write.resume_guard import HIDDEN
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import SetAttrs
 from raftmft.wire.worker.uploads import BeginUpload, Begun
-
-
-def _without_echoed_size(attrs: FileAttrs) -> FileAttrs:
-    """Some clients change one attribute by sending back all. A hidden size (sender_view.py) must not empty the file."""
-    is_echo = attrs.size == 0 and attrs.mode is not None and attrs.mtime is not None
-    return replace(attrs, size=None) if is_echo else attrs
 
 
 class AttrSetter:
@@ -36,8 +28,6 @@ class AttrSetter:
 
     async def at_path(self, path: Path, attrs: FileAttrs) -> None:
         """Sets the attributes of what a path leads to."""
-        if self._user.reported_sizes.get(path) == HIDDEN:
-            attrs = _without_echoed_size(attrs)
         own = await self._lookup.own_at(path)
         if own is not None:
             await self._of_upload(own, attrs)
@@ -76,8 +66,6 @@ class AttrSetter:
 
     async def _of_upload(self, upload: Upload, attrs: FileAttrs) -> None:
         """The attributes are published with the upload. If it has not changed its file, they apply immediately."""
-        if upload.guard is not None and upload.guard.expects_empty:
-            attrs = _without_echoed_size(attrs)
         if attrs.size is not None and attrs.size != upload.size:
             await upload.truncate(attrs.size)
         values = attrs.settable()

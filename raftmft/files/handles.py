@@ -302,6 +302,7 @@ class OpenHandles:
     def __init__(self, user: UserSession) -> None:
         self._budget = user.budget
         self._open: dict[Handle, None] = {}
+        user.channels.add(self)
 
     def check_limit(self) -> None:
         """Raises Refused unless another handle may be opened."""
@@ -335,9 +336,9 @@ class OpenHandles:
             self.remove(handle)
         return handles
 
-    def is_reading(self, path: Path) -> bool:
-        """Returns whether a published file is open that had this path when it was opened."""
-        return any(isinstance(handle, ReadFile) and handle.path == path for handle in self._open)
+    def is_reading(self, file: int) -> bool:
+        """Returns whether a published version of the file is open."""
+        return any(isinstance(handle, ReadFile) and handle.file == file for handle in self._open)
 
     def uploads(self) -> list[Upload]:
         """Returns the uploads that these handles write to."""

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+from raftmft.core.fs import downloads
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import sharing
-from raftmft.files.errors import Refused
+from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import Handle, InlineHandle, OpenHandles, ReadFile, WriteHandle, WriteMode
 from raftmft.files.inline import InlineUploads
 from raftmft.files.lookup import Lookup
@@ -22,6 +23,9 @@ from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import PARTIAL
 from raftmft.wire.worker.reads import OpenFile
 from raftmft.wire.worker.uploads import BeginUpload
+
+STALE_SIZE = ("this session was told the progress of its interrupted upload as the size of this file; finish that "
+              "upload, or download the file with another program")
 
 
 class Opener:
@@ -49,7 +53,12 @@ class Opener:
             if refusal.code != Code.IS_A_DIRECTORY:
                 raise
             return await self._lookup.open_directory(path)
-        return ReadFile(self._link, self._reader, self._user.id, opened, path)
+        handle = ReadFile(self._link, self._reader, self._user.id, opened, path)
+        version = opened.file, opened.version
+        if version in self._user.told_progress or version in self._view.told_progress:
+            handle.close(downloads.FAILED)
+            raise FileError(Reason.FAILED, STALE_SIZE)
+        return handle
 
     async def write(self, raw: bytes, how: WriteMode, mode: int | None) -> WriteHandle | InlineHandle:
         """Begins or joins an upload."""

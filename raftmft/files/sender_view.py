@@ -5,16 +5,16 @@ the size is that of its whole file, it reports success and sends nothing. Such a
 FTP) must therefore never return a size that is not the progress of that upload. The node adds a `Caveat` to the three
 kinds of entries whose size could mislead (wire/worker/sender_facts.py):
 
-- The old version of a file that the user has begun to replace has the progress 0, unless its writer is still connected.
-  A client that `resumes_overwrites` gets the real progress, less one byte.
+- The old version of a file is not shown to the sender that has failed to replace it. The query fails, or returns the
+  saved progress, less one byte, to a client that `resumes_overwrites`. Everyone else gets the true size.
 - A partial upload may have all bytes, and still has to be published. One byte less is reported.
 - A file that a rule has taken exists for the run of the client that uploaded it, and not for the next one.
 
 Readers depend on LSTAT, FSTAT, listings and HTTP's HEAD, so those describe the published file. A client that takes its
 offset from them is refused when it writes (write/resume_guard.py), for which the login remembers what it was told.
 
-A *mount* (sshfs) has the version string of OpenSSH, but may send a size query for every lookup, and reads no more than
-the result. A channel that has shown itself to be one gets the real size of an old version.
+A program may read no more than the size that it was told. A login therefore never has both the progress and a handle
+for reading that version: whichever it asks for second is refused.
 """
 
 from __future__ import annotations
@@ -25,20 +25,21 @@ from enum import Enum, auto
 
 from raftmft.core.fs.overwrites import Overwrite
 from raftmft.errors import RaftmftError
-from raftmft.files.errors import FileError, Reason
+from raftmft.files.errors import CannotResume, FileError, Reason
 from raftmft.files.handles import WriteMode
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
-from raftmft.files.write.resume_guard import HIDDEN, SAVED_OVERWRITE, OverwriteRecord, Reported, ResumeGuard
+from raftmft.files.write.resume_guard import HIDDEN, SAVED_OVERWRITE, UNFINISHED, OverwriteRecord, Reported, ResumeGuard
 from raftmft.files.write.upload import Upload
-from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN, Found
+from raftmft.wire.worker.names import GUARDED, OLD_VERSION, PARTIAL, TAKEN, Entry, Found
 from raftmft.wire.worker.uploads import Begun, ProbeWriter
 
 MAX_REPORTED = 64
 """How many sizes a login remembers."""
 MAX_PROBES = 3
-STALE_SIZE = "the size that was reported for this file is that of an interrupted upload; open it again"
+MAX_OLD_VERSIONS = 4096
+"""For how many files a login is told the progress. Further size queries fail."""
 
 
 class Query(Enum):
@@ -59,44 +60,61 @@ class SenderView:
     def __init__(self, lookup: Lookup, user: UserSession) -> None:
         self._lookup, self._user, self._reported = lookup, user, user.reported_sizes
         self.is_mount = False
-
-    def note_query_of_open_file(self, path: Path) -> None:
-        """Recognizes a mount by the size query that follows each of its opens for reading.
-
-        Raises FileError, which fails that open, while the mount may have cached a size that is too small.
-        """
-        self.is_mount = True
-        if self._was_told_progress(path):
-            raise FileError(Reason.FAILED, STALE_SIZE)
-
-    def _was_told_progress(self, path: Path) -> bool:
-        reported = self._reported.get(path)
-        return reported is not None and (reported == HIDDEN or reported.kind == SAVED_OVERWRITE)
+        self.told_progress: set[tuple[int, int]] = set()
+        """Like that of the login. Another channel's query does not correct what this one knows."""
+        self._downloads: set[int] = set()
+        """The files whose next size query is taken for that of a download (Guess.DOWNLOAD)."""
 
     async def report(self, path: Path, found: Found, query: Query) -> Found:
         """Returns what the client is told about a lookup, and remembers it. Raises one of FILE_ERRORS."""
-        is_size_query = query is not Query.ATTRIBUTES
-        if query is Query.NO_SIZE or found.upload or (not is_size_query and self._was_told_progress(path)):
+        if query is Query.NO_SIZE or found.upload:
             return found
-        if is_size_query and found.caveat is not None:
-            found = await self.settled(path, found)
+        is_size_query = query is not Query.ATTRIBUTES
+        if found.entry is not None and found.caveat is not None and found.caveat.kind == OLD_VERSION:
+            if self._gets_true_size(found.entry.id, is_size_query):
+                found = replace(found, caveat=replace(found.caveat, kind=GUARDED))
+            else:
+                found = await self.settled(path, found)
+        earlier = self._reported.pop(path, None)
         entry, caveat = found.entry, found.caveat
-        self._reported.pop(path, None)
         if entry is None or entry.kind != "file":
             return found
-        if caveat is not None and caveat.kind == OLD_VERSION and self.is_mount:
-            caveat = replace(caveat, progress=entry.size)
-        elif caveat is not None and is_size_query and caveat.saved > 1 and self._user.resumes_overwrites:
-            caveat = replace(caveat, kind=SAVED_OVERWRITE, progress=caveat.saved - 1)
-        if caveat is not None and (is_size_query or caveat.kind == PARTIAL):
-            if caveat.progress is None or (caveat.kind == TAKEN and query is Query.SIZE_BEFORE_TRANSFER):
-                raise FileError(Reason.NOT_FOUND)
-            entry = replace(entry, size=caveat.progress)
-            found = replace(found, entry=entry)
+        if not is_size_query and earlier is not None and earlier.kind in (OLD_VERSION, SAVED_OVERWRITE):
+            self._reported[path] = earlier
+            return found
         if len(self._reported) >= MAX_REPORTED:
-            del self._reported[next(iter(self._reported))]
-        self._reported[path] = Reported(entry.size, caveat.kind if caveat else "")
-        return found
+            self._user.has_listed |= bool(self._reported.pop(next(iter(self._reported))).kind)
+        size, kind = entry.size, caveat.kind if caveat else ""
+        if caveat is not None and kind == OLD_VERSION:
+            self._reported[path] = HIDDEN
+            size, kind = self._disclose(entry, caveat.progress), SAVED_OVERWRITE
+        elif caveat is not None and (kind == PARTIAL or (kind == TAKEN and is_size_query)):
+            if caveat.progress is None or (kind == TAKEN and query is Query.SIZE_BEFORE_TRANSFER):
+                raise FileError(Reason.NOT_FOUND)
+            size = caveat.progress
+        elif is_size_query and (self.told_progress or self._user.told_progress):
+            self.told_progress.discard((entry.id, entry.version))
+            self._user.told_progress.discard((entry.id, entry.version))
+        self._reported[path] = Reported(size, kind)
+        return found if size == entry.size else replace(found, entry=replace(entry, size=size))
+
+    def _gets_true_size(self, file: int, is_size_query: bool) -> bool:
+        if file in self._downloads and is_size_query:
+            self._downloads.remove(file)
+            return True
+        if not is_size_query and self._user.resumes_overwrites and len(self._downloads) < MAX_OLD_VERSIONS:
+            self._downloads.add(file)
+        return self.is_mount or not is_size_query
+
+    def _disclose(self, old: Entry, progress: int | None) -> int:
+        """Returns the progress of an overwrite. Raises CannotResume if there is none, or if it could shorten a read."""
+        user = self._user
+        if (progress is None or max(len(user.told_progress), len(self.told_progress)) >= MAX_OLD_VERSIONS
+                or any(handles.is_reading(old.id) for handles in user.channels)):
+            raise CannotResume(UNFINISHED)
+        self.told_progress.add((old.id, old.version))
+        user.told_progress.add((old.id, old.version))
+        return progress
 
     async def settled(self, path: Path, found: Found) -> Found:
         """Returns a lookup without its caveat if the overwrite is in progress, or else without the caveat's writer.
@@ -122,7 +140,9 @@ class SenderView:
     async def guard(self, upload: Upload, begun: Begun, how: WriteMode, reported: Reported | None) -> None:
         """Makes an upload check its first write. `reported` is the size that the client may continue at."""
         overwrite = None if how.truncate else begun.overwrite
-        if overwrite is not None and overwrite.writer and reported != HIDDEN:
+        if overwrite is not None and overwrite.is_foreign and self.is_mount:
+            overwrite = None
+        elif overwrite is not None and overwrite.writer and reported != HIDDEN:
             with suppress(RaftmftError):
                 if (await self.settled(upload.path, await self._lookup.look(upload.path))).caveat is None:
                     overwrite = None

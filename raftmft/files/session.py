@@ -122,8 +122,6 @@ class FileSession:
         """
         self._begin()
         resolved = await self._lookup.resolve(path)
-        if query is Query.SIZE and self.user.resumes_overwrites and self._handles.is_reading(resolved):
-            self._view.note_query_of_open_file(resolved)
         if not self._inline.of_login():
             found, own = await self._lookup.look(resolved, follow=follow), None
         else:
@@ -388,10 +386,9 @@ class FileSession:
             return handle.present_attrs(self.user.uid)
         if not isinstance(handle, WriteHandle):
             return handle.attrs
-        attrs, guard = handle.upload.present_attrs(self.user.uid), handle.upload.guard
-        if guard is not None and not handle.readable:
-            attrs.size = guard.size_of_handle(handle.upload.size)
-        return attrs
+        if handle.upload.guard is not None and not handle.readable:
+            handle.upload.guard.before_size_of_handle()
+        return handle.upload.present_attrs(self.user.uid)
 
     async def set_attrs_of(self, handle: Handle, attrs: FileAttrs) -> None:
         """Sets attributes of an open file or directory. Those of an upload are published with it."""

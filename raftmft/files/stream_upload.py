@@ -31,10 +31,7 @@ CREATE = WriteMode(create=True, exclusive=True)
 
 
 async def progress_at(files: FileSession, path: bytes, query: Query = Query.SIZE) -> int:
-    """Answers a size query, in bytes (`SenderView.report`). Raises one of FILE_ERRORS.
-
-    A hidden size raises CannotResume instead of being 0, because FTP clients limit a download to the size.
-    """
+    """Answers a size query, in bytes (`SenderView.report`). Raises one of FILE_ERRORS."""
     view, resolved, found = await _look(files, path)
     found = await view.report(resolved, found, query)
     if found.entry is None:
@@ -48,8 +45,10 @@ async def _look(files: FileSession, path: bytes) -> tuple[SenderView, Path, Foun
     parts = files.parts()
     parts.begin()
     view, resolved = SenderView(parts.lookup, files.user), await parts.lookup.resolve(path)
-    found = await view.settled(resolved, await parts.lookup.look(resolved))
-    if found.caveat is not None and found.caveat.kind == OLD_VERSION and not found.caveat.progress:
+    found = await parts.lookup.look(resolved)
+    if found.caveat is not None and found.caveat.kind == OLD_VERSION:
+        found = await view.settled(resolved, found)
+    if found.caveat is not None and found.caveat.kind == OLD_VERSION:
         raise CannotResume(UNFINISHED)
     return view, resolved, found
 
@@ -165,6 +164,7 @@ class StreamUpload:
         is_published, guard, upload.guard = bool(upload.file), upload.guard, None  # there is no first write to wait for
         seen = guard.reported if guard is not None else None
         if guard is not None and guard.overwrite is not None and (self._offset or seen or guard.has_listed):
+            self._files.user.has_listed = True  # the client still knows the size if it repeats its command
             raise CannotResume(UNFINISHED)
         if seen is not None and is_published and (seen.kind in (PARTIAL, TAKEN) or seen.size > upload.size):
             raise CannotResume(REPLACED)

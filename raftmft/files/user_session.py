@@ -13,7 +13,8 @@ import asyncio
 import itertools
 import re
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypedDict
+from typing import Protocol, TypedDict
+from weakref import WeakSet
 
 from raftmft.files.overlap import MAX_LOGIN_FILES, Allowance
 from raftmft.files.paths import Path
@@ -28,6 +29,13 @@ class SessionFields(TypedDict, total=False):
     session: int
     user: str
     address: str
+
+
+class Channel(Protocol):
+    """The handles of one channel (handles.py)."""
+
+    def is_reading(self, file: int) -> bool:
+        """Returns whether a published version of the file is open."""
 
 
 class UserSession:
@@ -57,9 +65,11 @@ class UserSession:
         self.reported_sizes: dict[Path, Reported] = {}
         self.has_listed = False
         """With `reported_sizes`, what the client may know about the sizes of files (sender_view.py)."""
+        self.told_progress: set[tuple[int, int]] = set()
+        """Each (file, version) for which the latest size query has returned the progress of an overwrite."""
+        self.channels: WeakSet[Channel] = WeakSet()
         self.resumes_overwrites = False
-        """Whether the client ignores the result of a size query when it downloads. Only then can it be told the
-        progress of an overwrite, so only its overwrites have checkpoints."""
+        """See Guess.RESUMES_OVERWRITES."""
         self.ping: Callable[[float], Awaitable[bool]] | None = None
         """Returns whether the client responds within that many seconds, if the protocol lets a server ask."""
 

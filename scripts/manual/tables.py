@@ -15,6 +15,7 @@ from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
 from raftmft.node.host.settings import Settings
 from raftmft.server.admin.metrics import Metrics
 from raftmft.server.offline.bootstrap import DEFAULT_REPLICAS
+from raftmft.wire.client_guesses import Guess
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
 from scripts.manual.stand_in import stand_in_node
 
@@ -41,6 +42,15 @@ def _option(option: Option) -> tuple[str, ...]:
     if option.level > BASELINE:
         facts.append(f"- Feature level: {option.level}")
     return f"## {option.key}", paragraph(sentence(option.help)), "\n".join(facts)
+
+
+def client_guesses_page() -> str:
+    """Returns docs/reference/client-guesses.md."""
+    return page(
+        "Guesses about clients", "`raftmft/wire/client_guesses.py`",
+        paragraph("Where a protocol does not say what a client intends, the server infers it from the client's name "
+                  "or requests. See also [what a sender sees](../contract.md#what-a-sender-sees)."),
+        table(("Client or request", "Result", "Reason"), [(guess.sign, guess.effect, guess.reason) for guess in Guess]))
 
 
 def settings_page() -> str:

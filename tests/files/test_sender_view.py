@@ -10,6 +10,8 @@ from contextlib import suppress
 
 import pytest
 
+from raftmft.core import commands as c
+from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.files.stream_upload import APPEND
@@ -26,6 +28,7 @@ ALWAYS_SUCCEED = [(s.lftp, "sftp", "OpenSSH"), (s.curl, "sftp", "libssh2"), (s.f
 RESUMERS = ALWAYS_SUCCEED + [(send, "sftp", "") for send in (
     s.reput, s.append_without_offset, s.psftp, s.resume_by_lstat)] + [(s.reput, "sftp", "OpenSSH")]
 OLD, NEW, PATH = b"o" * 2000, b"n" * 3000, b"in/a"
+SHARED, SENDER = b"f/a", {"software": "OpenSSH"}
 
 
 @pytest.fixture
@@ -42,7 +45,7 @@ def run(tmp_path, monkeypatch):
     return running
 
 
-async def attempt(world, rng, sender, path, data, *, is_cut):
+async def attempt(world, rng, sender, path, data, *, is_cut, is_only_client):
     """Returns whether the client reports success."""
     send, protocol, software = sender
     files = await world.connect(protocol, software, node=rng.randrange(2))
@@ -57,7 +60,7 @@ async def attempt(world, rng, sender, path, data, *, is_cut):
         await world.cut(files, how)
         return False
     except FILE_ERRORS:
-        assert sender not in ALWAYS_SUCCEED + STARTERS
+        assert sender not in STARTERS and not (is_only_client and sender in ALWAYS_SUCCEED)
         await world.leave(files)
         return False
     await world.leave(files)
@@ -74,9 +77,13 @@ async def deliver(world, seed, has_rule):
             assert await world.take() == [old]
             old = None
     senders = [rng.choice(STARTERS if old else STARTERS + RESUMERS), *rng.choices(RESUMERS, k=3), STARTERS[0]]
+    if rng.random() < 0.5 or (old and len(old) >= len(new)):  # another client could take the true size for its own
+        resumer = rng.choice(RESUMERS)
+        senders[:4] = [(s.put if resumer[1] == "sftp" else s.ftp_store, *resumer[1:]), *[resumer] * 3]
     cuts = rng.randint(0, 3)
     for number, sender in enumerate(senders):
-        if await attempt(world, rng, sender, path, new, is_cut=number < cuts):
+        is_only_client = len({earlier[1:] for earlier in senders[:number + 1]}) == 1
+        if await attempt(world, rng, sender, path, new, is_cut=number < cuts, is_only_client=is_only_client):
             break
         assert (await world.content(path), await world.take()) == (old, []), sender
     await world.notice()
@@ -99,17 +106,17 @@ def test_success_means_the_new_content_and_failure_the_old(run, has_rule):
     run(test, has_rule=has_rule)
 
 
-async def interrupt(world, path=PATH, old=OLD, how=s.REPLACE):
+async def interrupt(world, path=PATH, old=OLD, how=s.REPLACE, **client):
     if old:
         await world.store(path, old)
     with suppress(s.Cut):
-        await s.put(files := await world.connect(), path, NEW, 1500, how)
+        await s.put(files := await world.connect(**client), path, NEW, 1500, how)
     await world.cut(files)
 
 
 def test_after_an_interrupted_overwrite_resumes_start_over_and_appends_append(run):
     async def test(world):
-        for send in s.reput, s.psftp, s.append_without_offset:
+        for send in s.reput, s.paramiko_append, s.append_without_offset:
             await interrupt(world)
             async with world.session() as files:
                 await send(files, PATH, NEW)
@@ -156,30 +163,145 @@ def test_the_size_is_hidden_only_once_the_writer_has_gone(run):
             assert await s.stat_size(await world.connect(software=name), PATH) == len(OLD)
         await interrupt(world, b"in/partial", None)
         assert await s.listing(reader) == {b"a": len(OLD)}
-        assert await s.listing(await world.connect("ftps", "FileZilla")) == {b"a": None, b"partial": 1499}
+        filezilla = await world.connect("ftps", "FileZilla")
+        assert await s.listing(filezilla) == {b"a": len(OLD), b"partial": 1499}
+        await interrupt(world, protocol="ftps", software="FileZilla")
+        assert await s.listing(filezilla) == {b"a": None, b"partial": 1499}
     run(test)
 
 
-def test_a_mount_gets_the_published_size_and_cannot_read_a_file_for_which_it_has_cached_a_smaller_one(run):
+def test_a_login_never_has_both_the_progress_and_the_content_of_the_old_version(run):
     async def test(world):
-        await interrupt(world)
-        mounted, reconnected, sender = [world.sftp_of(await world.connect(software="OpenSSH")) for _ in range(3)]
-        await mounted.lstat(".")
-        assert (await mounted.stat("in/a")).size == len(OLD)
+        await interrupt(world, **SENDER)
+        mount, download = [world.sftp_of(await world.connect(**SENDER)) for _ in range(2)]
+        await mount.lstat(".")
+        await download.realpath(".")
+        await download.lstat("in/a")
+        for reader in mount, download:
+            assert (await reader.stat("in/a")).size == len(OLD) and await reader.read_all("in/a") == OLD
 
-        await sender.realpath(".")
-        await sender.lstat("in/a")
-        assert await sender.read_all("in/a") == OLD and (await sender.stat("in/a")).size == 0
+        one = await world.connect(**SENDER)
+        other = world.sftp_of(one)  # a second channel
+        await other.realpath(".")
+        handle = await other.open_file("in/a", FXF_READ)
+        assert await stated(one) is None
+        await other.close_handle(handle)
+        assert await stated(one) == 1499
+        await one.symlink(b"link", PATH)
+        with pytest.raises(Status, match="was told the progress"):
+            await other.read_all("link")
+        await discard(world)
+        assert (await other.stat("in/a")).size == len(OLD) and await other.read_all("in/a") == OLD
+        with pytest.raises(FILE_ERRORS, match="was told the progress"):
+            await one.open_read(PATH)
+    run(test)
 
-        assert (await reconnected.stat("in/a")).size == 0
-        for _ in range(2):  # the kernel keeps the size for a second
-            handle = await reconnected.open_file("in/a", FXF_READ)
-            with pytest.raises(Status, match="open it again"):
-                await reconnected.stat("in/a")
-            await reconnected.close_handle(handle)
-        assert (await reconnected.stat("in/a")).size == len(OLD)
-        await reconnected.open_file("in/a", FXF_READ)
-        assert (await reconnected.stat("in/a")).size == len(OLD)
+
+async def stated(files, path=PATH):
+    with suppress(CannotResume):
+        return (await files.stat(path, query=s.Query.SIZE)).size
+
+
+def unfinished(world):
+    return world.world.machine.unfinished.of_session(world.world.login(), 0, 10)
+
+
+async def discard(world):
+    (item,) = unfinished(world)
+    world.world.ok(c.DiscardUpload(world.world.login(), item.id))
+
+
+async def expire(world):
+    world.world.now_ms += 30 * EXPIRE_AFTER_MS
+
+
+async def upload_by_another_user(world):
+    await s.put(await world.connect(user="bob"), SHARED, OLD)
+
+
+async def upload_by_another_client(world):
+    await s.https_put(await world.connect("https"), SHARED, OLD)
+
+
+async def rename_over(world):
+    """Rules and restores also give the name to another file."""
+    await world.store(b"f/other", OLD)
+    await (await world.connect(**SENDER)).rename(b"f/other", SHARED, replace=True)
+
+
+def share(world):
+    world.arrange("add folder f")
+    for user in "ann", "bob":
+        world.arrange(f"grant user {user}", folder="f", at="/f", path="/", rights="all")
+
+
+async def assert_true_size_and_no_resume(world, client):
+    is_ftp = client.get("protocol") == "ftps"
+    for send in (s.ftp_append,) if is_ftp else (s.reput, s.lftp, s.append_without_offset, s.psftp):
+        async with world.session(**client) as files:
+            assert await stated(files, SHARED) == len(OLD)
+            with pytest.raises(CannotResume):
+                await send(files, SHARED, NEW)
+    assert await world.content(SHARED) == OLD
+
+
+@pytest.mark.parametrize("other", [{"host": "192.0.2.11"}, {"software": "SSH-2.0-OpenSSH_9.3"}, {"user": "bob"},
+                                   {"software": "paramiko"}, {"protocol": "ftps"}], ids=str)
+def test_anyone_but_the_sender_gets_the_true_size_and_can_append_but_not_resume(run, other):
+    async def test(world):
+        share(world)
+        await interrupt(world, SHARED, **SENDER)
+        await assert_true_size_and_no_resume(world, SENDER | other)
+        assert await stated(await world.connect(**SENDER), SHARED) == 1499
+        await s.paramiko_append(await world.connect(**SENDER | other), SHARED, b"line")
+        assert await world.content(SHARED) == OLD + b"line"
+        async with world.session(**SENDER | other) as files:
+            await s.put(files, SHARED, NEW)
+            await s.reput(files, SHARED, NEW + b"grown")
+    run(test)
+
+
+@pytest.mark.parametrize("software, answer", [("OpenSSH", 1499), ("paramiko", None)])
+@pytest.mark.parametrize("end", [discard, expire, upload_by_another_user, upload_by_another_client, rename_over])
+def test_the_view_ends_but_resumes_stay_refused(run, end, software, answer):
+    async def test(world):
+        share(world)
+        await interrupt(world, SHARED, software=software)
+        assert await stated(late := await world.connect(software=software), SHARED) == answer
+        await end(world)
+        for host in "192.0.2.1", "192.0.2.2":
+            await assert_true_size_and_no_resume(world, {"software": software, "host": host})
+        assert not [item for item in unfinished(world) if not item.size]
+        if answer:
+            with pytest.raises(FILE_ERRORS, match="upload the whole file again"):
+                await late.open_write(SHARED, APPEND)
+    run(test)
+
+
+@pytest.mark.parametrize("how", ["reset", "silent", "dead node"])
+@pytest.mark.parametrize("take_name", [upload_by_another_user, rename_over])
+def test_a_file_that_takes_the_name_of_a_partial_upload_is_not_continued(run, take_name, how):
+    async def test(world):
+        share(world)
+        with suppress(s.Cut):
+            await s.put(files := await world.connect(**SENDER), SHARED, NEW, 1500)
+        await world.register_inline_uploads()
+        await files.user.uploads()[0].checkpoints.now()
+        await world.cut(files, how)
+        await take_name(world)
+        await assert_true_size_and_no_resume(world, SENDER)
+    run(test)
+
+
+@pytest.mark.parametrize("old", [OLD, None], ids=["overwrite", "new name"])
+def test_a_sender_does_not_continue_the_bytes_of_a_later_sender(run, old):
+    async def test(world):
+        await interrupt(world, old=old, **SENDER)
+        await interrupt(world, old=None, host="192.0.2.2", **SENDER)
+        with pytest.raises(FILE_ERRORS, match="upload the whole file again"):
+            await s.reput(await world.connect(**SENDER), PATH, b"x" * 3000)
+        await s.reput(await world.connect(host="192.0.2.2", **SENDER), PATH, NEW)
+        assert await world.content(PATH) == NEW
     run(test)
 
 

@@ -97,7 +97,7 @@ class BlockRollback:
             self._gate.protect(sent.file, sent.parent, sent.name, RESUMABLE_MS)
             self._remove(sent)
             return "the blocks and the old content are in the trash, because other files exceed the quota"
-        self._uploads.overwrites.rolled_back(sent.uid, sent.file, sent.parent, sent.name)
+        self._uploads.overwrites.rolled_back(sent.uid, sent.session, sent.version, sent.file, sent.parent, sent.name)
         return "the old content is back, and the blocks are in the trash"
 
     def _trash(self, sent: Sent, quota: Quota) -> None:

@@ -23,6 +23,7 @@ from raftmft.core.fs.publish import INSERT_FILE, check_file
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Principal, Quota, charge, writer
 from raftmft.core.identity.access.rights import ALL, WRITE
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.state import State
 from raftmft.core.wiring import Context
 
@@ -110,6 +111,8 @@ class NewFiles:
             return None
         place = namespace.place(profile.view, parent, name)
         if not place.rights & WRITE or (may_have_rows["partials"] and self._has_partial(principal, place, key)):
+            return None
+        if may_have_rows["attempts"] and self._settings.level >= RELEASE_0_5 and self._uploads.attempts.has_any(*key):
             return None
         growth = self._trees.get(place.tree)
         if growth is None:

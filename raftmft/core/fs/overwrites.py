@@ -1,9 +1,6 @@
-"""Unfinished overwrites: who has begun to replace a file, and has not published the new content.
+"""Unfinished overwrites below feature level 14, where attempts.py takes over.
 
-An overwrite that does not finish leaves the old file. A client that resumes it would take the old size for its
-progress, and append the rest of the new content. The cluster therefore keeps one row for each file and user, from which
-files/sender_view.py and files/write/resume_guard.py prevent that. The row is committed before the client learns
-that its open has succeeded, so it survives the loss of the node. Any content is in a partial upload (partials.py).
+There is one row for each file and user, which does not identify the sender. Any content is in a partial upload.
 
 A row *hides the size* of the file until the file changes. If the overwrite was refused, or the file has changed in
 another way, the row only guards against a resume, for GUARD_MS. It is deleted when the user has replaced the file, and
@@ -14,7 +11,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.fs.commands import NoteOverwrite
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.identity.access.permissions import writer
@@ -25,7 +22,6 @@ from raftmft.core.state import Refuse, State
 
 GUARD_MS = EXPIRE_AFTER_MS
 MAX_FINGERPRINT_BYTES = 64
-MAX_LISTED = 1000
 
 
 class Overwrite(NamedTuple):
@@ -36,6 +32,18 @@ class Overwrite(NamedTuple):
     writer: int
     hides_size: bool
     fingerprint: bytes
+    since_ms: int = 0
+    upload: int = 0
+    """The upload that has begun it, or 0 if its sender is not known."""
+    is_foreign: bool = False
+    """Whether it is another user's."""
+
+
+def check_note(state: State, command: NoteOverwrite) -> None:
+    """Raises Refuse if the command is malformed, or its session may not write."""
+    writer(state, command.session)
+    if len(command.fingerprint) > MAX_FINGERPRINT_BYTES:
+        raise Refuse(Code.INVALID, "the fingerprint is too long")
 
 
 class Overwrites:
@@ -43,40 +51,30 @@ class Overwrites:
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
-        self.handlers: Handlers = {NoteOverwrite: self.note}
 
     def may_exist(self) -> bool:
         """Returns False if there is none, usually without a query."""
         return self._state.cache.may_have_rows["overwrites"] and self._settings.level >= PULL_JOBS
 
-    def get(self, uid: int, file: int, parent: int, name: bytes, now_ms: int) -> Overwrite | None:
+    def get(self, uid: int, session: int, file: int, parent: int, name: bytes, now_ms: int) -> Overwrite | None:
         """Returns the user's unfinished overwrite of a file, if it began under this name."""
         if not self.may_exist():
             return None
         if self._settings.level < RELEASE_0_4:
-            query = "SELECT 0, 1, x'' FROM overwrites WHERE file = :file AND uid = :uid"
+            query = "SELECT 0, 1, x'', :now FROM overwrites WHERE file = :file AND uid = :uid"
         else:
-            query = ("SELECT coalesce((SELECT id FROM sessions WHERE id = session), 0), hides_size, fingerprint "
-                     "FROM overwrites WHERE file = :file AND uid = :uid AND (hides_size OR since_ms > :oldest) "
-                     "AND (name IS NULL OR (parent = :parent AND name = :name))")
+            query = ("SELECT coalesce((SELECT id FROM sessions WHERE id = session), 0), hides_size, fingerprint, "
+                     "since_ms FROM overwrites WHERE file = :file AND uid = :uid AND (hides_size OR since_ms > "
+                     f":now - {GUARD_MS}) AND (name IS NULL OR (parent = :parent AND name = :name))")
         row = self._state.db.execute(
-            query, {"file": file, "uid": uid, "parent": parent, "name": name, "oldest": now_ms - GUARD_MS}).fetchone()
-        return None if row is None else Overwrite(row[0], bool(row[1]), row[2])
+            query, {"file": file, "uid": uid, "parent": parent, "name": name, "now": now_ms}).fetchone()
+        return None if row is None else Overwrite(row[0], bool(row[1]), row[2], row[3])
 
-    def has_any(self, file: int) -> bool:
-        """Returns whether any user has an unfinished overwrite of the file."""
-        return self.may_exist() and self._state.db.execute(
-            "SELECT 1 FROM overwrites WHERE file = ? LIMIT 1", (file,)).fetchone() is not None
-
-    def hidden_in(self, uid: int, parent: int, now_ms: int) -> set[bytes]:
-        """Returns up to MAX_LISTED names in a directory whose sizes are hidden from the user."""
-        if not self.may_exist():
-            return set()
-        rows = self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
+    def files_in(self, uid: int, parent: int, limit: int) -> list[tuple[int, bytes]]:
+        """Returns (file, name) for the names in a directory whose sizes may be hidden from a client of the user."""
+        return self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
             "SELECT o.file, d.name FROM overwrites o CROSS JOIN dentries d ON d.inode = o.file "
-            "WHERE o.uid = ? AND +d.parent = ? LIMIT ?", (uid, parent, MAX_LISTED)).fetchall()
-        return {name for file, name in rows
-                if (found := self.get(uid, file, parent, name, now_ms)) is not None and found.hides_size}
+            "WHERE o.uid = ? AND +d.parent = ? LIMIT ?", (uid, parent, limit)).fetchall()
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def begun(self, session: int, file: int, parent: int, name: bytes) -> None:
@@ -109,7 +107,7 @@ class Overwrites:
                 "AND +u.parent = overwrites.parent AND u.name = overwrites.name AND u.truncate)))",
                 (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session, truncates))
 
-    def rolled_back(self, uid: int, file: int, parent: int, name: bytes) -> None:
+    def rolled_back(self, uid: int, session: int, upload: int, file: int, parent: int, name: bytes) -> None:
         """Records that a file has its old content again, after the user's upload in blocks has failed."""
         self._state.db.execute(
             "INSERT INTO overwrites SELECT i.id, u.uid, ?, ?, 0, 1, x'', ? FROM inodes i, users u WHERE i.id = ? AND "
@@ -127,7 +125,7 @@ class Overwrites:
                 "inodes i ON i.id = d.inode WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND i.version != +?",
                 (uid, self._state.stamp_ms, parent, name, base))
 
-    def published(self, uid: int, session: int, file: int, *, is_replaced: bool) -> None:
+    def published(self, uid: int, session: int, file: int, parent: int, name: bytes, *, is_replaced: bool) -> None:
         """Deletes the row of an overwrite that has finished, or that the user has repeated."""
         if self._has_rows():
             self._state.db.execute(
@@ -136,21 +134,19 @@ class Overwrites:
 
     def displace_partials(self, uid: int, file: int, parent: int, name: bytes) -> None:
         """Guards the user's new file against the other users who had a partial upload to its name."""
-        if self._settings.level >= RELEASE_0_4 and self._state.cache.may_have_rows["partials"]:
+        if self._settings.level == RELEASE_0_4 and self._state.cache.may_have_rows["partials"]:
             self._state.db.execute(
                 "INSERT INTO overwrites SELECT ?, uid, parent, name, 0, 0, x'', ? FROM partials "
                 "WHERE parent = ? AND name = ? AND uid != ?", (file, self._state.stamp_ms, parent, name, uid))
 
     def note(self, command: NoteOverwrite) -> dict[str, Any]:
         """Applies NoteOverwrite."""
-        principal = writer(self._state, command.session)
-        if len(command.fingerprint) > MAX_FINGERPRINT_BYTES:
-            raise Refuse(Code.INVALID, "the fingerprint is too long")
+        check_note(self._state, command)
         self._state.db.execute(
             "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, ?, ?, s.id, ?, ?, ? FROM inodes i, sessions s "
             "WHERE i.id = ? AND i.version = +? AND i.size > 0 AND s.id = ? AND s.protocol != ?",
             (command.parent, command.name, command.hides_size, command.fingerprint, self._state.stamp_ms,
-             command.file, command.version, principal.session, PULL))
+             command.file, command.version, command.session, PULL))
         return {}
 
     def _has_rows(self) -> bool:

@@ -9,6 +9,7 @@ Afterward, any session of the same user can resume it, until it expires EXPIRE_A
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
@@ -39,6 +40,8 @@ class Partials:
 
     def __init__(self, state: State, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._namespace, self._audit = state, namespace, audit
+        self.on_displaced: Callable[[int, int, bytes, int], None] = lambda uid, parent, name, upload: None
+        """Called for a partial upload that is deleted because something else takes its name."""
 
     def get(self, uid: int, parent: int, name: bytes) -> Partial | None:
         """Returns the user's partial upload to a name, or None."""
@@ -123,10 +126,11 @@ class Partials:
         """Deletes all partial uploads that match the given values of `uid`, `parent` and `name`."""
         if not self._state.cache.may_have_rows["partials"]:
             return
-        for row in self._state.db.execute(
+        for uid, parent, name in self._state.db.execute(
                 f"SELECT uid, parent, name FROM partials WHERE {' AND '.join([f'{key}=:{key}' for key in where])}",
                 where).fetchall():
-            self.drop(*row)
+            if (dropped := self.drop(uid, parent, name)) and "name" in where:
+                self.on_displaced(uid, parent, name, dropped.begun)
 
     def move(self, uid: int, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
         """Renames a partial upload, replacing any that the user has at the new name."""

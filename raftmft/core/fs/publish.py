@@ -127,8 +127,11 @@ class Publisher:
         self._namespace.quota(principal, place.tree, [upload.id]).check(
             manifest.size, 1, saved=partial.size if partial else 0)
         if partial is not None or place.label:
-            self._uploads.overwrites.displace_partials(principal.uid, state.index, upload.parent, upload.name)
+            self._uploads.old_overwrites.displace_partials(principal.uid, state.index, upload.parent, upload.name)
             self._partials.drop_all(parent=upload.parent, name=upload.name)
+        if state.cache.may_have_rows["attempts"]:
+            self._uploads.overwrites.published(principal.uid, principal.session, 0, upload.parent, upload.name,
+                                               is_replaced=True)
         now, file = state.now_s, state.index
         columns = columns_of(command.attrs)
         mtime = columns.get("mtime", now)
@@ -174,7 +177,7 @@ class Publisher:
             (columns.get("mode", mode), columns.get("atime", atime), mtime, state.now_s, manifest.size,
              manifest.depth, manifest.ids, command.digest, state.index, file))
         charge(state, place.tree, file_bytes=manifest.size - old_size)
-        self._uploads.overwrites.published(principal.uid, principal.session, file,
+        self._uploads.overwrites.published(principal.uid, principal.session, file, upload.parent, upload.name,
                                            is_replaced=bool(upload.truncate or not upload.file or not manifest.size))
         self._namespace.releases += 1
         return mtime

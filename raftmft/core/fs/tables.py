@@ -176,6 +176,31 @@ _SENDER_VIEW = (
     "ALTER TABLE partials ADD COLUMN is_short INTEGER NOT NULL DEFAULT 1",
 )
 
+_ATTEMPTS = (
+    # See attempts.py. `id` is the Raft index that began the attempt. `host` and `software` are empty if the sender is
+    # not known. `file` and `version` are what it began to replace, or 0 if that no longer matters.
+    """CREATE TABLE attempts (
+        parent INTEGER NOT NULL, name BLOB NOT NULL, uid INTEGER NOT NULL, host TEXT NOT NULL, software TEXT NOT NULL,
+        id INTEGER NOT NULL, since_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL, session INTEGER NOT NULL DEFAULT 0,
+        file INTEGER NOT NULL DEFAULT 0, version INTEGER NOT NULL DEFAULT 0, hides_size INTEGER NOT NULL DEFAULT 0,
+        fingerprint BLOB NOT NULL DEFAULT x'', replacer TEXT NOT NULL DEFAULT '',
+        PRIMARY KEY (parent, name, uid, host, software)) WITHOUT ROWID""",
+    "CREATE INDEX attempts_by_user ON attempts (uid, parent)",
+    "CREATE INDEX attempts_by_id ON attempts (id)",
+    "CREATE INDEX attempts_by_expiry ON attempts (until_ms)",
+    "CREATE TRIGGER attempt_user_removed AFTER DELETE ON users BEGIN DELETE FROM attempts WHERE uid = old.uid; END",
+    "INSERT INTO attempts SELECT d.parent, d.name, o.uid, coalesce(rtrim(s.address, '0123456789'), ''), "
+    "coalesce(s.protocol || ' ' || s.client, ''), coalesce(p.begun, (SELECT max(id) FROM uploads u WHERE "
+    "u.session = o.session AND +u.file = o.file), o.file), o.since_ms, o.since_ms + 86400000, o.session, "
+    "o.file * o.hides_size, i.version, o.hides_size, o.fingerprint, '' FROM overwrites o CROSS JOIN inodes i "
+    "ON i.id = o.file CROSS JOIN dentries d ON d.inode = o.file LEFT JOIN sessions s ON s.id = o.session "
+    "LEFT JOIN partials p ON p.uid = o.uid AND p.parent = d.parent AND p.name = d.name "
+    "WHERE o.name IS NULL OR (o.parent = d.parent AND o.name = d.name)",
+    "DELETE FROM overwrites WHERE 1",
+    "DROP TRIGGER overwrite_file_changed",
+    "DROP TRIGGER overwrite_file_removed",
+)
+
 _SYMLINKS = (
     # See symlinks.py. A scope is a path in the link's tree, so it ends when the link moves to another tree.
     "CREATE TABLE symlinks (inode INTEGER PRIMARY KEY, scope BLOB)",
@@ -378,5 +403,6 @@ LAYOUTS = {
         Table("ftp_uploads", "parent, name"), Table("ftp_replaced", "id"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
-    RELEASE_0_5: Layout(_REFERENCE_LOG_SIZES),
+    RELEASE_0_5: Layout((*_REFERENCE_LOG_SIZES, *_ATTEMPTS),
+                        [Table("attempts", "parent, name, uid, host, software")]),
 }

@@ -1,5 +1,7 @@
 """Lists and discards whatever counts toward a quota without being a published file. Requires feature level 13.
 
+From feature level 14, that includes an interrupted overwrite that has saved nothing, because its sender has a view.
+
 The ID of each item is the Raft index that began it, so IDs of different kinds never collide. A user manages the uploads
 of their own account, which include those of their links and pull jobs. An administrator manages those of a tree.
 """
@@ -11,13 +13,14 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftmft.core.command import RELEASE_0_4, Handlers
+from raftmft.core.fs.attempts import WITHOUT_BYTES
 from raftmft.core.fs.commands import AdminDiscardUpload, DiscardUpload
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import reader, writer
 from raftmft.core.identity.access.rights import DELETE, need
-from raftmft.core.levels import not_yet
+from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
@@ -71,7 +74,8 @@ class UnfinishedUpload:
 def _select(context: Context, condition: str, value: int, after: int = 0, limit: int = 1) -> list[_Row]:
     if context.settings.level < RELEASE_0_4:
         raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_4, context.settings.level))
-    rows = [_Row._make(row) for query in _KINDS for row in context.state.db.execute(
+    kinds = (*_KINDS, WITHOUT_BYTES) if context.settings.level >= RELEASE_0_5 else _KINDS
+    rows = [_Row._make(row) for query in kinds for row in context.state.db.execute(
         f"SELECT * FROM ({query}) t WHERE {condition} AND +id > ? ORDER BY +id LIMIT ?", (value, after, limit))]
     return sorted(rows, key=lambda row: row.id)[:limit]
 
@@ -152,10 +156,13 @@ class Discards:
         user = _user_of(self._context, row)
         if row.kind == "resumable":
             return self._resumable.discard(row.id, user, f"the upload was discarded by {by}")
+        if self._context.settings.level >= RELEASE_0_5:
+            self._fs.uploads.attempts.discarded(row.uid, row.parent, row.name, row.id)
         if row.upload:  # its worker reports the failure
             self._fs.uploads.abandon(row.upload)
             return {"revoked": row.upload}
-        self._fs.partials.drop(row.uid, row.parent, row.name)
+        if row.kind == "partial":
+            self._fs.partials.drop(row.uid, row.parent, row.name)
         self._context.audit.record("partial", user=user, size=row.size, outcome="discarded",
                                    path=self._fs.namespace.place(user, row.parent, row.name).text)
         return {}

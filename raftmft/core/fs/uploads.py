@@ -3,7 +3,7 @@
 An upload that overwrites a file is bound to the file's ID (`file` > 0), and follows the file through renames. Any other
 upload is bound to the ID of its parent directory and a name. An upload is *live* until it is published (publish.py),
 ended by EndUpload or revoked, or until its session ends. An interrupted upload may leave a partial upload
-(partials.py). An interrupted overwrite also leaves the old file, and a row in overwrites.py.
+(partials.py). An interrupted overwrite also leaves the old file, and a row in attempts.py.
 
 Programs use exclusive creation (CREAT with EXCL) as a lock. Only one session may get the name, and this must be decided
 at OPEN, because few programs check the result of CLOSE. An exclusive create is therefore refused while any session is
@@ -23,9 +23,10 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
+from raftmft.core.fs.attempts import Attempts
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.clients import Clients
-from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
+from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload, NoteOverwrite
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
 from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
@@ -79,8 +80,20 @@ class Uploads:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._partials, self._audit = partials, audit
         self._transient: Upload | None = None
-        self.partials, self.overwrites, self.clients = partials, Overwrites(state, settings), Clients(state, settings)
-        self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end}
+        self.partials, self.clients = partials, Clients(state, settings)
+        self.attempts, self.old_overwrites = Attempts(state), Overwrites(state, settings)
+        partials.on_displaced = self._partial_displaced
+        self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end,
+                                   NoteOverwrite: lambda command: self.overwrites.note(command)}
+
+    @property
+    def overwrites(self) -> Attempts | Overwrites:
+        """The store of unfinished overwrites at the current feature level."""
+        return self.attempts if self._settings.level >= RELEASE_0_5 else self.old_overwrites
+
+    def _partial_displaced(self, uid: int, parent: int, name: bytes, upload: int) -> None:
+        if self._settings.level >= RELEASE_0_5:
+            self.attempts.displaced(uid, parent, name, upload)
 
     def get(self, upload: int) -> Upload | None:
         """Returns a live upload, or None if it has ended or was revoked."""
@@ -181,8 +194,9 @@ class Uploads:
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         about: dict[str, Any] = {}
         if size and self._settings.level >= RELEASE_0_4:
-            earlier = self.overwrites.get(principal.uid, file, parent, name, self._state.stamp_ms)
-            about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier)}
+            earlier = self.overwrites.get(principal.uid, principal.session, file, parent, name, self._state.stamp_ms)
+            fields = None if self._settings.level >= RELEASE_0_5 else 3
+            about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier[:fields])}
         if about and command.truncate and command.exclusive:
             return self._resume_overwrite(command, principal, parent, name, file, version, mode)
         if command.truncate:
@@ -194,7 +208,9 @@ class Uploads:
     def _resume_overwrite(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int,
                           version: int, mode: int) -> dict[str, Any]:
         partial = self._partials.get(principal.uid, parent, name)
-        if partial is None:
+        own = self.overwrites.get(principal.uid, principal.session, file, parent, name, self._state.stamp_ms)
+        if partial is None or (self._settings.level >= RELEASE_0_5
+                               and not (own and own.hides_size and own.upload in (0, partial.begun))):
             raise Refuse(Code.CONFLICT, "the interrupted upload is gone; upload the whole file again")
         self.revoke(partial.upload)
         self._partials.take_over(principal.uid, parent, name, self._state.index)
@@ -216,6 +232,10 @@ class Uploads:
                 raise not_found(command.path)
         mode = FILE_MODE if command.mode is None else command.mode & PERMISSION_BITS
         if partial is not None and not command.truncate and not is_exclusive:
+            if self._settings.level >= RELEASE_0_5 and not self.attempts.take_over(
+                    principal.session, parent, name, partial.begun):
+                raise Refuse(Code.CONFLICT, "another client has replaced the interrupted upload; upload the whole file "
+                                            "again")
             if partial.upload:
                 self.revoke(partial.upload)
             self._partials.take_over(principal.uid, parent, name, self._state.index)
@@ -268,7 +288,8 @@ class Uploads:
         return {}
 
     def _is_latest_overwrite(self, upload: Upload) -> bool:
-        found = self.overwrites.get(upload.uid, upload.file, upload.parent, upload.name, self._state.stamp_ms)
+        found = self.overwrites.get(upload.uid, upload.session, upload.file, upload.parent, upload.name,
+                                    self._state.stamp_ms)
         return bool(upload.truncate and found is not None and found.hides_size and found.writer == upload.session
                     and self._namespace.lookup(upload.parent, upload.name) == (upload.file, FILE))
 
@@ -289,7 +310,10 @@ class Uploads:
         upload = self.live(command.upload, principal.session)
         self._end(upload, principal, keep=command.keep)
         if command.keep and upload.base >= 0 and (upload.truncate or not upload.file):
-            self.overwrites.overtaken(upload.uid, upload.parent, upload.name, upload.base)
+            if self._settings.level >= RELEASE_0_5:
+                self.attempts.interrupted(upload.id, upload.uid, upload.session, upload.parent, upload.name)
+            else:
+                self.old_overwrites.overtaken(upload.uid, upload.parent, upload.name, upload.base)
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
@@ -297,8 +321,12 @@ class Uploads:
         """Ends all uploads of a session. Their checkpoints remain as partial uploads."""
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (principal.session,)).fetchall()
-        for row in rows:
-            self._end(Upload._make(row), principal, keep=True)
+        for upload in map(Upload._make, rows):
+            self._end(upload, principal, keep=True)
+            if self._settings.level >= RELEASE_0_5 and not upload.file and upload.base >= 0:
+                there = self._namespace.lookup(upload.parent, upload.name)
+                if there is None or self._namespace.maker(there[0]) != upload.uid:  # or else it has retried elsewhere
+                    self.attempts.interrupted(upload.id, upload.uid, upload.session, upload.parent, upload.name)
         self._namespace.fresh.blocks.session_ended(principal.session, is_expired=is_expired)
 
     def client_left(self, session: int) -> None:

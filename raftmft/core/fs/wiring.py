@@ -49,4 +49,4 @@ class FsDomain:
         name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
         data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
         self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies, self.failures,
-                                self.reservations, self.renaming, self.uploads.overwrites)
+                                self.reservations, self.renaming)

@@ -217,6 +217,8 @@ class Domains:
             more += [self.mail.outbox.sweep(), self.mail.limits.sweep(), self.password_tokens.sweep(),
                      self.sessions.end_revoked()]
             more.append(self.imports.records.sweep())
+        if self.settings.level >= levels.RELEASE_0_5:
+            more.append(self.uploads.attempts.sweep())
         more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
         more.append(self.namespace.sent_names.sweep())
         if self.triggers.observer:

@@ -1,9 +1,9 @@
 """Keeps an upload from joining bytes that do not belong together. See files/sender_view.py for what its client knows.
 
 An open that does not truncate may be a resume, an append, or a change in place. Only its first write shows which. After
-an unfinished overwrite, a resume and an append even send the same requests: both ask for the size, get 0, and write
-there. Their content differs, however, because a resume repeats the first bytes of the overwrite. The cluster therefore
-keeps a *fingerprint* of those. Whatever remains ambiguous is refused, which leaves the old file.
+an unfinished overwrite, a resume and an append even send the same requests: both ask for the size, get an error, and
+write at 0. Their content differs, however, because a resume repeats the first bytes of the overwrite. The cluster
+therefore keeps a *fingerprint* of those. Whatever remains ambiguous is refused, which leaves the old file.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ NO_BYTES = bytes(2)
 """A fingerprint that matches nothing. An empty one is reserved for an open that truncates (core/fs/overwrites.py)."""
 NOTE_AFTER_S = 0.5
 """An overwrite that finishes sooner needs no log entry for its fingerprint."""
-UNFINISHED = "an upload that replaces this file has not finished, and the old version is still in place"
+UNFINISHED = "an upload that replaces this file has not finished, and another version is in place"
 REPLACED = "the file has been replaced since its size was requested"
 DELIVERED = "the file was already delivered and cannot be resumed"
 
@@ -42,6 +42,7 @@ class Reported(NamedTuple):
 
 
 HIDDEN = Reported(0, OLD_VERSION)
+"""A size query that has failed, which a client may take for the size 0."""
 SAVED_OVERWRITE = "saved overwrite"
 """The kind of a size that is the real progress of an overwrite."""
 
@@ -63,7 +64,7 @@ def fingerprint_of(data: memoryview) -> bytes:
 
 
 class OverwriteRecord:
-    """Updates the cluster's row (core/fs/overwrites.py) for one upload, once that is slow or has ended unpublished."""
+    """Updates the cluster's row (core/fs/attempts.py) for one upload, once that is slow or has ended unpublished."""
 
     def __init__(self, link: NodeLink, session: int, overwritten: Overwritten, age_s: float = 0.0) -> None:
         """`age_s` is how long the upload may have had its first bytes."""
@@ -105,8 +106,8 @@ class OverwriteRecord:
 class ResumeGuard:
     """Decides on the first write of an upload.
 
-    `record` is set if the upload changes a published file, and `overwrite` if the user has left an overwrite of that
-    file unfinished. `taken_size` is the size of a file that a rule has just taken from the name.
+    `record` is set if the upload changes a published file, and `overwrite` if an unfinished upload guards that
+    file's name. `taken_size` is the size of a file that a rule has just taken from the name.
     """
 
     record: OverwriteRecord | None
@@ -116,7 +117,7 @@ class ResumeGuard:
     has_listed: bool = False
     is_append: bool = False
     is_readable: bool = False
-    has_reported_zero: bool = False
+    has_withheld_size: bool = False
     resumes_overwrite: bool = False
     """Whether the upload was opened with the partial upload of an overwrite."""
     is_emptied: bool = False
@@ -124,20 +125,23 @@ class ResumeGuard:
 
     @property
     def expects_empty(self) -> bool:
-        """Whether the client got the size 0 in place of that of the old version."""
-        return not self.is_emptied and (self.has_reported_zero or self.reported == HIDDEN)
+        """Whether the client got an error in place of the size of the old version."""
+        return not self.is_emptied and (self.has_withheld_size or self.reported == HIDDEN)
 
     def synced(self) -> None:
         """Records that the upload was published before its first write, which has ended a partial upload."""
         if self.reported is not None and self.reported.kind == PARTIAL:
             self.reported = None
 
-    def size_of_handle(self, size: int) -> int:
-        """Returns the size for FSTAT, from which PuTTY and paramiko take their offset."""
-        if self.overwrite is None or self.is_readable or self.is_emptied:
-            return size
-        self.has_reported_zero = True
-        return 0
+    def before_size_of_handle(self) -> None:
+        """Raises CannotResume if FSTAT would give an appending client its only size, and make its write ambiguous.
+
+        paramiko sends it with every such open, and writes at 0 if it fails.
+        """
+        knows_size = self.has_listed or self.reported not in (None, HIDDEN)
+        if self.overwrite is not None and self.is_append and not (knows_size or self.is_readable or self.is_emptied):
+            self.has_withheld_size = True
+            raise CannotResume(UNFINISHED)
 
     async def first_write(self, offset: int, data: memoryview, size: int, *, is_published: bool) -> Intent:
         """Returns what the client means. `size` is that of the upload. Raises CannotResume."""
@@ -149,7 +153,7 @@ class ResumeGuard:
             self._check_reported(offset, size, is_published)
             await self._replaces(NO_BYTES if offset else fingerprint_of(data))
             return Intent.AS_OPENED
-        if self.overwrite is not None and self._is_restart(self.overwrite.fingerprint, offset, data):
+        if self.overwrite is not None and self._is_restart(self.overwrite, offset, data):
             await self._replaces(fingerprint_of(data))
             return Intent.START_OVER
         self._check_reported(offset, size, is_published)
@@ -167,16 +171,17 @@ class ResumeGuard:
         if self.reported is not None and self.reported.kind in (PARTIAL, TAKEN):
             self._check_reported(self.reported.size, size, is_published)
 
-    def _is_restart(self, fingerprint: bytes, offset: int, data: memoryview) -> bool:
+    def _is_restart(self, overwrite: Overwrite, offset: int, data: memoryview) -> bool:
         """Returns whether a write repeats the unfinished overwrite. Raises CannotResume if it may continue it."""
-        length = int.from_bytes(fingerprint[:2], "big")
-        is_repeated = fingerprint_of(data[:length]) == fingerprint
+        length = int.from_bytes(overwrite.fingerprint[:2], "big")
+        is_repeated = fingerprint_of(data[:length]) == overwrite.fingerprint
         if not offset:
             if not (self.is_append or self.expects_empty):
                 return False
-            if is_repeated and length >= LEAST_CONCLUSIVE_BYTES:
+            if is_repeated and length >= LEAST_CONCLUSIVE_BYTES and not overwrite.is_foreign:
                 return True
-            if self.is_append and length and not (is_repeated or self.reported or self.has_listed):
+            may_repeat = is_repeated if length else overwrite.hides_size or self.expects_empty
+            if self.is_append and not (may_repeat or self.reported or self.has_listed):
                 return False  # the client knows no size that it could have skipped, so this is an append
         raise CannotResume(UNFINISHED)
 

@@ -68,7 +68,8 @@ class InlineUploads:
         prepared = answers.prepared(machine.inline_uploads, request)
         if prepared is not None and prepared.target.file and machine.settings.level >= RELEASE_0_5:
             # The row of an earlier overwrite must name this session, so that its publish deletes the row.
-            if not request.is_unacknowledged or machine.uploads.overwrites.has_any(prepared.target.file):
+            target = prepared.target
+            if not request.is_unacknowledged or machine.uploads.attempts.has_any(target.parent, target.name):
                 command = c.PrepareOverwrite(request.session, request.path, answers.mode_of_new(request.mode))
                 return reply.after_commit(self._epoch, command, noted)
             prepared.needs_note = False

@@ -11,8 +11,8 @@ from contextlib import suppress
 from raftmft.core.fs.blocks import MAX_WAITING_PER_SESSION
 from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.protocols.ftp.session import Session
+from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.failures import UPLOAD
-from raftmft.wire.worker.sender_facts import NEVER_VERIFIES
 from raftmft.wire.worker.uploads import FinishBlocks
 
 
@@ -24,7 +24,7 @@ def note_stored(session: Session, path: bytes) -> None:
 
 async def before_size(session: Session, path: bytes) -> None:
     """Finishes the previous upload, unless the client may only be verifying it."""
-    if session.data_port is not None or NEVER_VERIFIES.search(session.client.software):
+    if session.data_port is not None or Guess.NEVER_VERIFIES.applies_to(session.client.software):
         await _finish(session, path, is_resume=True)
 
 

@@ -17,6 +17,7 @@ from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Handler, Session
 from raftmft.protocols.ftp.transfer import Transfer
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TlsStream, TooSlow
+from raftmft.wire.client_guesses import Guess
 
 PIECE_BYTES = MAX_DATA // RECORD_BYTES * RECORD_BYTES
 GRACE_SHARE, LEAST_GRACE_S, MAX_GRACE_S = 0.02, 0.001, 0.1
@@ -29,8 +30,7 @@ NO_ASCII_RESTART = "A transfer cannot be resumed in ASCII mode; use binary mode 
 
 async def store(session: Session, argument: bytes) -> Reply:
     """STOR: replaces a file or, after REST, continues it."""
-    # FileZilla and lftp, which name themselves with CLNT, send REST 0 only to clear an earlier offset.
-    has_blocks = session.follows_rest and not session.client.software
+    has_blocks = session.follows_rest and Guess.ANNOUNCES_BLOCKS.applies_to(session.client.software)
     return await _upload(session, session.path(argument), FIRST_BLOCK if has_blocks else REPLACE, "Send the file")
 
 

@@ -20,9 +20,8 @@ from asyncssh.packet import SSHPacket
 from raftmft.protocols.host import ProtocolTimings
 from raftmft.protocols.ssh.negotiation import NegotiatingConnection
 from raftmft.protocols.ssh.options import ServerOptions
+from raftmft.wire.client_guesses import Guess
 
-_OPENSSH = b"SSH-2.0-OpenSSH_"
-"""ssh-keyscan has a hyphen in place of the underscore."""
 _ROUND_TRIP_US = struct.Struct("=68xI")
 """tcpi_rtt in `struct tcp_info`."""
 
@@ -62,7 +61,7 @@ class GcmPreferringConnection(NegotiatingConnection):
         return is_complete
 
     def _send_kexinit(self) -> None:
-        if self._client_version.startswith(_OPENSSH):
+        if Guess.OFFERS_CIPHERS_FIRST.applies_to(self._client_version.decode("latin-1")):
             if self._client_kexinit:
                 # If the server begins a later key exchange, these are the lists of the previous one.
                 packet = SSHPacket(self._client_kexinit)

@@ -5,16 +5,12 @@
 - paramiko requests the service "ssh-userauth" before each login attempt. asyncssh accepts only one such request since
   CVE-2023-46446, in which an attacker who logged in before encryption began could take over a client's session. A
   repeated request is therefore accepted only after encryption has begun and before a login, and it has no effect.
-- libssh, ssh2, asyncssh, phpseclib and WinSCP look for OpenSSH in the server's version string. If they find it, they
-  send the paths of SYMLINK in OpenSSH's order, and otherwise in the draft's. All other clients always use OpenSSH's
-  order.
 """
 
 from __future__ import annotations
 
 import asyncio
 import inspect
-import re
 import time
 from typing import Any
 
@@ -24,13 +20,13 @@ from asyncssh.packet import SSHPacket, String
 
 from raftmft.protocols.ssh.hardening import HardenedConnection
 from raftmft.protocols.ssh.options import ServerOptions
+from raftmft.wire.client_guesses import Guess
 
 MAX_UNASKED_ANSWERS = 16
 """Limits the unsolicited replies of one connection. Only the announcement of host keys should cause one."""
 MAX_SERVICE_REQUESTS = 64
 """The same as the limit on login requests in hardening.py."""
 USERAUTH = b"ssh-userauth"
-_LOOK_FOR_OPENSSH = re.compile(r"SSH-2\.0-(libssh[_-]|ssh2js|AsyncSSH|phpseclib_[1-9]|WinSCP)", re.IGNORECASE)
 
 
 def assert_patched_names() -> None:
@@ -52,7 +48,7 @@ class TolerantConnection(HardenedConnection):
     @property
     def sends_link_first(self) -> bool:
         """Whether this client's SYMLINK names the link before its target."""
-        return _LOOK_FOR_OPENSSH.match(self.get_extra_info("client_version") or "") is not None
+        return Guess.SENDS_LINK_FIRST.applies_to(self.get_extra_info("client_version") or "")
 
     async def _make_keepalive_request(self) -> None:
         """Sends a keepalive request without waiting for the reply. Any input counts as one (hardening.py)."""

@@ -39,6 +39,7 @@ from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
 from raftmft.text.display import clipped
 from raftmft.text.wording import reworded
+from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.logins import Proof, Verdict
 
 log = logging.getLogger(__name__)
@@ -293,7 +294,7 @@ class Server(asyncssh.SSHServer):
         """Starts serving a channel: SFTP if `command` is None, and otherwise scp."""
         assert self.session is not None and self._connection is not None and isinstance(channel, WindowedChannel)
         self.session.ping = self._connection.ping
-        self.session.resumes_overwrites = self.client.software.startswith("SSH-2.0-OpenSSH")  # includes lftp
+        self.session.resumes_overwrites = Guess.RESUMES_OVERWRITES.applies_to(self.client.software)
         files, is_clear = self._host.file_session(self.session), self._connection.is_clear
         engine: Serving
         if command is None:

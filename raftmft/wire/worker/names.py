@@ -11,6 +11,8 @@ from raftmft.wire.worker.message import Request, message
 
 Row = tuple[bytes, int, int, int, int, int, int, int]
 """A name in a directory with its size, uid, gid, mode, atime, mtime and nlink."""
+GUARDED = "guarded"
+"""The kind of a Caveat that changes no answer: the size is true, but a resume from it is refused."""
 HIDDEN_SIZE = -1
 OLD_VERSION, PARTIAL, TAKEN = "old version", "partial", "taken"
 
@@ -39,13 +41,11 @@ class Caveat:
     """Why the size of an entry may mislead a sender (files/sender_view.py)."""
 
     kind: str
-    """OLD_VERSION, PARTIAL or TAKEN."""
+    """GUARDED, OLD_VERSION, PARTIAL or TAKEN."""
     progress: int | None
-    """The answer to a size query in bytes, or None if that must not find the entry."""
+    """The answer to a size query in bytes, or None if that must fail."""
     writer: int = 0
     """The session that still has an overwrite of the file open, or 0."""
-    saved: int = 0
-    """The size of the overwrite's partial upload."""
 
 
 @dataclass(slots=True)

@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-import re
-
 from raftmft.core.command import Path
 from raftmft.core.fs.clients import ENDED, Client
 from raftmft.core.fs.namespace import S_IFREG, Entry, Namespace
+from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.rights import LIST, WRITE
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
-from raftmft.wire.worker.names import HIDDEN_SIZE, OLD_VERSION, PARTIAL, TAKEN, Caveat, Row
+from raftmft.wire.client_guesses import Guess
+from raftmft.wire.worker.names import GUARDED, HIDDEN_SIZE, OLD_VERSION, PARTIAL, TAKEN, Caveat, Row
 
-_RESUMES_BY_STAT = re.compile("^$|OpenSSH|dropbear|libssh|JSCH|paramiko|phpseclib", re.IGNORECASE)
-"""SFTP clients that are known to download a whole file even if STAT has reported the size 0. Others, such as pscp,
-would save an empty file, so they get the real size, and a resume from it is refused."""
-_SKIPS_EQUAL_SIZE = re.compile("libssh|JSCH", re.IGNORECASE)
-"""SFTP clients, including curl, whose resume reports success without opening a file that has the size of their own."""
-NEVER_VERIFIES = re.compile("lftp", re.IGNORECASE)
-"""Clients that ask for a size only before a transfer."""
-_RESUMES_BY_LISTING = re.compile("FileZilla", re.IGNORECASE)
+MAX_HIDDEN = 1000
+"""How many sizes a listing can omit."""
 
 
 def _skips_equal_size(client: Client) -> bool:
-    return client.protocol == FTPS or bool(_SKIPS_EQUAL_SIZE.search(client.software))
+    return client.protocol == FTPS or Guess.SKIPS_EQUAL_SIZE.applies_to(client.software)
 
 
 class SenderFacts:
@@ -32,26 +26,44 @@ class SenderFacts:
 
     def __init__(self, namespace: Namespace, uploads: Uploads, tombstones: Tombstones) -> None:
         self._namespace, self._tombstones = namespace, tombstones
-        self._overwrites, self._partials, self._clients = uploads.overwrites, uploads.partials, uploads.clients
+        self._uploads, self._partials, self._clients = uploads, uploads.partials, uploads.clients
 
     def of_entry(self, user: str, session: int, path: Path, entry: Entry, now_ms: int) -> Caveat | None:
         """Returns the caveat of a published file or a partial upload."""
-        if entry["kind"] != "file" or (entry["id"] and not self._overwrites.may_exist()):
+        if entry["kind"] != "file" or (entry["id"] and not self._uploads.overwrites.may_exist()):
             return None
         resolved, uid = self._namespace.find(user, path), self._namespace.view(user).uid
         if not entry["id"]:
             may_look_finished = (_skips_equal_size(self._clients.of(session))
                                  and not self._partials.is_short(uid, resolved.parent, resolved.name))
             return Caveat(PARTIAL, entry["size"] - may_look_finished)
-        overwrite = self._overwrites.get(uid, entry["id"], resolved.parent, resolved.name, now_ms)
-        if overwrite is None or not entry["size"]:
+        if not entry["size"]:
             return None
-        asking = self._clients.of(session)
-        is_hidden = overwrite.hides_size and (asking.protocol == FTPS or _RESUMES_BY_STAT.search(asking.software))
-        if not is_hidden:
-            return Caveat(OLD_VERSION, entry["size"], overwrite.writer)
-        partial = self._partials.get(uid, resolved.parent, resolved.name)
-        return Caveat(OLD_VERSION, 0, overwrite.writer, partial.size if partial else 0)
+        return self._of_file(uid, session, entry["id"], resolved.parent, resolved.name, now_ms)
+
+    def _of_file(self, uid: int, session: int, file: int, parent: int, name: bytes, now_ms: int, *,
+                 is_listing: bool = False) -> Caveat | None:
+        overwrite = self._uploads.overwrites.get(uid, session, file, parent, name, now_ms)
+        if overwrite is None:
+            return None
+        guarded = Caveat(GUARDED, None, overwrite.writer)
+        if not overwrite.hides_size or not (overwrite.writer or now_ms < overwrite.since_ms + EXPIRE_AFTER_MS):
+            return guarded
+        asking, partial = self._clients.of(session), self._partials.get(uid, parent, name)
+        resumes = asking.protocol == SFTP and Guess.RESUMES_OVERWRITES.applies_to(asking.software)
+        if overwrite.upload:
+            is_sender = True
+        elif overwrite.writer:
+            is_sender = asking == self._clients.of(overwrite.writer)
+        else:  # Version 0.4.0 has recorded no sender. Only clients that would otherwise lose their upload count as it.
+            is_sender = resumes if partial else is_listing or _skips_equal_size(asking)
+        if not is_sender:
+            return guarded
+        if resumes and partial and partial.size > 1 and overwrite.upload in (0, partial.begun):
+            return Caveat(OLD_VERSION, partial.size - 1, overwrite.writer)
+        if is_listing or asking.protocol == FTPS or Guess.RESUMES_BY_STAT.applies_to(asking.software):
+            return Caveat(OLD_VERSION, None, overwrite.writer)
+        return guarded
 
     def of_tombstone(self, session: int, tombstone: Tombstone) -> Caveat | None:
         """Gives the size only to a session that can be part of the client's run that has uploaded the file.
@@ -64,7 +76,8 @@ class SenderFacts:
         if is_later and has_ended and asking.protocol == FTPS:
             return None
         is_same_run = not (is_later and (has_ended or _skips_equal_size(asking)))
-        return Caveat(TAKEN, tombstone.size if is_same_run and not NEVER_VERIFIES.search(asking.software) else None)
+        may_verify = is_same_run and not Guess.NEVER_VERIFIES.applies_to(asking.software)
+        return Caveat(TAKEN, tombstone.size if may_verify else None)
 
     def listing(self, user: str, session: int, path: Path, rows: list[Row], *, after: bytes, limit: int,
                 now_ms: int) -> list[Row]:
@@ -77,9 +90,12 @@ class SenderFacts:
         senders = self._clients.sessions_of(uid, asking) if asking.protocol == FTPS else [session]
         own = self._tombstones.listed(uid, directory.inode, senders, after, limit, now_ms,
                                       with_waiting=not directory.rights & LIST)
-        if _RESUMES_BY_LISTING.search(asking.software):
+        if Guess.RESUMES_BY_LISTING.applies_to(asking.software):
             own += self._partials.listed(uid, directory.inode, after, limit)
-            hidden = self._overwrites.hidden_in(uid, directory.inode, now_ms)
+            overwrites = self._uploads.overwrites
+            files = overwrites.files_in(uid, directory.inode, MAX_HIDDEN) if overwrites.may_exist() else []
+            hidden = {name for file, name in files if (caveat := self._of_file(
+                uid, session, file, directory.inode, name, now_ms, is_listing=True)) and caveat.kind == OLD_VERSION}
             rows = [(row[0], HIDDEN_SIZE, *row[2:]) if row[0] in hidden else row for row in rows]
         if not own:
             return rows

@@ -67,7 +67,7 @@ class Begun:
     """The upload must reserve its space with ReserveSpace."""
     overwritten: Overwritten | None = None
     overwrite: Overwrite | None = None
-    """The user's earlier overwrite of the file, if it has not finished."""
+    """An unfinished upload to this name, which the session must not continue on this file."""
     may_publish_inline: bool = False
 
 

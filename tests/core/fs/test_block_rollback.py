@@ -47,7 +47,7 @@ def test_the_old_file_returns_and_cannot_be_resumed(r, versions):
     assert r.stat("f/a") | {"ctime": 0} == old | {"ctime": 0} and used_bytes(r) == 7
     r.settle()
     assert references(r) == [("file", 7), ("trash", 20)]
-    assert r.begin(ftp, "f/a")["overwrite"] == [0, True, b""]
+    assert r.begin(ftp, "f/a")["overwrite"][:3] == [0, True, b""]
 
 
 def test_a_new_file_becomes_a_partial_upload_as_often_as_it_is_cut(r):

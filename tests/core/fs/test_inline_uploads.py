@@ -83,7 +83,7 @@ def test_an_overwrite_that_an_outdated_node_proposes_is_checked_again(r):
     assert c.UploadTarget(*r.ok(c.PrepareOverwrite(r.ann, path("a"), 0o640))["target"]) == prepare(r, "a")
     r.ok(c.UserSet("ann", read_only=True))
     assert r.ok(c.PrepareOverwrite(r.ann, path("b"), None)) == {}
-    assert not r.machine.uploads.overwrites.has_any(file)
+    assert not r.machine.uploads.attempts.may_exist()
 
 
 def test_a_retried_put_is_applied_once(r):

@@ -85,7 +85,7 @@ class Follower:
         assert namespace.content(namespace.find("ann", (b"a",)).inode)[2] == blake3(data).hexdigest()
 
     def has_overwrite(self):
-        return self.machine.uploads.overwrites.has_any(self.machine.namespace.find("ann", (b"a",)).inode)
+        return self.machine.uploads.attempts.has_any(self.machine.namespace.find("ann", (b"a",)).parent, b"a")
 
 
 @pytest.fixture

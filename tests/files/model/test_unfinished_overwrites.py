@@ -41,8 +41,8 @@ async def fsync_does_not_publish_a_resume_that_only_truncates(client: Client) ->
     return OLD
 
 
-async def sending_back_the_hidden_size_keeps_the_content(client: Client) -> bytes:
-    await client.setstat("a", await client.call(p.STAT, s("a")))
+async def no_size_is_invented_that_a_client_could_send_back(client: Client) -> bytes:
+    await fails(FAILURE, client.call(p.STAT, s("a")))
     handle = await client.open_file("a", p.FXF_WRITE)
     await client.fsetstat(handle, await client.call(p.FSTAT, s(handle)))
     await client.fsync(handle)
@@ -104,7 +104,7 @@ async def the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite(client: 
 
 @pytest.mark.parametrize("case", [
     close_fails_after_a_refused_append, fsync_does_not_publish_a_resume_that_only_truncates,
-    sending_back_the_hidden_size_keeps_the_content, a_copy_counts_as_a_write, an_emptied_handle_writes_anywhere,
+    no_size_is_invented_that_a_client_could_send_back, a_copy_counts_as_a_write, an_emptied_handle_writes_anywhere,
     emptying_the_file_ends_the_overwrite, a_partial_upload_continues_after_fsync,
     a_file_that_takes_the_name_keeps_its_size, the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite])
 def test_after_an_interrupted_overwrite(tmp_path: Path, case) -> None:

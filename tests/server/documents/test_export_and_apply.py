@@ -49,6 +49,7 @@ NOT_CONFIGURATION = {
     "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
     "link_details", "link_recipients", "link_files", "link_uses", "link_pending", "link_notices", "deleted_links",
     "lookups", "rule_totals", "mail_limits",
+    "attempts",
     "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }
 """Tables of stored files, of work in progress, and of the members' own bookkeeping."""

@@ -2,6 +2,7 @@
 tests/support/session_model/world.py.
 """
 
+import itertools
 import json
 from contextlib import asynccontextmanager, suppress
 
@@ -14,6 +15,7 @@ from raftmft.files.limits import MAX_DATA
 from raftmft.files.sender_view import Query
 from raftmft.files.stream_upload import APPEND, CONTINUE, StreamUpload, progress_at
 from raftmft.files.whole_upload import WholeUpload
+from raftmft.wire.client_guesses import Guess
 from tests.support.session_model.world import TwoNodes
 
 IN_PLACE = WriteMode(create=True)
@@ -27,9 +29,10 @@ class Senders(TwoNodes):
     """ann may use every protocol. With `has_rule`, `take` moves her uploads from /in to /out."""
 
     def __init__(self, folder, *, is_inline=True, has_rule=False):
-        super().__init__(folder, ["ann"], is_inline=is_inline)
+        super().__init__(folder, ["ann", "bob"], is_inline=is_inline)
         self.arrange("set user ann", protocols="all")
         self._clients, self._unnoticed = {}, []
+        self._ports = itertools.count(5000)
         for name in b"in", b"out":
             self.world.ok(c.Mkdir(self.world.login(), (name,)))
         if has_rule:
@@ -38,15 +41,16 @@ class Senders(TwoNodes):
     def arrange(self, words, **fields):
         self.world.ok(c.Arrange(encode([Change(*words.split(), fields)]), ""))
 
-    async def connect(self, protocol="sftp", software="", node=0):
+    async def connect(self, protocol="sftp", software="", node=0, host="192.0.2.1", user="ann"):
+        software = "SSH-2.0-OpenSSH_9.2" if software == "OpenSSH" else software
         machine, member = self.world.machine, f"id-n{node + 1}"
-        who = (member, machine.members.epoch(member), "ann", "192.0.2.1:5000", "password",
-               machine.users.get("ann").credential)
+        who = (member, machine.members.epoch(member), user, f"{host}:{next(self._ports)}", "password",
+               machine.users.get(user).credential)
         login = {"sftp": c.ClientLogin(*who, client=software), "https": c.ProtocolLogin(*who, protocol=protocol),
                  "ftps": c.FtpLogin(*who, client=software, protocol=protocol, is_tls=True)}[protocol]
-        client = await self.nodes[node].login("ann", self.world.ok(login)["session"])
+        client = await self.nodes[node].login(user, self.world.ok(login)["session"])
         files = client.node.connections.file_session(client.server.session)
-        files.user.resumes_overwrites = software == "OpenSSH"
+        files.user.resumes_overwrites = Guess.RESUMES_OVERWRITES.applies_to(software)
         self._clients[files] = client
         return files
 
@@ -165,6 +169,13 @@ async def append_without_offset(files, path, data, cut_at=None):
 async def psftp(files, path, data, cut_at=None):
     size = files.attrs_of(handle := await files.open_write(path, CONTINUE)).size
     await _write(files, handle, size, data[size:], cut_at)
+
+
+async def paramiko_append(files, path, data):
+    handle, size = await files.open_write(path, APPEND), 0
+    with suppress(*FILE_ERRORS):
+        size = files.attrs_of(handle).size
+    await _write(files, handle, size, data, None)
 
 
 async def resume_by_lstat(files, path, data, cut_at=None):

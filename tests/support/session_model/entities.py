@@ -43,13 +43,13 @@ class Guard:
     left: Unfinished | None = None
     reported: Reported | None = None
     has_listed: bool = False
-    was_told_zero: bool = False
+    was_denied_size: bool = False
     is_emptied: bool = False
 
     @property
     def expects_empty(self) -> bool:
-        """Whether the client got the size 0 in place of the true one."""
-        return self.was_told_zero or bool(self.reported and self.reported.is_hidden)
+        """Whether the client got an error in place of the size."""
+        return self.was_denied_size or bool(self.reported and self.reported.is_hidden)
 
 
 @dataclass(eq=False)
@@ -70,6 +70,8 @@ class Dir:
 
     names: dict[str, File | Dir] = field(default_factory=dict)
     is_there: bool = True
+    attempted: set[str] = field(default_factory=set)
+    """The names that may be guarded, whichever file has them."""
 
 
 @dataclass(eq=False)

@@ -8,7 +8,6 @@ choice that is made is said beside the rule. Paths are text relative to the home
 from __future__ import annotations
 
 import itertools
-from dataclasses import replace
 
 from tests.support.session_model.entities import (
     APPEND,
@@ -56,11 +55,12 @@ class Model(Resumes):
         spot = self.find(session, path)
         if (own := self.own(session, spot)) is not None:
             return _stat_of(own)
-        is_hidden = self._report(session, path, spot, is_size_query=is_size_query)
+        if self._report(session, path, spot, is_size_query=is_size_query):
+            raise Denied(FAILURE, "the size is withheld from the interrupted sender")
         if isinstance(spot.node, Dir):
             return Stat(None, 0)
         if spot.node is not None:
-            return Stat(0 if is_hidden else len(spot.node.data), spot.node.mode, spot.node.mtime)
+            return Stat(len(spot.node.data), spot.node.mode, spot.node.mtime)
         partial = self.partials.get((spot.directory, spot.name))
         if partial is None:
             raise Denied(NO_SUCH_FILE, "neither published nor a partial")
@@ -69,7 +69,7 @@ class Model(Resumes):
     def fstat(self, handle: Handle) -> Stat:
         """FSTAT."""
         if handle.is_owner and not handle.can_read and self._hides_size_of(handle.upload):
-            return replace(self.attrs_of(handle), size=0)
+            raise Denied(FAILURE, "the size would make the append ambiguous")
         return self.attrs_of(handle)
 
     def attrs_of(self, handle: Handle) -> Stat:
@@ -227,8 +227,6 @@ class Model(Resumes):
 
     def setstat(self, session: Session, path: str, size: int | None, attrs: dict[str, int]) -> None:
         """SETSTAT. A size cuts a published file at once; a partial stays one (and one of no bytes is none)."""
-        if _echoes_zero(size, attrs) and path in session.reported and session.reported[path].is_hidden:
-            size = None
         if (own := self.own_at(session, path)) is not None:
             self._set_own(own, size, attrs)
             return
@@ -251,8 +249,6 @@ class Model(Resumes):
 
     def _set_own(self, upload: Upload, size: int | None, attrs: dict[str, int]) -> None:
         guard = upload.guard
-        if guard and _echoes_zero(size, attrs) and guard.expects_empty:
-            size = None
         if size is not None and size != len(upload.data):
             _check(upload)
             if guard and not size:
@@ -421,10 +417,6 @@ class Model(Resumes):
 def _check(upload: Upload) -> None:
     if upload.failure:
         raise Denied(upload.failure, "the upload failed before")
-
-
-def _echoes_zero(size: int | None, attrs: dict[str, int]) -> bool:
-    return size == 0 and attrs.keys() == {"mode", "mtime"}
 
 
 def _resize(upload: Upload, size: int) -> None:

@@ -161,7 +161,8 @@ class Names:
 
     def _put(self, spot: Spot, node: File | Dir) -> None:
         spot.directory.names[spot.name] = node
-        self.partials.pop((spot.directory, spot.name), None)
+        if self.partials.pop((spot.directory, spot.name), None):
+            spot.directory.attempted.add(spot.name)
 
     def _unlink(self, spot: Spot) -> None:
         node = spot.directory.names.pop(spot.name)

@@ -134,7 +134,7 @@ class Play:
             got, status = await done, None
         except Status as refusal:
             got, status = None, refusal
-        self.model.was_protective = CANNOT_RESUME in status.text if status else getattr(got, "size", None) == 0
+        self.model.was_protective = status is not None and CANNOT_RESUME in status.text
         try:
             want, code = predicted(), 0
         except m.Denied as denied:

@@ -1,8 +1,9 @@
 """The model's part for "What a sender sees" in docs/contract.md: unfinished overwrites, and which writes they refuse.
 
-The cluster remembers one overwrite for each file and user, and records it partly on timers. If uploads of one file
-overlap, timing therefore decides which one it remembers. Only then does the model accept two answers: the protective
-one (a refusal, or the size 0) and the ordinary one. It continues from the answer given, and content is always exact.
+The cluster remembers one overwrite for each name and sender, and records it partly on timers. If uploads of one file
+overlap, timing therefore decides which one it remembers. Then, and if another file has taken the name, the model
+accepts two answers: the protective one (a refusal) and the ordinary one. It continues from the answer given, and
+content is always exact.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Resumes(Names):
             if place in self.partials:
                 session.reported[path] = Reported(len(self.partials[place].data), is_partial=True)
             return False
-        left = file.unfinished.get(place)
+        left = _left_at(file, place)
         is_hidden = bool(is_size_query and file.data and left and left.hides_size
                          and (left.is_certain or self.was_protective))
         session.reported[path] = Reported(0 if is_hidden else len(file.data), is_hidden=is_hidden,
@@ -62,7 +63,7 @@ class Resumes(Names):
 
     def _guard(self, upload: Upload, reported: Reported | None) -> None:
         file = upload.file
-        left = file.unfinished.get(upload.place) if file is not None and upload.data else None
+        left = _left_at(file, upload.place) if file is not None and upload.data else None
         if reported is not None and reported.is_hidden and not (left and left.is_certain):
             left = Unfinished(is_certain=True)
         upload.guard = Guard(left, reported, upload.session.has_listed, is_emptied=bool(upload.flags & TRUNC))
@@ -73,11 +74,12 @@ class Resumes(Names):
     def _hides_size_of(self, upload: Upload) -> bool:
         """FSTAT of a handle that cannot read."""
         guard = upload.guard
-        if guard is None or guard.left is None or upload.flags & READ:
+        if guard is None or guard.left is None or upload.flags & READ or not upload.flags & APPEND or guard.has_listed:
             return False
-        if guard.left.is_certain or self.was_protective:
-            guard.was_told_zero = True
-        return guard.was_told_zero
+        may_know_size = guard.reported and not guard.reported.is_hidden
+        if (guard.left.is_certain and not may_know_size) or self.was_protective:
+            guard.was_denied_size = True
+        return guard.was_denied_size
 
     def _before_write(self, upload: Upload, offset: int, data: bytes) -> int | None:
         """Returns the size to which the upload is cut first, if any. `data` is empty for copy-data."""
@@ -149,19 +151,22 @@ class Resumes(Names):
         if (file := upload.file) is None:
             return
         upload.replaces = True
+        upload.directory.attempted.add(upload.name)
         upload.hides_size |= hides_size
         for other in self._replacing(file):
             if other is not upload:
                 other.is_contested = upload.is_contested = True
         if upload.flags & TRUNC and not upload.is_contested:
-            file.unfinished.clear()
-        for place in file.unfinished:
-            _may_be_unfinished(file, place)
+            file.unfinished.pop(upload.place, None)
+        if upload.place in file.unfinished:
+            _may_be_unfinished(file, upload.place)
 
     def _note_published(self, upload: Upload, file: File) -> None:
         is_whole = upload.flags & TRUNC or upload.file is None or (upload.has_restarted and not upload.is_contested)
         if is_whole or not file.data:
             file.unfinished.clear()
+            if not any(other is not upload and other.place == upload.place for other in self.uploads):
+                upload.directory.attempted.discard(upload.name)
         file.unfinished = {place: replace(left, hides_size=False) for place, left in file.unfinished.items()}
         upload.replaces = upload.hides_size = upload.has_restarted = False
         for other in self.uploads:
@@ -169,8 +174,10 @@ class Resumes(Names):
         upload.is_contested = True
 
     def _note_unpublished(self, upload: Upload, *, is_interrupted: bool) -> None:
+        if upload.file is None or upload.replaces:
+            upload.directory.attempted.add(upload.name)
         if upload.replaces and is_interrupted and not (upload.is_contested or upload.failure):
-            upload.file.unfinished = {upload.place: Unfinished(True, upload.hides_size, upload.first)}
+            upload.file.unfinished[upload.place] = Unfinished(True, upload.hides_size, upload.first)
         elif upload.replaces:
             _may_be_unfinished(upload.file, upload.place, hides_size=upload.hides_size)
         for other in self.uploads:
@@ -184,6 +191,11 @@ class Resumes(Names):
             is_certain = is_interrupted and upload.is_live and not (
                 upload.failure or there.unfinished or self._replacing(there))
             there.unfinished.setdefault(upload.place, Unfinished(is_certain))
+
+
+def _left_at(file: File, place: tuple) -> Unfinished | None:
+    directory, name = place
+    return file.unfinished.get(place) or (Unfinished() if name in directory.attempted else None)
 
 
 def _may_be_unfinished(file: File, place: tuple, *, hides_size: bool = False) -> None:

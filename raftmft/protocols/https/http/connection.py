@@ -19,6 +19,7 @@ from raftmft.protocols.https.http.messages import HttpError, Request, Response
 from raftmft.protocols.https.http.responses import encode_head
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import ConnectionLost, NotTls, TlsStream
+from raftmft.wire.client_guesses import Guess
 
 log = logging.getLogger(__name__)
 _bugs = LimitedLog(log, logging.ERROR)
@@ -182,7 +183,7 @@ def _needs_late_challenge(request: Request) -> bool:
     differs only in writing "Keep-Alive". A proxy that has removed Expect has told any client to send the body.
     """
     headers = request.headers
-    if "authorization" in headers or "user-agent" in headers:
+    if "authorization" in headers or not Guess.NEEDS_LATE_CHALLENGE.applies_to(request.client.software):
         return False
     if not 0 < (request.content_length or 0) <= limits.MAX_DISCARDED_BYTES:
         return False
