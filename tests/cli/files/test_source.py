@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from raftmft.cli.files import source_ids
 from raftmft.cli.files.source import Source, Unreadable
 
 
@@ -45,3 +46,28 @@ def test_a_directory_that_becomes_a_link_is_not_followed(source, tmp_path):
     assert b"d/x" not in [one.path for one in walk]
     with pytest.raises(Unreadable):
         next(source.read(found))
+
+
+def test_an_exclusion_matches_case_commas_and_single_bytes(tmp_path):
+    with closing(Source(str(tmp_path), ["Old", "a,b", "!x", "caf??"])) as some:
+        assert [name for name in ("Old", "old", "a,b", "a", "!x", "café")
+                if some.selects(name.encode(), is_directory=False)] == ["old", "a"]
+
+
+def test_an_entry_is_missing_only_if_that_is_certain(source, tmp_path):
+    (tmp_path / "tree/link").symlink_to("d")
+    assert [source.type_at(path) for path in (b"d/y", b"d/x/y", b"link/x", b"n" * 300 + b"/x")] == [0, 0, 0, None]
+
+
+def test_a_source_is_a_host_a_directory_and_a_mounted_file_system(tmp_path, monkeypatch):
+    monkeypatch.setattr(source_ids, "MOUNT_TABLE", table := tmp_path / "mounts")
+    table.write_text("sda / ext4\nnas:/a /old/acme/on\\040nas nfs\n")
+    ids = source_ids.SourceIds("/old/acme", b"")
+    local, mounted = ids.of(b"in/x"), ids.of(b"on nas/x")
+    assert source_ids.SourceIds("/old/acme/in/", b"in").of(b"x") == local
+    assert source_ids.SourceIds("/old/other", b"").of(b"in/x") != local
+    table.write_text("sda / ext4\n")
+    ids.read_mounts()
+    assert ids.of(b"in/x") == local and ids.of(b"on nas/x") != mounted
+    monkeypatch.setattr(source_ids.socket, "gethostname", lambda: "another")
+    assert source_ids.SourceIds("/old/acme", b"").of(b"in/x") != local
