@@ -96,14 +96,14 @@ class Company:
         self.before = {user: self.view(user, "before") for user in KNOWN_HOST_KEYS}
         kill(self.old.process)
         self.network.plug(self.old.host, False)
-        self._import_files()
+        self._import_files("--sync", "--yes")
         for gateway in self.gateways:
             gateway.start_keepalived()
         self.holder(*self.gateways)
 
-    def _import_files(self) -> None:
+    def _import_files(self, *options: str) -> None:
         for user in KNOWN_HOST_KEYS:
-            self.cluster.run("file", "import", self.old.home(user), f"/{user}")
+            self.cluster.run("file", "import", self.old.home(user), f"/{user}", *options)
 
     def holder(self, *gateways: DmzGateway) -> DmzGateway:
         """Waits until exactly one gateway has the public address, and that is one of these."""

@@ -119,6 +119,13 @@ class Installation:
         report = json.loads(done.stdout)
         assert (report["files"], report["bytes"], report["superseded"]) == (len(sizes), sum(sizes.values()), 0)
 
+    def sync_deletion(self):
+        """A file that 0.4.0 has imported has no recorded source, so its removal needs --any-source."""
+        (self.tree / "large").unlink()
+        words = ("file", "import", str(self.tree), "/demo/old", "--sync", "--yes")
+        assert b"add --any-source" in self.cluster.run(*words, check=False).stdout
+        assert listed(self.cluster, *words, "--any-source")["removed"] == 1
+
     def download_imported(self):
         (back := self.folder / os.urandom(4).hex()).mkdir()
         self.gateway.front.sftp("n1", f"get old/* {back}\n")
@@ -206,6 +213,7 @@ def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_featur
     site.restart_gateway(NEW)
     site.assert_versions(NEW, NEW, NEW, gateway=NEW)
     site.use("upgraded", "n3")
+    site.sync_deletion()
 
     assert Counter(message.to for message in site.mailbox.received) == Counter(map(address_of, site.users))
     assert listed(old, "apply", "-f", str(exported), "--prune")["changes"] == []
