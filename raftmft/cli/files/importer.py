@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
-from itertools import accumulate, islice
+from itertools import islice
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
@@ -156,8 +156,7 @@ class Importer:
                 continue
             if not stat.S_ISDIR(found.status.st_mode):
                 self.hidden.add(self._key(found), found.path)
-            if self._replaced and any(above in self._replaced
-                                      for above in accumulate(found.path.split(b"/"), posixpath.join)):
+            if self._replaced and self._is_replaced(found.path):
                 self._ended(found, {"result": "new"})
                 continue
             batch.append(found)
@@ -169,6 +168,11 @@ class Importer:
                 batch, size = [], 0
         if batch:
             yield batch
+
+    def _is_replaced(self, path: bytes) -> bool:
+        while path and path not in self._replaced:
+            path = path.rpartition(b"/")[0]
+        return bool(path)
 
     def _import(self, batch: Sequence[Found]) -> None:
         compared = self.post("compare", restore_deleted=self.options.restores, stamps=list(map(self._stamp, batch)),
