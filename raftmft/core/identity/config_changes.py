@@ -30,10 +30,11 @@ from raftmft.core.identity.access.fields import (
     told,
 )
 from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
+from raftmft.core.identity.import_records import IMPORT, apply_import
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, SAFE_TRASH, not_yet
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH, not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.options import Options
@@ -146,6 +147,11 @@ class ConfigChanges:
             return
         if kind not in SECTIONS:
             raise Refuse(Code.INVALID, "nothing is of this kind")
+        if verb == IMPORT and self._catalog.level >= RELEASE_0_5:
+            apply_import(self._catalog, change, lambda inner: self._apply_change(inner, actor))
+            if fields.keys() == {"record"}:
+                self._audit.admin(f"{kind} import {clipped(name)}: recorded without a change", actor=actor)
+            return
         if verb == "add":
             self._add(kind, name)
         else:

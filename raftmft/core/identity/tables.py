@@ -8,6 +8,7 @@ from raftmft.core.command import (
     EXPECTED_FILES,
     FULL_BACKUPS,
     RELEASE_0_4,
+    RELEASE_0_5,
     SAFE_TRASH,
     SHARING,
     WEB_ACCESS,
@@ -156,6 +157,10 @@ _BY_LOWER_NAME = "CREATE INDEX users_by_lower_name ON users (lower(name))"
 # See credentials/recovery_codes.py.
 _RECOVERY_CODES = """CREATE TABLE recovery_codes (
         uid INTEGER NOT NULL, number INTEGER NOT NULL, hash TEXT NOT NULL, PRIMARY KEY (uid, number)) WITHOUT ROWID"""
+# See import_records.py.
+_IMPORTED_ACCOUNTS = """CREATE TABLE imported_accounts (
+        kind TEXT NOT NULL, name TEXT NOT NULL, origin INTEGER NOT NULL, record TEXT NOT NULL,
+        PRIMARY KEY (kind, name)) WITHOUT ROWID"""
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
@@ -176,4 +181,5 @@ LAYOUTS = {
         Table("ended_sessions", "number")]),
     RELEASE_0_4: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES), [
         Table("recovery_codes", "uid, number")]),
+    RELEASE_0_5: Layout((_IMPORTED_ACCOUNTS,), [Table("imported_accounts", "kind, name")]),
 }

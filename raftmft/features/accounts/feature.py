@@ -20,6 +20,7 @@ from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.sheet import SheetApi
 from raftmft.features.accounts.api.totp import TotpApi
 from raftmft.features.accounts.api.user_cas import UserCasApi
+from raftmft.features.accounts.api.user_import import UserImportApi
 from raftmft.features.accounts.api.user_oidc import UserOidcApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failing_directories
@@ -81,7 +82,7 @@ class AccountsFeature(Feature):
                 *SessionsApi(state, epoch).operations(), *SharingApi(state, epoch, kinds).operations(),
                 *InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls).operations(),
                 *DirectoriesApi(state, epoch, node.logins.directories).operations(),
-                *AccountPreviews(state, epoch, kinds).operations()]
+                *AccountPreviews(state, epoch, kinds).operations(), *UserImportApi(state, epoch).operations()]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         return failing_directories(self._machine, self._node.outages)

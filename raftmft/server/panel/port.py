@@ -51,7 +51,7 @@ class AdminPort:
             *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
             *Names(state, epoch).operations(), *Onboarding(state, epoch, node.ports.is_served).operations(),
-            *Uploads(state, epoch, api).operations(),
+            *Uploads(state, epoch).operations(),
             Operation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
             Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
             Operation("GET", "/panel/amount", "Parse a size or duration", _amount, role=MANAGER, query=(

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Sequence
-from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -21,12 +19,12 @@ from raftmft.core.identity.access.fields import SECTIONS
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY
 from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError
+from raftmft.features.accounts.api.user_import import CHOICES, UserImportApi
 from raftmft.features.accounts.importing.findings import Findings
-from raftmft.features.accounts.importing.preparing import Cluster, prepare, report
+from raftmft.features.accounts.importing.preparing import Cluster, hash_password_of, prepare
 from raftmft.features.accounts.importing.reading import read_upload
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
-from raftmft.node.auth.logins import DUMMY_HASH, hash_password
+from raftmft.node.api.operations import OPERATOR, Call, Operation
 from raftmft.node.config.view import read_view
 from raftmft.node.config.yaml_file import MAX_FILE_BYTES, read_document
 from raftmft.node.runtime.epoch import Epoch
@@ -40,11 +38,11 @@ MAX_PASSWORDS = 2000
 
 
 class Uploads:
-    """The routes that take a file. `api` lists the operations of the admin API."""
+    """The routes that take a file."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, api: Sequence[Operation]) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
         self._state, self._epoch = state, epoch
-        self._apply = next(one.handler for one in api if (one.method, one.path) == ("POST", f"{V1}/apply"))
+        self._imports = UserImportApi(state, epoch)
         self._in_thread = partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1))
 
     def operations(self) -> list[Operation]:
@@ -57,7 +55,7 @@ class Uploads:
                       most_bytes=MAX_IMPORT_BYTES * 3 // 2, body=(
                           Field("file", "object", "its name, and its data in base64", required=True),
                           Field("ignore", "texts", ""), Field("encoding", "text", "", most=64),
-                          Field("no_passwords", "flag", ""), Field("dry_run", "flag", "")))]
+                          Field("no_passwords", "flag", ""), Field("dry_run", "flag", ""), *CHOICES))]
 
     async def _document(self, call: Call) -> Response:
         def convert() -> str:
@@ -70,19 +68,16 @@ class Uploads:
         dry_run = call.body.get("dry_run", False)
         try:
             found = await self._in_thread(_read, call.body)
-            new = await self._in_thread(prepare, found, await self._cluster())
+            salts = (await self._imports.salts(call))["salts"]
+            plain = await self._in_thread(partial(prepare, dry_run=dry_run), found, await self._cluster(), salts)
         except ConfigError as error:  # unlike other errors, this one has a line for each mistake in the file
             return JSONResponse({"error": str(error).encode(errors="replace").decode(), "code": Code.INVALID}, 400)
-        plain = [account for account in new if account.password]
-        if len(plain) > MAX_PASSWORDS:
+        if sum(bool(account.password) for account in found.users.values()) > MAX_PASSWORDS:
             raise BadRequest(f"the file has more than {MAX_PASSWORDS} plaintext passwords; split it, or use raftmft "
                              "user import")
         for account in plain:
-            account.fields["password_hash"] = DUMMY_HASH if dry_run else await self._in_thread(
-                hash_password, account.password)
-        done = await self._apply(
-            replace(call, body={"document": found.document(), "dry_run": dry_run, "only_new": True}))
-        return report(found, new, done, dry_run=dry_run)
+            await self._in_thread(hash_password_of, account)
+        return await self._imports.run(call, found)
 
     async def _cluster(self) -> Cluster:
         await self._epoch.barrier()

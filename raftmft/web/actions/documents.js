@@ -9,6 +9,13 @@ const [MAX_DOCUMENT_BYTES, MAX_IMPORT_BYTES] = [24 << 20, 16 << 20];
 
 const documentOf = (text) => ask("POST", "/panel/document", { body: { text } });
 
+function importReport(answer) {
+  const lines = (isKept) => (answer.differences ?? []).filter(({ state }) => (state === "kept") === isKept)
+    .map(({ kind, name, detail, reason }) => `${kind} ${name}: ${detail}${reason && ` (${reason})`}`);
+  const shown = { ...answer, differences: lines(false), import_conflicts: lines(true) };
+  return { ...shown, outcome: T.imported(shown) };
+}
+
 function secretsOf(text) {
   try {
     return JSON.parse(text.trim());
@@ -26,8 +33,11 @@ export const DOCUMENTS = {
     result: ["changes", "losses", "warnings", "skipped"] }),
   userImport: operator("POST /panel/import", "user import FILE", {
     fields: [needed("import_file", "", { type: "upload", most: MAX_IMPORT_BYTES, sentAs: "file", read: JSON.parse }),
-      field("no_passwords", "--no-passwords", flag),
-      ...folded(field("ignore", "--ignore {}", list), field("encoding", "--encoding {}"))],
-    trial: { dry_run: true }, reword: (answer) => ({ ...answer, outcome: T.imported(answer) }),
-    result: ["outcome", "remarks", "changes", "skipped"] }),
+      field("no_passwords", "--no-passwords", flag), field("sync", "--sync", flag),
+      ...folded(field("ignore", "--ignore {}", list), field("encoding", "--encoding {}"),
+        field("import_source", "--source {}", { sentAs: "source" }), field("complete", "--complete", flag),
+        field("overwrite_users", "--overwrite {}", { ...list, sentAs: "overwrite" }),
+        field("restore_deleted", "--restore-deleted", flag), field("adopt", "--adopt", flag))],
+    trial: { dry_run: true }, reword: importReport,
+    result: ["outcome", "differences", "import_conflicts", "remarks", "changes", "skipped"] }),
 };

@@ -86,13 +86,19 @@ export const USERS = {
     "": "None", password: "A password", code: "A code sent by email", "password-or-code": "A password or a code",
   },
 
-  imported: ({ dry_run, added, disabled }) => `${counted(added.length, "user")} ${dry_run ? "to add" : "added"}${
-    disabled.length ? `, ${disabled.length} of them disabled` : ""}.`,
+  imported: ({ dry_run, sync, added, disabled, differences }) => `${counted(added.length, "user")} ${
+    dry_run ? "to add" : "added"}${disabled.length ? `, ${disabled.length} of them disabled` : ""}.${differences.length
+    ? ` ${counted(differences.length, "difference")} ${!sync ? "not applied" : dry_run ? "to apply" : "applied"}.`
+    : ""}`,
   notJson: (label) => `${label}: this is not valid JSON. See the example below the field.`,
 
   labels: {
     display_name_attribute: "Display name attributes", email_attribute: "Email address attribute",
     encoding: "Encoding", ignore: "Ignore", import_file: "File",
+    sync: "Apply the differences from earlier imports", import_source: "Source", complete: "The file has all users",
+    overwrite_users: "Users to overwrite", restore_deleted: "Add deleted users, groups and folders again",
+    adopt: "Record the file as imported already", differences: "Differences",
+    import_conflicts: "Conflicts, which are left unchanged",
     new_folder: "Name of the new folder", no_passwords: "Do not import passwords",
     public_address: "Address that partners connect to", remarks: "Remarks",
     remove_password: "Remove the password", removed_keys: "Removed SSH keys", replacement_password: "New password",
@@ -107,13 +113,18 @@ export const USERS = {
     email_attribute: "Leave empty to set addresses by hand.",
     encoding: "Needed only if the file is not Unicode or Windows-1252. Example: cp1250.",
     ignore: "If the preview suggests --ignore WHAT, enter WHAT here, one per line.",
+    sync: "Also disables removed users. Changes that were made in the cluster are kept.",
+    import_source: "A name for the old server. By default, it is recognized from the file.",
+    complete: "Missing users count as removed, even if the file was renamed or lacks most of them.",
+    overwrite_users: "Their conflicts are resolved in favor of the file. One per line.",
+    adopt: "For users that version 0.4.0 or older imported.",
     import_file: "A CSV file with a header row such as user,password,key, or a JSON dump from SFTPGo.",
     public_address: "HOST or HOST:PORT, such as the name of your load balancer. The default port is 22.",
     replacement_password: "Leave empty to keep the current password.",
   },
   actions: {
     userImport: action("Import users", "Adds the users in a file, with their groups and folders. Either all are added "
-      + "or none, and existing users are not changed.", {
+      + "or none. Existing users are compared with the file.", {
       tried: "Nothing has been changed yet. Importing the file has this result:", after: "The import is complete." }),
     userAccess: action("Grant folder", "Gives this user access to a shared folder."),
     groupAccess: action("Grant folder", "Gives the users of this group access to a shared folder."),

@@ -85,3 +85,18 @@ def test_partners_get_only_their_own_subdirectory(lone: Cluster, tmp_path: Path)
 
     table = write(tmp_path / "t.csv", "user,groups\nimp-c,IMP-Partners\n")
     assert imported(lone, table)["changes"] == ["add user imp-c: groups imp-partners"]
+
+
+def test_a_sync_ends_the_access_that_the_old_server_has_ended(lone: Cluster, tmp_path: Path) -> None:
+    private, public = make_ssh_key()
+    key, table = write(tmp_path / "key", private), tmp_path / "t.csv"
+    key.chmod(0o600)
+    head = f"user,enabled,start directory,key\nsame,yes,/in,{public}\n"
+    imported(lone, write(table, head + "".join(f"{name},yes,,{public}\n" for name in ("off", "rekeyed", "gone"))))
+    write(table, f"{head}off,no,,{public}\nrekeyed,yes,,{make_ssh_key()[1]}\n")
+    assert b"4 differences found, which --sync applies" in lone.run("user", "import", str(table)).stdout
+    done = lone.run("user", "import", str(table), "--sync")
+    assert b"differs: user gone: removed from the source" in done.stderr and b"4 differences applied" in done.stdout
+    assert b"directory: /in" in lone.sftp(lone.names[0], "pwd\n", user="same", key=str(key)).stdout
+    for name in ("off", "rekeyed", "gone"):
+        assert lone.sftp(lone.names[0], "pwd\n", user=name, key=str(key), check=False).returncode != 0

@@ -19,7 +19,6 @@ from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.common.values import Flag, Size
 from raftmft.node.config.tenants import User
 from raftmft.node.keys.hashes import password_matches
-from raftmft.server.admin.documents import DocumentsApi
 from raftmft.server.panel import names
 from raftmft.server.panel.forms import RESOURCES, definitions, form_of
 from raftmft.server.panel.onboarding import Onboarding
@@ -53,7 +52,7 @@ class Panel(Cluster):
                 HostKey(key_line(3), "previous", 0)]
         areas = [names.Names(self.state, self), Onboarding(self.state, self, self._is_served),
                  SheetApi(self.machine, self, lambda: keys),
-                 Uploads(self.state, self, DocumentsApi(self.state, self, self.vault).operations())]
+                 Uploads(self.state, self)]
         self.panel = Client([one for area in areas for one in area.operations()], self._authenticate)
         self.panel.token = "any"
         self.ok(c.AdminTokenAdd("boss", "manager", "1" * 64))

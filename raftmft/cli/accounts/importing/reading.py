@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import socket
+
 import click
 
 from raftmft.cli.accounts.importing.unix import Tree, read_unix
@@ -10,6 +13,8 @@ from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import MAX_FILE_BYTES, Findings
 from raftmft.features.accounts.importing.passwd import looks_like
 from raftmft.features.accounts.importing.reading import UnknownEncoding, decoded, is_passwd, read_text, require_users
+from raftmft.features.accounts.importing.sources import STREAM
+from raftmft.text.display import one_line
 
 
 def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | None = None,
@@ -22,11 +27,13 @@ def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | Non
     elif looks_like("shadow", text):
         raise ConfigError(f"{file} is a shadow file; give the passwd file, and pass this one with --shadow")
     elif tree != Tree():
-        raise click.UsageError(f"{file} is not a passwd file; --root, --shadow, --group-file, --authorized-keys and "
-                               "--min-uid apply only to passwd files.")
+        raise click.UsageError(f"{file} is not a passwd file; --root, --shadow, --group-file, --authorized-keys, "
+                               "--sshd-config and --min-uid apply only to passwd files.")
     else:
         read_text(found, file, text, with_passwords=with_passwords)
         require_users(found, file)
+    location = f"{socket.gethostname()}:{os.path.realpath(file)}" if os.path.isfile(file) else STREAM
+    found.file = one_line(f"{found.file.split()[0]} {location}")
 
 
 def _text(found: Findings, file: str, encoding: str | None) -> str:

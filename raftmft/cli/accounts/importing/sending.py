@@ -3,35 +3,61 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from raftmft.cli.common.client import Client
+from raftmft.cli.common.client import Client, NotFound
 from raftmft.cli.common.output import progress
-from raftmft.core.identity.access.fields import SECTIONS
+from raftmft.core.identity.access.fields import FOLDER, SECTIONS, USER
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY
-from raftmft.features.accounts.importing.findings import Findings
-from raftmft.features.accounts.importing.preparing import Cluster, prepare, report
-from raftmft.node.auth.logins import DUMMY_HASH, hash_password
+from raftmft.errors import RaftmftError
+from raftmft.features.accounts.importing.findings import Account, Fields, Findings
+from raftmft.features.accounts.importing.preparing import Cluster, hash_password_of, hold_for_folders, prepare, report
 
 MAX_HASHING = 8
 """The maximum number of hashing threads, each of which uses 19 MiB."""
-APPLY_TIMEOUT_S = 120.0
+APPLY_TIMEOUT_S = 300.0
+ROUTE = "/api/v1/user-import"
+OLD_NODE = "this node runs an older version, which neither records nor compares imports; use an upgraded node"
 
 
-def send(client: Client, found: Findings, *, dry_run: bool) -> dict[str, Any]:
-    """Adds whatever the cluster does not have yet, and returns the `report`.
+def send(client: Client, found: Findings, *, dry_run: bool, confirm: Callable[[Fields], None] = lambda preview: None,
+         **choices: Any) -> Fields:
+    """Imports the findings, and returns the report. Before a sync, `confirm` gets the report of a dry run.
 
     Raises ConfigError if a password violates the cluster's rules.
     """
-    new = prepare(found, _cluster(client))
-    plain = [account for account in new if account.password]
-    stored = [DUMMY_HASH] * len(plain) if dry_run else _hashes([account.password for account in plain])
-    for account, text in zip(plain, stored, strict=True):
-        account.fields["password_hash"] = text
+    cluster = _cluster(client)
+    try:
+        salts = client.get(f"{ROUTE}/salts")["salts"]
+    except NotFound:
+        if any(choices.values()):
+            raise RaftmftError(OLD_NODE) from None
+        return _add_only(client, cluster, found, dry_run)
+    _hash_passwords(prepare(found, cluster, salts, dry_run=dry_run))
+    body = {"findings": found.for_request(), **{key: value for key, value in choices.items() if value}}
+    if choices.get("sync") and not dry_run:
+        confirm(client.call("POST", ROUTE, body | {"dry_run": True}, timeout_s=APPLY_TIMEOUT_S))
+    return dict(client.call("POST", ROUTE, body | {"dry_run": dry_run}, timeout_s=APPLY_TIMEOUT_S))
+
+
+def _add_only(client: Client, cluster: Cluster, found: Findings, dry_run: bool) -> Fields:
+    """Adds the new users through a node of version 0.4.0 or older."""
+    known, folders = cluster.names(USER), cluster.names(FOLDER) if found.folders else set()
+    for name, account in found.users.items():
+        if name in known:
+            account.fields, account.password = {}, ""
+        hold_for_folders(account, folders)
+    for name, owners in found.owners.items():
+        if owners <= known:
+            del found.folders[name]
+    _hash_passwords(prepare(found, cluster, {}, dry_run=dry_run))
     done = client.call("POST", "/api/v1/apply", {"document": found.document(), "dry_run": dry_run, "only_new": True},
                        timeout_s=APPLY_TIMEOUT_S)
-    return report(found, new, done, dry_run=dry_run)
+    found.remarks.append(OLD_NODE)
+    new = [account for name, account in found.users.items() if name not in known]
+    return report(found, new, done, dry_run=dry_run) | {"sync": False, "source": ""}
 
 
 def _cluster(client: Client) -> Cluster:
@@ -45,14 +71,12 @@ def _cluster(client: Client) -> Cluster:
                    lambda: (option(LENGTH_KEY), option(KINDS_KEY)))
 
 
-def _hashes(passwords: list[str]) -> list[str]:
+def _hash_passwords(accounts: list[Account]) -> None:
     """Hashes the passwords in parallel. Ctrl-C cancels those that have not started."""
-    pool, stored = ThreadPoolExecutor(min(MAX_HASHING, len(os.sched_getaffinity(0)))), list[str]()
+    pool = ThreadPoolExecutor(min(MAX_HASHING, len(os.sched_getaffinity(0))))
     try:
         with progress("hashing passwords") as tell:
-            for text in pool.map(hash_password, passwords):
-                stored.append(text)
-                tell(f"{len(stored)} of {len(passwords)}")
+            for number, _ in enumerate(pool.map(hash_password_of, accounts), 1):
+                tell(f"{number} of {len(accounts)}")
     finally:
         pool.shutdown(cancel_futures=True)
-    return stored

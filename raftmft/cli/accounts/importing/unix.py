@@ -8,7 +8,9 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from raftmft.cli.accounts.importing.sshd_config import SshdConfig
 from raftmft.cli.common.inputs import read_text
+from raftmft.core.protocols import SFTP
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
 from raftmft.features.accounts.importing.passwd import FORMS, lines_of
@@ -22,8 +24,10 @@ NFS_NOBODY = 4_294_967_294
 NO_AGEING_DAYS = 10_000
 """From this value on, chage(1) reports that a password never expires."""
 KEY_FILES = (".ssh/authorized_keys", ".ssh/authorized_keys2")
+_FIELDS = "note display_name enabled expires password_hash must_change_password keys protocols".split()
 _LOCK = re.compile(r"!+|\*LK\*|\*LOCKED\*")
 
+Groups = dict[str, list[str]]
 Record = tuple[str, list[str]]
 """The location of a line, and its fields."""
 
@@ -37,6 +41,7 @@ class Tree:
     group: str | None = None
     key_files: tuple[str, ...] = ()
     min_uid: int = FIRST_UID
+    sshd_config: str | None = None
 
 
 def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwords: bool = True) -> None:
@@ -51,15 +56,26 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
     if shadows is None and any(fields[1] == "x" for _, fields in people.values()):
         raise ConfigError(f"there is no shadow file next to {file}, so locked accounts cannot be detected; give "
                           "--shadow FILE")
-    memberships = _memberships(people, groups or {}, tree.min_uid)
+    memberships, every_group = _memberships(people, groups or {}, tree.min_uid)
+    sshd = _sshd_config(found, tree.sshd_config, beside, root)
+    provided = _FIELDS + ["groups"] * bool(groups) + ["start_directory"] * bool(sshd and groups)
+    found.provides("openssh", file, provided, with_passwords)
+    found.left_out = accounts.keys() - people.keys()
     for name, (where, (_, password, uid, _, comment, home, _)) in people.items():
         with found.at(where), found.user(name, where) as account:
             full_name, *details = comment.split(",")
             account.take_name(full_name)
-            account.fields.update(note=note_of(*details),
+            account.fields.update(note=note_of(*details), protocols=SFTP,
                                   groups=[new_name("group", group) for group in memberships[name]])
-            for pattern in tree.key_files or KEY_FILES:
-                _keys(account, root, _key_file(pattern, name, uid, home))
+            account.protocols = (SFTP,)
+            if sshd:
+                sshd.give_start(account, uid, home or "/", every_group[name])
+            key_files = [_key_file(pattern, name, uid, home) for pattern in tree.key_files or KEY_FILES]
+            for path in key_files:
+                _keys(account, root, path)
+            # Without the directory, a missing file may only mean an incomplete copy or an unmounted file system.
+            if not any(os.path.isdir(f"{root}/{os.path.dirname(path).removesuffix('/.ssh')}") for path in key_files):
+                account.unread.add("keys")
             shadow = (shadows or {}).get(name)
             if password != "x":
                 _password(account, password, where, with_passwords)
@@ -76,8 +92,22 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
         found.remarks.append(f"no groups were found next to {file}; see --group-file")
     if not any(account.keys for account in found.users.values()):
         found.remarks.append(f"no keys were found below {root}; see --root and --authorized-keys")
-    found.remarks.append("sshd_config, PAM, disk quotas and file permissions are not read: recreate their "
-                         "restrictions, and give --no-passwords if the old server accepted only keys")
+    found.remarks.append("the restrictions in sshd_config, PAM, disk quotas and file permissions are not read: "
+                         "recreate them, and give --no-passwords if the old server accepted only keys")
+
+
+def _sshd_config(found: Findings, given: str | None, beside: Path, root: Path) -> SshdConfig | None:
+    usual = beside / "sshd_config" if os.path.isfile(beside / "sshd_config") else root / "etc/ssh/sshd_config"
+    try:
+        if given or os.path.exists(usual):
+            return SshdConfig(given or str(usual), root)
+        problem = f"there is no {usual}"
+    except ConfigError as error:
+        if given:
+            raise
+        problem = str(error)
+    found.remarks.append(f"start directories are not imported: {problem}; see --sshd-config")
+    return None
 
 
 def _records(found: Findings, kind: str, file: str, text: str) -> dict[str, Record]:
@@ -109,19 +139,21 @@ def _is_system(record: Record, first_id: int) -> bool:
     return number < first_id or number in SYSTEM_IDS or number >= NFS_NOBODY
 
 
-def _memberships(people: dict[str, Record], groups: dict[str, Record], first_id: int) -> dict[str, list[str]]:
-    """Returns each user's groups, without system groups and the private group that useradd creates."""
+def _memberships(people: dict[str, Record], groups: dict[str, Record], first_id: int) -> tuple[Groups, Groups]:
+    """Returns each user's groups without system groups and the private group that useradd creates, and with them."""
     by_gid: dict[int, set[str]] = {}
     for name, (_, fields) in people.items():
         by_gid.setdefault(int(fields[3]), set()).add(name)
-    memberships: dict[str, list[str]] = {name: [] for name in people}
+    memberships: Groups = {name: [] for name in people}
+    every: Groups = {name: [] for name in people}
     for group, record in groups.items():
         _, _, gid, listed = record[1]
         members = people.keys() & {name.strip() for name in listed.split(",")} | by_gid.get(int(gid), set())
-        if members != {group} and not _is_system(record, first_id):
-            for name in members:
+        for name in members:
+            every[name].append(group)
+            if members != {group} and not _is_system(record, first_id):
                 memberships[name].append(group)
-    return memberships
+    return memberships, every
 
 
 def _key_file(pattern: str, name: str, uid: str, home: str) -> str:
@@ -139,6 +171,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
     # The old server's users created these files: a link must not expose a file of this host, nor a pipe block us.
     if not Path(os.path.realpath(path)).is_relative_to(root.resolve()):
         account.remark(f"{path} is left out: it links outside {root}; copy the file itself there")
+        account.unread.add("keys")
         return
     try:
         is_file = stat.S_ISREG(path.stat().st_mode)
@@ -148,6 +181,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
         raise ValueError(f"{path} cannot be read: {error.strerror}; make the copy readable") from None
     if not is_file:
         account.remark(f"{path} is left out: it is not a regular file")
+        account.unread.add("keys")
         return
     for where, line in lines_of(str(path), read_text(str(path), other="cp1252")):
         account.take_key(line.replace("\u00a0", " "), where)
@@ -158,8 +192,12 @@ def _password(account: Account, text: str, where: str, is_wanted: bool) -> None:
     stored = text[lock.end():] if lock else text
     if text in ("!", "!!") and account.keys:  # as useradd leaves it; sshd with PAM accepts the keys
         account.remark(f"has no password ({text}), and logs in by key", where)
-    elif lock or (stored.startswith("*") and "$" in stored):
+    elif text in ("!", "!!") and "keys" in account.unread:
         account.fields["enabled"] = False
+        account.unread.add("enabled")
+        account.remark("has no password, and no key was read; as a new user, it is imported as disabled", where)
+    elif lock or (stored.startswith("*") and "$" in stored):
+        account.disable()
         account.remark("was locked, and is imported as disabled", where)
     if is_wanted and stored and not stored.startswith("*"):
         account.take_hash(stored, where)
@@ -173,7 +211,7 @@ def _days(account: Account, shadow: Record, today: int) -> None:
     if expires >= 0:
         account.fields["expires"] = expiry_of(expires * DAY_S)
     if ages and changed > 0 and inactive >= 0 and today >= changed + most + inactive:
-        account.fields["enabled"] = False
+        account.disable()
         account.remark("was locked because its password had expired, and is imported as disabled", where)
     is_due = changed == 0 or (ages and today >= changed + most)
     has_password = "password_hash" in account.fields

@@ -53,6 +53,7 @@ class Change(NamedTuple):
     - join, leave: "group".
     - grant: the grant.
     - revoke: the parts of a grant that identify it.
+    - import: see core/identity/import_records.py.
     """
 
     verb: str

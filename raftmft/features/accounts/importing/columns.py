@@ -41,6 +41,7 @@ _SPELLINGS = {
                 "source ip, netze, ip adresse",
     "hours": "hours, allowed hours, login hours, zeiten",
     "protocols": "protocols, allowed protocols",
+    "start_directory": "start directory, start dir, initial directory, startverzeichnis",
     "expires": "expires, expiry, expiry date, expiration, expiration date, expires at, expires on, valid until, "
                "end date, ablauf, ablaufdatum, gültig bis, date d'expiration, caducidad",
     "display_name": "display name, full name, real name, anzeigename, vollständiger name, nom complet, nombre completo",
@@ -72,7 +73,7 @@ _EXAMPLES = {
     "max_files": "a whole number", "max_sessions": "a whole number", "groups": "comma-separated names",
     "expires": "a date like 2027-03-01", "names": "patterns like *.csv,!*.exe",
     "networks": "networks like 192.0.2.0/24,!192.0.2.7", "hours": "times like Mon-Fri 08:00-18:00 Europe/Berlin",
-    "protocols": "sftp, https, ftps or all"}
+    "protocols": "sftp, https, ftps or all", "start_directory": "a path like /in"}
 
 
 def _letters(text: str) -> str:
@@ -112,6 +113,8 @@ def value_of(column: Column, cell: str, now: datetime) -> Any:
     column.
     """
     try:
+        if column.field == "start_directory":
+            return User.read({column.field: cell})[column.field]
         return _value(column, " ".join(cell.split()), now)
     except Ambiguous:
         raise

@@ -123,6 +123,8 @@ def _add_primary(user: EffectiveUser, settings: Fields) -> None:
     fields.update({key: settings[key] for key in schema.LIMITS if not fields[key]})
     if settings["home_dir"]:
         fields["home_dir"] = _resolved(user, settings["home_dir"])
+    if not fields["filters"]["start_directory"]:
+        fields["filters"]["start_directory"] = _resolved(user, settings["filters"]["start_directory"]) or "/"
     if settings["filesystem"]["provider"]:
         fields["filesystem"] = settings["filesystem"]
         _resolved(user, " ".join(schema.locations(settings["filesystem"])))

@@ -7,13 +7,16 @@ a password, a hash, or a value that could be one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import posixpath
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
-from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL
+from pydantic import TypeAdapter
+
+from raftmft.core.identity.access.fields import DEFAULTS, DISPLAY_NAME, EMAIL, USER
 from raftmft.core.identity.credentials.key_restrictions import parse_limits, split_options
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.identity.credentials.saslprep import composed
@@ -32,13 +35,18 @@ MAX_NOTE_CHARS = 200
 DAY_S = 86_400
 LAST_TIME_S = 253_370_678_400
 """The last day of the year 9998."""
+PASSWORD_FIELDS = {"password_hash", "must_change_password"}
 
 Fields = dict[str, Any]
 
 
 @dataclass(slots=True)
 class Account:
-    """A user to import. `where` is the file and line. `password` is in plain text and still has to be hashed."""
+    """A user to import. `where` is the file and line. `password` is in plain text and still has to be hashed.
+
+    `reasons` has "disabled" if the source disabled the user, and each restriction that holds it. `unread` has the
+    fields that could not be read completely. `protocols` are those that the source is known to allow.
+    """
 
     name: str
     where: str
@@ -47,6 +55,16 @@ class Account:
     keys: dict[str, str] = field(default_factory=dict)
     remarks: list[str] = field(default_factory=list)
     ignored: frozenset[str] = frozenset()
+    reasons: list[str] = field(default_factory=list)
+    unread: set[str] = field(default_factory=set)
+    protocols: tuple[str, ...] = ()
+    salt: str = ""
+    password_problem: str = ""
+
+    def disable(self, reason: str = "disabled") -> None:
+        """Imports the user as disabled."""
+        self.fields["enabled"] = False
+        self.reasons = sorted({*self.reasons, reason})
 
     def remark(self, text: str, where: str = "") -> None:
         """Adds a remark about this user."""
@@ -55,7 +73,7 @@ class Account:
     def hold(self, what: str, text: str, where: str = "") -> None:
         """Disables the user for a restriction that cannot be carried over, unless `what` is to be ignored."""
         if what.casefold() not in self.ignored:
-            self.fields["enabled"] = False
+            self.disable(what)
             self.remark(f"imported as disabled: {text}; use --ignore {what} to import without this restriction", where)
 
     def take_hash(self, stored: str, where: str = "") -> None:
@@ -64,6 +82,14 @@ class Account:
             self.remark(f"imported without a password: {problem}", where)
         else:
             self.fields["password_hash"] = stored
+
+    def take_start(self, path: str) -> None:
+        """Imports the start directory, if it is usable."""
+        path = posixpath.normpath("/" + path.lstrip("/"))
+        try:
+            self.fields.update(User.read({"start_directory": path}) if path != "/" else {})
+        except ValueError as error:
+            self.remark(f"sessions begin in /: {error}")
 
     def take_name(self, text: str) -> None:
         """Imports the display name."""
@@ -109,7 +135,8 @@ class Findings:
     """Everything that was read from a file.
 
     `ignored` has the columns and restrictions given with --ignore, in lower case. `owners` maps a folder to the users
-    whose private files it contains. `is_table` is true for a CSV file.
+    whose private files it contains. `is_table` is true for a CSV file. `file` is its format and location, `unread` has
+    the fields of users that it says nothing about, and `left_out` the users that an option has excluded.
     """
 
     now: datetime
@@ -121,6 +148,14 @@ class Findings:
     remarks: list[str] = field(default_factory=list)
     mistakes: list[str] = field(default_factory=list)
     is_table: bool = False
+    file: str = "csv -"
+    unread: set[str] = field(default_factory=set)
+    left_out: set[str] = field(default_factory=set)
+
+    def provides(self, form: str, file: str, fields: Iterable[str], with_passwords: bool) -> None:
+        """Records the file's format, and the fields of users that it determines."""
+        self.file = f"{form} {file}"
+        self.unread = (DEFAULTS[USER].keys() - fields) | (set() if with_passwords else PASSWORD_FIELDS)
 
     @contextmanager
     def at(self, where: str) -> Iterator[None]:
@@ -150,6 +185,11 @@ class Findings:
         if self.mistakes:
             shown, more = self.mistakes[:MAX_MISTAKES_SHOWN], len(self.mistakes) - MAX_MISTAKES_SHOWN
             raise ConfigError("\n".join([*shown, f"and {counted(more, 'more mistake')}"] if more > 0 else shown))
+
+    def for_request(self) -> Fields:
+        """Returns the findings as JSON values, without plaintext passwords."""
+        omitted: Any = {"now": True, "users": {"__all__": {"password", "keys", "ignored"}}}
+        return dict(TypeAdapter(Findings).dump_python(self, mode="json", exclude=omitted, exclude_defaults=True))
 
     def document(self) -> dict[str, dict[str, Fields]]:
         """Returns the findings as a document for `apply`."""

@@ -1,16 +1,21 @@
-"""Compares the findings with what the cluster already has, and reports the result of the import."""
+"""Adapts the findings to the cluster, hashes their passwords, and reports the result of the import."""
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, FOLDER, GROUP, USER
+from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, FOLDER, GROUP, TERMS, USER
 from raftmft.core.identity.credentials.password_policy import problem_of
+from raftmft.core.identity.credentials.saslprep import password_of
 from raftmft.core.levels import RELEASE_0_4, SAFE_TRASH
+from raftmft.core.protocols import SFTP, level_of_protocols
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Account, Fields, Findings
 from raftmft.features.accounts.importing.similar_names import match_groups, report_similar
+from raftmft.node.auth.logins import DUMMY_HASH, HASHER
+from raftmft.node.config.impact import some_of
 
 
 class Cluster(NamedTuple):
@@ -21,24 +26,60 @@ class Cluster(NamedTuple):
     password_rules: Callable[[], tuple[int, int]]
 
 
-def prepare(found: Findings, cluster: Cluster) -> list[Account]:
-    """Returns the accounts that are new, whose plaintext passwords the caller must still hash. Raises ConfigError."""
-    known = cluster.names(USER)
-    new = [account for account in found.users.values() if account.name not in known]
+def prepare(found: Findings, cluster: Cluster, salts: dict[str, str], *, dry_run: bool) -> list[Account]:
+    """Returns the accounts that the caller must still pass to `hash_password_of`. Raises ConfigError.
+
+    The plaintext password of an existing user is compared by hashing it with the user's entry in `salts`.
+    """
+    known, accounts = cluster.names(USER), list(found.users.values())
+    new = [account for account in accounts if account.name not in known]
     _check_existing_names(cluster, found, new, known)
     _check_level(cluster, new)
-    _keep_people_in_notes(cluster, found, new)
-    if plain := [account for account in new if account.password]:
-        _check_passwords(cluster, found, plain)
+    _keep_people_in_notes(cluster, found, accounts)
+    _omit_newer_fields(cluster.level(), found)
+    if plain := [account for account in accounts if account.password]:
+        _check_passwords(cluster, found, plain, known)
     found.check()
-    return new
+    unknown = {account.name for account in plain if account.name in known and account.name not in salts}
+    if unknown:
+        found.remarks.append(f"the passwords of {some_of(unknown)} are not compared, because that needs the role admin")
+    for account in plain:
+        account.salt = salts.get(account.name, "")
+        if account.name in unknown:
+            account.unread.add("password_hash")
+        elif dry_run:
+            account.fields["password_hash"] = DUMMY_HASH
+    return [account for account in plain if account.name not in unknown and (account.salt or not dry_run)]
+
+
+def hash_password_of(account: Account) -> None:
+    """Sets the hash of the plaintext password, and its salt. This is slow, so call it in a thread."""
+    stored = HASHER.hash(password_of(account.password), salt=base64.b64decode(account.salt + "==") or None)
+    account.fields["password_hash"], account.salt = stored, salt_of(stored)
+
+
+def salt_of(stored: str) -> str:
+    """Returns the salt of a hash with the cluster's own parameters, and otherwise ""."""
+    is_own = len(stored) == len(DUMMY_HASH) and stored.split("$")[:4] == DUMMY_HASH.split("$")[:4]
+    return stored.split("$")[4] if is_own else ""
+
+
+def folders_of(fields: Fields) -> set[str]:
+    """Returns the folders in which a user's own grants give any right."""
+    return {grant["folder"] for grant in fields.get("grants", ()) if grant["rights"] != "none"}
+
+
+def hold_for_folders(account: Account, foreign: set[str]) -> None:
+    """Holds a user who would get access to one of these folders, which do not come from the user's source."""
+    for name in sorted(foreign & folders_of(account.fields)):
+        account.hold("existing-folder", f"it would get access to the existing folder {name}, whose files and quota "
+                     "may belong to others")
 
 
 def report(found: Findings, new: list[Account], done: Fields, *, dry_run: bool) -> Fields:
-    """Returns `changes` and `skipped` from apply, the names of the `added` users and of the `disabled` ones among them,
-    and the `remarks`.
-    """
+    """Returns the lists in `done`, the `added` users, the `disabled` ones among them, and the `remarks`."""
     return {"dry_run": dry_run, "changes": done["changes"], "skipped": done["skipped"],
+            "differences": done.get("differences", []),
             "added": [account.name for account in new],
             "disabled": [account.name for account in new if not account.fields.get("enabled", True)],
             "remarks": list(dict.fromkeys([*(line for account in new for line in account.remarks), *found.remarks]))}
@@ -55,16 +96,19 @@ def _check_existing_names(cluster: Cluster, found: Findings, new: list[Account],
     report_similar(found, "folder", found.folders, folders)
     for name in sorted(groups & {name for account in new for name in account.fields.get("groups", ())}):
         found.remarks.append(f"the group {name} already exists; its new members get its grants")
-    for account in new:
-        granted = {grant["folder"] for grant in account.fields.get("grants", ()) if grant["rights"] != "none"}
-        for name in sorted(folders & granted):
-            account.hold("existing-folder", f"it would get access to the existing folder {name}, whose files and quota "
-                         "may belong to others")
-    for name, owners in found.owners.items():
-        if owners <= known:
-            del found.folders[name]
-    for name in known & found.users.keys():
-        found.users[name].fields = {}
+
+
+def _omit_newer_fields(level: int, found: Findings) -> None:
+    """Leaves out the start directories and protocols that the cluster cannot store yet."""
+    for account in found.users.values():
+        fields = account.fields
+        if "start_directory" in fields and level < (needed := TERMS["start_directory"].level):
+            account.remark(f"sessions begin in /, because {fields.pop('start_directory')} needs feature level {needed}")
+        if "protocols" in fields and not found.is_table:
+            usable = [one for one in account.protocols if level_of_protocols(one) <= level]
+            fields["protocols"] = ",".join(usable) or fields["protocols"]
+            if fields["protocols"] == SFTP and level < TERMS["protocols"].level:
+                del fields["protocols"]
 
 
 def _check_level(cluster: Cluster, accounts: list[Account]) -> None:
@@ -86,9 +130,11 @@ def _keep_people_in_notes(cluster: Cluster, found: Findings, accounts: list[Acco
                              "only in the notes")
 
 
-def _check_passwords(cluster: Cluster, found: Findings, accounts: list[Account]) -> None:
+def _check_passwords(cluster: Cluster, found: Findings, accounts: list[Account], known: set[str]) -> None:
+    """The weak password of an existing user matters only if it has changed, which the node finds out."""
     min_length, kinds = cluster.password_rules()
     for account in accounts:
         with found.at(account.where):
-            if problem := problem_of(account.password, account.name, min_length, kinds):
-                raise ValueError(problem)
+            account.password_problem = problem_of(account.password, account.name, min_length, kinds) or ""
+            if account.password_problem and account.name not in known:
+                raise ValueError(account.password_problem)

@@ -11,12 +11,13 @@ from raftmft.features.accounts.importing.findings import Fields
 from raftmft.features.accounts.importing.schema import is_set, shaped, unknown_fields
 from raftmft.text.display import clipped
 
-ALLOW_LIST, ALLOW_MODE, SSH_BIT, HTTP_BIT = 1, 1, 1, 8
+ALLOW_LIST, ALLOW_MODE, SSH_BIT = 1, 1, 1
 LIST_TYPES = range(1, 5)
 """The allow list, and the lists of the defender, the rate limiters and trusted addresses."""
 TRIGGERS = range(1, 8)
 _SSH_PROTOCOLS = {"SFTP", "SCP", "SSH"}
-_HTTP_PROTOCOLS = {"HTTP", "HTTPShare", "OIDC"}
+_OTHER_PROTOCOLS = {"FTP": (2, {"FTP"}), "HTTP": (8, {"HTTP", "HTTPShare", "OIDC"})}
+"""The bit of each in IP lists, and its names in event rules."""
 
 
 class Sections:
@@ -27,7 +28,8 @@ class Sections:
         self._unknown = unknown_fields(dump, schema.DUMP)
         entries = shaped(dump["ip_lists"], [schema.IP_LIST_ENTRY], "ip_lists")
         self._has_ip_lists = any(map(_restricts_ssh, entries))
-        self._has_http_bans = any(entry["mode"] != ALLOW_MODE and entry["protocols"] & HTTP_BIT for entry in entries)
+        self._banned = {name for name, (bit, _) in _OTHER_PROTOCOLS.items()
+                        if any(entry["mode"] != ALLOW_MODE and entry["protocols"] & bit for entry in entries)}
         self._roles = {role["name"]: role for role in shaped(dump["roles"], [schema.ROLE], "roles")}
         self._rules = [(rule, reason) for rule in shaped(dump["event_rules"], [schema.EVENT_RULE], "event_rules")
                        if (reason := _why_restrictive(rule))]
@@ -47,9 +49,10 @@ class Sections:
             user.restrictions["resource_isolation"] = "it could not log in, because it has a group or folder of " \
                                                       "another role"
 
-    def restricts_http(self, user: EffectiveUser) -> bool:
-        """Returns whether an IP list or an event rule may have restricted this user's access by HTTP."""
-        return self._has_http_bans or any(_may_apply(rule, user, _HTTP_PROTOCOLS) for rule, _ in self._rules)
+    def restricted_protocols(self, user: EffectiveUser) -> set[str]:
+        """Returns which of FTP and HTTP an IP list or an event rule may have restricted for this user."""
+        return self._banned | {name for name, (_, names) in _OTHER_PROTOCOLS.items()
+                               if any(_may_apply(rule, user, names) for rule, _ in self._rules)}
 
     def _tenant(self, thing: Fields) -> str:
         """Returns the role of a user, group or folder if that role isolates its resources, and otherwise ""."""

@@ -7,9 +7,17 @@ import re
 from collections.abc import Iterator
 from itertools import chain, repeat
 
-from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.features.accounts.importing import dump, schema
-from raftmft.features.accounts.importing.findings import DAY_S, Account, Fields, Findings, expiry_of, note_of
+from raftmft.features.accounts.importing.findings import (
+    DAY_S,
+    PASSWORD_FIELDS,
+    Account,
+    Fields,
+    Findings,
+    expiry_of,
+    note_of,
+)
 from raftmft.features.accounts.importing.mounts import Mounts
 from raftmft.features.accounts.importing.patterns import names_of
 from raftmft.features.accounts.importing.sections import Sections
@@ -20,6 +28,10 @@ from raftmft.text.display import clipped
 KIB = 1024
 ALLOWED_IP_FIRST_VERSION = 14
 """Dumps of an earlier version may come from a server that checked denied_ip before allowed_ip."""
+_PROTOCOLS = {"SSH": SFTP, "HTTP": HTTPS, "FTP": FTPS}
+_FIELDS = ("note email enabled read_only expires password_hash must_change_password keys groups quota_bytes max_files "
+           "max_sessions max_upload_bytes upload_rate download_rate names networks hours protocols grants "
+           "start_directory").split()
 _KNOWN_PROTOCOLS = {"SSH", "FTP", "DAV", "HTTP"}
 _KNOWN_VALUES = {
     "denied_protocols": _KNOWN_PROTOCOLS, "two_factor_protocols": _KNOWN_PROTOCOLS, "2fa_protocols": _KNOWN_PROTOCOLS,
@@ -34,6 +46,7 @@ _HASHED = re.compile(r"\$[0-9a-z-]+\$|\{[A-Z0-9]+\}|\[\*\*redacted")
 def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool = True) -> None:
     """Reads the text of a dump."""
     whole, lines = dump.parse(file, text), dump.lines_of(text)
+    found.provides("sftpgo", file, _FIELDS, with_passwords)
 
     def each(kind: str) -> Iterator[tuple[str, Fields]]:
         """A dump is often one line, so the position in its list is reported too."""
@@ -62,7 +75,7 @@ def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool =
             _networks(account, filters, whole["version"])
             _limit(account, "file_patterns", "names", names_of(account, user.patterns, areas, whole["version"]))
             _hours(account, filters["access_time"])
-            _protocols(account, filters, sections.restricts_http(user))
+            _protocols(account, filters, sections.restricted_protocols(user))
             sections.restrict(user)
             for what, reason in sorted(user.restrictions.items()):
                 account.hold(what, reason)
@@ -96,11 +109,10 @@ def _account(account: Account, user: Fields) -> None:
     account.take_address(user["email"])
     if user["expiration_date"] > 0:
         account.fields["expires"] = expiry_of(user["expiration_date"] // 1000)
-    if user["status"] != 1 or "SSH" in filters["denied_protocols"] or filters["is_anonymous"]:
-        account.fields["enabled"] = False
-        account.remark(f"{'was disabled' if user['status'] != 1 else 'could not use SSH'}, and is imported as disabled")
-    if filters["start_directory"] not in ("", "/"):
-        account.remark(f"sessions begin in /, not in {clipped(filters['start_directory'])}")
+    if user["status"] != 1 or filters["is_anonymous"]:
+        account.disable()
+        account.remark(f"was {'disabled' if user['status'] != 1 else 'anonymous'}, and is imported as disabled")
+    account.take_start(filters["start_directory"])
     for key, known in _KNOWN_VALUES.items():
         if unknown := sorted(set(filters[key]) - known):
             account.hold(key, f"{key} has the unknown value {clipped(unknown[0], 64)}")
@@ -109,21 +121,29 @@ def _account(account: Account, user: Fields) -> None:
                        "checked: see raftmft directory")
 
 
-def _protocols(account: Account, filters: Fields, has_other_http_limits: bool) -> None:
-    """Keeps a group or the option login.protocols from allowing a protocol that SFTPGo denied or restricted."""
-    totp = filters["totp_config"]
+def _protocols(account: Account, filters: Fields, restricted: set[str]) -> None:
+    """Allows the protocols that SFTPGo did, except FTP and HTTP if they had restrictions of their own.
+
+    A user who was denied none gets no setting, because the dump does not say which ones the server offered.
+    """
+    totp, denied = filters["totp_config"], set(filters["denied_protocols"])
     with_codes = filters["two_factor_protocols"] + filters["2fa_protocols"] + totp["protocols"] * totp["enabled"]
-    if "HTTP" in filters["denied_protocols"] + with_codes or filters["web_client"] or has_other_http_limits:
-        account.fields["protocols"] = SFTP
-    elif "SSH" in filters["denied_protocols"]:  # the account is disabled, and enabling it must not allow SFTP
-        account.fields["protocols"] = HTTPS
-    elif "FTP" in filters["denied_protocols"] + with_codes:
-        account.remark("FTP was denied or needed a one-time code, which matters if you allow ftps for it")
+    restricted = restricted.union(with_codes, ["HTTP"] if filters["web_client"] else []) & {"FTP", "HTTP"}
+    for name in sorted(restricted - denied):
+        account.remark(f"may not use {_PROTOCOLS[name]}, because its restrictions of {name} cannot be carried over")
+    account.protocols = tuple(ours for theirs, ours in _PROTOCOLS.items() if theirs not in denied | restricted)
+    if not account.protocols:
+        account.disable()
+        account.remark("is left without a protocol, and is imported as disabled")
+    elif len(account.protocols) < len(_PROTOCOLS):
+        account.fields["protocols"] = ",".join(account.protocols)
 
 
 def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
     filters, password = user["filters"], user["password"]
     denied, totp = set(filters["denied_login_methods"]), filters["totp_config"]
+    if "SSH" in filters["denied_protocols"]:
+        denied.discard("password-over-SSH")
     by_password, by_key = not denied & {"password", "password-over-SSH"}, "publickey" not in denied
     if not by_password and not by_key:
         account.hold("denied_login_methods", "neither a password nor a key alone was enough to log in")
@@ -137,6 +157,8 @@ def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
             if line.strip():
                 account.take_key(line)
     if by_password and with_passwords:
+        if password.startswith("[**redacted") or (user["has_password"] and not password):
+            account.unread |= PASSWORD_FIELDS
         if _HASHED.match(password):
             account.take_hash(password)
         elif password:

@@ -15,6 +15,7 @@ from datetime import datetime
 
 from raftmft.core.identity.credentials.key_restrictions import split_options
 from raftmft.core.identity.credentials.public_keys import parse_key
+from raftmft.core.protocols import ALL, PROTOCOLS, parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.columns import NAME_PARTS, NAMING, REPEATABLE, Column, column_of, value_of
@@ -25,6 +26,7 @@ from raftmft.node.keys.publickeys import read_public_keys
 MAX_TITLE_LINES = 50
 MAX_HEADER_CHARS = 1 << 16
 DELIMITERS = ",;\t|"
+_FIELD_OF = {"password": "password_hash", "disabled": "enabled", **dict.fromkeys(NAME_PARTS, "display_name")}
 _NOTHING = ("", "-", "\u2013", "\u2014", "n/a", "null", "\\n")
 _SPOILED = re.compile(r"NaN|nan|#(NAME\?|N/A|NV|[A-Z/0]{3,6}!)|[0-9]([.,][0-9]+)?E\+[0-9]+|[#*\u2022]{4,}")
 """Text that a spreadsheet has mangled as a formula or a long number, or a masked password."""
@@ -43,6 +45,7 @@ def read_sheet(found: Findings, file: str, text: str, *, with_passwords: bool = 
     with found.at(where):
         columns = _columns(titles, found.ignored, with_passwords)
     found.check()
+    found.provides("csv", file, (_FIELD_OF.get(column.field, column.field) for column in columns), with_passwords)
     for where, cells in rows:
         with found.at(where):
             if cells != titles:
@@ -125,6 +128,8 @@ def _row(found: Findings, where: str, columns: list[Column], cells: list[str]) -
             with found.at(f"{where}, column '{column.title}'"):
                 _cell(account, column, cell, found.now)
         _display_name(account, row)
+        if allowed := account.fields.get("protocols"):
+            account.protocols = PROTOCOLS if allowed == ALL else parse_protocols(allowed)
         if account.password and "password_hash" in account.fields:
             raise ValueError("there is a password and a hash; keep one of them")
         if missing := [column.title for column in columns[len(cells):] if column.title]:
@@ -148,7 +153,7 @@ def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
     field, fields, text = column.field, account.fields, cell.strip()
     if text.casefold() in _NOTHING or field in ("", "user", "number", *NAME_PARTS):
         if field == "enabled":  # if active users are ticked, the others are inactive
-            fields["enabled"] = False
+            account.disable()
             account.remark(f"imported as disabled: the column '{column.title}' is empty")
     elif field == "password_hash" or (field == "password" and (hashes.is_hash(text) or _LIKE_A_HASH.fullmatch(text))):
         if problem := hashes.problem_of(text):
@@ -166,10 +171,10 @@ def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
         value = value_of(column, text.replace("\n", ", "), now)
         if field == "groups":
             fields["groups"] = sorted({*fields.get("groups", ()), *value})
-        elif field == "disabled":
-            if value:
-                fields["enabled"] = False
-        elif field != "enabled" or not value:  # "yes" must not enable a user that a restriction has disabled
+        elif field in ("enabled", "disabled"):
+            if value == (field == "disabled"):
+                account.disable()
+        else:
             fields[field] = value
 
 

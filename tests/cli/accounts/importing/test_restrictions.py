@@ -159,7 +159,7 @@ def test_a_subpath_that_cannot_be_resolved_is_withheld(tmp_path: Path, mount: Fi
 def test_a_cluster_that_cannot_mount_subdirectories_is_sent_nothing(tmp_path: Path) -> None:
     class OlderCluster:
         def get(self, path: str) -> Fields:
-            return {"users": [], "groups": [], "folders": [], "feature_level": 6}
+            return {"users": [], "groups": [], "folders": [], "salts": {}, "feature_level": 6}
 
     with pytest.raises(ConfigError, match="needs feature level 7; upgrade"):
         send(cast(Any, OlderCluster()), through_group(tmp_path, {"subpath": "/%username%"}), dry_run=False)

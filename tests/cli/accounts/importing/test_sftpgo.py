@@ -92,7 +92,7 @@ def test_a_user_who_could_not_log_in_still_cannot(tmp_path: Path) -> None:
     users = found_in(dump(tmp_path, user("off", status=0), user("web", filters={"denied_protocols": ["SSH"]}), *(
         user(method, password=HASH, public_keys=[KEY], filters={"denied_login_methods": [method]})
         for method in ("password-over-SSH", "publickey")))).document()["users"]
-    assert users == {"off": {"enabled": False}, "web": {"enabled": False, "protocols": "https"},
+    assert users == {"off": {"enabled": False}, "web": {"protocols": "https,ftps"},
                      "password-over-SSH": {"keys": [KEY]}, "publickey": {"password_hash": HASH}}
     found = found_in(dump(tmp_path, user(), ip_lists=[{"ipornet": "10.0.0.0/8", "type": 1, "mode": 1}]))
     assert found.users["acme"].fields == {"enabled": False}
@@ -120,6 +120,14 @@ def test_a_protocol_that_was_denied_or_restricted_cannot_be_allowed_by_a_group_o
         user("member", groups=[{"name": "g", "type": 2}]),
         groups=[{"name": "g", "user_settings": {"filters": limits["denied"]}}])).users
     assert {name: one.fields.get("protocols") for name, one in users.items()} == {
-        "denied": "sftp", "codes": "sftp", "client": "sftp", "member": "sftp", "ftp": None}
-    bans = [{"ipornet": "10.0.0.0/8", "type": 2, "mode": 2, "protocols": 8}]
+        "denied": "sftp,ftps", "codes": "sftp,ftps", "client": "sftp,ftps", "member": "sftp,ftps", "ftp": "sftp,https"}
+    bans = [{"ipornet": "10.0.0.0/8", "type": 2, "mode": 2, "protocols": 8 | 2}]
     assert found_in(dump(tmp_path, user(), ip_lists=bans)).users["acme"].fields["protocols"] == "sftp"
+
+
+def test_the_start_directory_is_the_users_own_or_that_of_the_primary_group(tmp_path: Path) -> None:
+    groups = [{"name": "g", "user_settings": {"filters": {"start_directory": "/in/%username%"}}}]
+    primary, secondary = ([{"name": "g", "type": kind}] for kind in (1, 2))
+    found = found_in(dump(tmp_path, user("a", groups=primary), user("b", groups=secondary),
+                          user("c", groups=primary, filters={"start_directory": "/own/"}), groups=groups))
+    assert [one.fields.get("start_directory") for one in found.users.values()] == ["/in/a", None, "/own"]

@@ -26,7 +26,8 @@ def test_people_come_with_hash_keys_and_groups_and_the_system_stays(tmp_path: Pa
     write(tmp_path / "etc/group", "sudo:x:27:acme\nacme:x:1001:\npartners:x:2000:root,acme\nfirst:x:1001:\n")
     found = found_in(server(tmp_path, keys=f"# {OTHER_KEY}\n{KEY}\n{KEY}\n"))
     assert found.document() == {"folders": {}, "groups": {"first": {}, "partners": {}}, "users": {"acme": {
-        "display_name": "Acme Ltd", "groups": ["first", "partners"], "password_hash": HASH, "keys": [KEY]}}}
+        "display_name": "Acme Ltd", "groups": ["first", "partners"], "password_hash": HASH, "keys": [KEY],
+        "protocols": "sftp"}}}
     assert "root, nobody" in said(found)
 
 
@@ -43,7 +44,7 @@ def test_people_come_with_hash_keys_and_groups_and_the_system_stays(tmp_path: Pa
     (f"*:{TODAY - 99}::90::5::", {"enabled": False})])
 def test_locked_and_expired_accounts_stay_so(tmp_path: Path, shadow: str, wanted: dict[str, Any]) -> None:
     fields = found_in(server(tmp_path, shadow), "password-ageing").users["acme"].fields
-    assert fields == {"display_name": "Acme Ltd", "keys": [KEY], **wanted}
+    assert fields == {"display_name": "Acme Ltd", "keys": [KEY], "protocols": "sftp", **wanted}
 
 
 def test_a_password_that_ages_disables(tmp_path: Path) -> None:
@@ -88,3 +89,19 @@ def test_nobody_comes_without_a_whole_line_of_shadow(tmp_path: Path) -> None:
     assert "passwd, line 3: acme has no line in shadow" in mistake_in(passwd)
     shadow.unlink()
     assert "--shadow" in mistake_in(passwd)
+
+
+@pytest.mark.parametrize(("config", "start"), [
+    ("", "/global"), ("ForceCommand internal-sftp", None), ("ForceCommand internal-sftp -d /etc", None),
+    ("ForceCommand internal-sftp -d first\nMatch Group sftp\nforcecommand=internal-sftp -d %d/in", "/in"),
+    ("Match User a*,!acme\nForceCommand internal-sftp -d in", "/global"),
+    ("Match User acme LocalPort 2222\nForceCommand internal-sftp -d in", "/global"),
+    ('Match User acme\nChrootDirectory %h\nForceCommand internal-sftp -d "/to %u"', "/to acme"),
+    ("Match all\nChrootDirectory /jail\nForceCommand internal-sftp", "/home/acme"),
+    ("ChrootDirectory %h\nForceCommand internal-sftp", None), ("Include sshd_config", None)])
+def test_the_start_directory_comes_from_sshd_config(tmp_path: Path, config: str, start: str | None) -> None:
+    write(tmp_path / "etc/group", "sftp:x:999:acme\n")
+    write(tmp_path / "jail/home/acme/file", "")
+    write(tmp_path / "etc/ssh/sshd_config", "Include /etc/ssh/more/*.conf\nSubsystem sftp internal-sftp -d global\n")
+    write(tmp_path / "etc/ssh/more/partners.conf", config)
+    assert found_in(server(tmp_path)).users["acme"].fields.get("start_directory") == start

@@ -1,0 +1,286 @@
+"""Plans an import: what it adds, what differs from the earlier imports of its source, and what a sync changes."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, Change, Fields
+from raftmft.core.identity.import_records import IMPORT, digest_of, origin_of
+from raftmft.core.levels import RELEASE_0_5
+from raftmft.core.protocols import is_allowed, parse_protocols
+from raftmft.features.accounts.importing import merging
+from raftmft.features.accounts.importing.findings import Account, Findings
+from raftmft.features.accounts.importing.merging import Difference, Record, base_of, items_of
+from raftmft.features.accounts.importing.preparing import folders_of, hold_for_folders, report
+from raftmft.features.accounts.importing.sources import is_same_file, source_of
+from raftmft.node.config.impact import some_of
+from raftmft.node.config.plan import differences
+from raftmft.text.display import counted, one_line
+
+REMOVED, DELETED, NO_RECORD = "removed from the source", "it was deleted in the cluster", "no record of an import"
+_QUOTAS = {"quota_bytes", "max_files"}
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """The options of `raftmft user import` that concern earlier imports."""
+
+    sync: bool = False
+    source: str = ""
+    complete: bool = False
+    adopt: bool = False
+    restore_deleted: bool = False
+    overwrite: Collection[str] = ()
+
+
+def records_of(catalog: Catalog, kind: str) -> dict[str, Record]:
+    """Returns the records of a kind by name, except those whose name now belongs to another object."""
+    query = "SELECT name, origin, record FROM imported_accounts WHERE kind = ? ORDER BY name"
+    rows = catalog.rows(query, kind) if catalog.level >= RELEASE_0_5 else []
+    return {name: Record(**json.loads(record)) for name, origin, record in rows
+            if origin_of(catalog, kind, name) in (0, origin)}
+
+
+class Reconciliation:
+    """One import against one view of the state. `plan` fills `steps`, and changes nothing."""
+
+    def __init__(self, catalog: Catalog, found: Findings, choices: Choices, *, dry_run: bool) -> None:
+        self._dry_run = dry_run
+        self._catalog, self._found, self._choices = catalog, found, choices
+        self._records = {kind: records_of(catalog, kind) for kind in (FOLDER, GROUP, USER)}
+        self._source = choices.source or source_of(
+            found.file, {name: items_of(one.fields) for name, one in found.users.items()}, self._records[USER])
+        self._done: Fields = {"changes": [], "skipped": [], "differences": []}
+        self._deleted: set[tuple[str, str]] = set()
+        self._new: list[Account] = []
+        self.steps: list[Change] = []
+
+    def plan(self, default_protocols: tuple[str, ...]) -> Fields:
+        """Returns the report. Raises ValueError."""
+        found, catalog, own = self._found, self._catalog, self._own(USER)
+        if unknown := set(self._choices.overwrite) - found.users.keys() - own.keys():
+            raise ValueError(f"--overwrite names users that the source does not have: {some_of(unknown)}")
+        live = [name for name, record in own.items() if record.reasons != [REMOVED] and catalog.has(USER, name)]
+        missing = [name for name in live if name not in found.users]
+        doubted = set() if self._choices.complete else {
+            name for name in missing if 2 * len(missing) > len(live) or not is_same_file(own[name], found.file)}
+
+        # A folder's quota comes from its users, so a part of them may give a wrong one.
+        unread = DEFAULTS[FOLDER].keys() - {"note", *(() if doubted else _QUOTAS)}
+        for name, fields in found.folders.items():
+            if not catalog.has(FOLDER, name):
+                if name not in found.owners or any(map(self._may_change, found.owners[name])):
+                    self._object(FOLDER, name, fields, unread)
+            else:
+                self._object(FOLDER, name, {key: fields[key] for key in fields if key not in unread}, unread)
+        for name, fields in found.groups.items():
+            self._object(GROUP, name, fields, DEFAULTS[GROUP].keys() - fields.keys())
+        foreign = set(catalog.names(FOLDER)) - self._own(FOLDER).keys()
+        for account in found.users.values():
+            self._user(account, foreign)
+        for name in sorted(own.keys() - found.users.keys()):
+            self._missing_user(name, own[name], name in doubted)
+        for kind, listed in () if doubted else ((FOLDER, found.folders), (GROUP, found.groups)):
+            for name in sorted(self._own(kind).keys() - listed.keys()):
+                if catalog.has(kind, name):
+                    self._report(kind, name, "", "removed", "is not in the file", f"an import never removes a {kind}")
+        self._remark_on_protocols(default_protocols)
+        self._remark_on_others()
+        return report(found, self._new, self._done, dry_run=self._dry_run) | {
+            "sync": self._choices.sync, "source": self._source}
+
+    def _own(self, kind: str) -> dict[str, Record]:
+        return {name: record for name, record in self._records[kind].items() if record.source == self._source}
+
+    def _is_own(self, kind: str, name: str) -> bool:
+        record = self._records[kind].get(name)
+        return record.source == self._source if record else self._choices.adopt
+
+    def _stays_deleted(self, kind: str, name: str) -> bool:
+        is_known = name in self._records[kind] or self._choices.adopt
+        return is_known and not (self._choices.restore_deleted or (kind == USER and name in self._choices.overwrite))
+
+    def _may_change(self, user: str) -> bool:
+        if not self._catalog.has(USER, user):
+            return not self._stays_deleted(USER, user)
+        return self._choices.sync and (self._is_own(USER, user) or user in self._choices.overwrite)
+
+    def _user(self, account: Account, foreign: set[str]) -> None:
+        name, fields = account.name, account.fields
+        present, record = self._catalog.show(USER, name), self._records[USER].get(name)
+        is_held = record is not None and "existing-folder" in record.reasons
+        hold_for_folders(account, (foreign & folders_of(fields)) - folders_of({} if is_held else present or {}))
+        unread = self._found.unread | account.unread
+        if present and "enabled" in account.unread and not account.reasons:
+            fields.pop("enabled", None)
+        elif record and record.reasons and "disabled" not in record.reasons:  # the import itself disabled the user
+            unread -= {"enabled"}
+        if account.password_problem and fields.get("password_hash") != (present or {}).get("password_hash") and (
+                not record or digest_of(fields.get("password_hash")) != record.base.get("password_hash")):
+            fields.pop("password_hash", None)
+            account.remark(f"the password is left out: {account.password_problem}")
+        self._object(USER, name, fields, unread, account)
+
+    def _object(self, kind: str, name: str, fields: Fields, unread: Collection[str],
+                account: Account | None = None) -> None:
+        wanted, stored = items_of(fields), self._records[kind].get(name)
+        fresh = Record(self._source, self._found.file, base_of(wanted))
+        if account:
+            fresh = replace(fresh, reasons=account.reasons, salt=account.salt)
+        if (present := self._catalog.show(kind, name)) is not None:
+            if self._existing(kind, name, present, wanted, unread, fresh) and account:
+                self._found.remarks += account.remarks
+        elif self._stays_deleted(kind, name):
+            self._deleted.add((kind, name))
+            self._report(kind, name, "", "added", "is not added without --restore-deleted", DELETED)
+            if stored is None:
+                self._write(kind, name, fresh, {})
+        else:
+            taken = self._possible(kind, name, merging.compare({}, {}, wanted, ()))
+            fields = merging.merged({}, taken)
+            fields = {key: fields[key] for key in DEFAULTS[kind] if key in fields}
+            self._write(kind, name, replace(fresh, base=merging.next_base({}, {}, wanted, taken)), {"add": fields})
+            self._describe("add", kind, name, DEFAULTS[kind], fields)
+            self._new += [account] if account else []
+
+    def _existing(self, kind: str, name: str, present: Fields, wanted: Fields, unread: Collection[str],
+                  fresh: Record) -> bool:
+        """Plans an object that both sides have. Returns whether the source has anything new."""
+        ours, stored = items_of(present), self._records[kind].get(name)
+        overwrites = kind == USER and name in self._choices.overwrite
+        obstacle = ""
+        if present.get("directory"):
+            obstacle = "it belongs to an LDAP directory"
+        elif not (overwrites or self._is_own(kind, name)):
+            obstacle = f"it came from --source {shlex.quote(stored.source)}" if stored else NO_RECORD
+        if stored and stored.source == self._source:
+            record = stored
+        else:  # version 0.4.0 did not import these fields, so their absence is not a change in the cluster
+            never_set = {"protocols", "start_directory"} - ours.keys()
+            record = replace(fresh, base={item: one for item, one in fresh.base.items() if item not in never_set})
+        found = []
+        for one in merging.compare(record.base, ours, wanted, unread):
+            if obstacle or (overwrites and one.conflict != merging.NOT_READ):
+                one = one._replace(conflict=obstacle)
+            elif one.item == "enabled" and one.conflict == merging.IN_CLUSTER and fresh.reasons != record.reasons:
+                one = one._replace(conflict=merging.IN_BOTH)
+            found.append(one)
+        taken = self._possible(kind, name, found, fresh.reasons)
+        for one in taken:
+            self._report_item(kind, name, one, fresh.reasons)
+            if one.item == "grants /" and len({side and side[0]["folder"] for side in (one.present, one.wanted)}) > 1:
+                self._found.remarks.append(f"a sync changes what is mounted at / for {name}, who then no longer sees "
+                                           "the files that are there now; import them again at the new place")
+        parts: Fields = {}
+        if self._choices.sync and not obstacle:
+            base = merging.next_base(record.base, ours, wanted, taken)
+            toggled = base.get("enabled") != record.base.get("enabled") or any(one.item == "enabled" for one in taken)
+            record = replace(record, base=base, salt=fresh.salt or record.salt,
+                             reasons=fresh.reasons if toggled else record.reasons)
+            parts = self._setting(kind, name, present, merging.merged(ours, taken))
+        if not obstacle and (parts or record != stored):
+            self._write(kind, name, record, parts)
+        if not parts:
+            self._done["skipped"].append(f"{kind} {name} already exists, and is left unchanged")
+        return any(one.conflict != merging.IN_CLUSTER for one in found)
+
+    def _missing_user(self, name: str, record: Record, is_doubted: bool) -> None:
+        present = self._catalog.show(USER, name)
+        if present is None or not present["enabled"]:
+            return
+        if name in self._choices.overwrite:
+            conflict = ""
+        elif name in self._found.left_out:
+            conflict = "it is left out by --min-uid"
+        elif "enabled" in record.base or present["directory"]:
+            conflict = merging.IN_BOTH
+        else:
+            conflict = "the file may be partial; if it has all users, add --complete" if is_doubted else ""
+        self._report(USER, name, "", "removed", f"{REMOVED}, but enabled in the cluster", conflict)
+        if self._choices.sync and not conflict:
+            record = replace(record, base=record.base | base_of({"enabled": False}), reasons=[REMOVED])
+            self._write(USER, name, record, self._setting(USER, name, present, {"enabled": False}))
+
+    def _possible(self, kind: str, name: str, found: list[Difference],
+                  reasons: Collection[str] = ()) -> list[Difference]:
+        """Reports the conflicts among the differences, and returns the others."""
+        taken = []
+        for one in found:
+            field = merging.field_of(one.item)
+            if one.wanted and field in ("groups", "grants"):
+                named = (GROUP, one.wanted[0]) if field == "groups" else (FOLDER, one.wanted[0]["folder"])
+                one = one._replace(conflict=DELETED) if named in self._deleted else one
+            if one.conflict:
+                self._report_item(kind, name, one, reasons)
+            else:
+                taken.append(one)
+        return taken
+
+    def _setting(self, kind: str, name: str, present: Fields, fields: Fields) -> Fields:
+        if not fields:
+            return {}
+        self._describe("change", kind, name, present, fields)
+        replaced = {key: present[key] for key in fields}
+        return {"set": fields, "expected": digest_of([origin_of(self._catalog, kind, name), replaced])}
+
+    def _write(self, kind: str, name: str, record: Record, parts: Fields) -> None:
+        if self._catalog.level < RELEASE_0_5:
+            self.steps.append(Change("add", kind, name, parts["add"]))
+        else:
+            stored = {key: value for key in Record.__slots__ if (value := getattr(record, key))}
+            self.steps.append(Change(IMPORT, kind, name, parts | {"record": stored}))
+
+    def _describe(self, verb: str, kind: str, name: str, before: Fields, fields: Fields) -> None:
+        details = "; ".join(differences(before, fields, is_new=verb == "add"))
+        self._done["changes"].append(one_line(f"{verb} {kind} {name}{details and ': '}{details}"))
+
+    def _report_item(self, kind: str, name: str, one: Difference, reasons: Collection[str]) -> None:
+        text = one.text
+        if one.item == "enabled" and reasons and "disabled" not in reasons:
+            text = f"enabled in the cluster, but has restrictions that cannot be imported: {', '.join(reasons)}"
+        self._report(kind, name, merging.field_of(one.item), one.change, text, one.conflict)
+
+    def _report(self, kind: str, name: str, field: str, change: str, text: str, conflict: str) -> None:
+        self._done["differences"].append({
+            "kind": kind, "name": name, "field": field, "change": change, "detail": one_line(text),
+            "state": "kept" if conflict else "applied" if self._choices.sync and not self._dry_run else "pending",
+            "reason": one_line(conflict)})
+
+    def _remark_on_protocols(self, default: tuple[str, ...]) -> None:
+        """Reports the protocols that the source allows, and a group or the option does not."""
+        of_groups = {name: self._catalog.terms(GROUP, name).get("protocols") for name in self._found.groups}
+        blocked: dict[tuple[str, str], list[str]] = {}
+        for name, account in self._found.users.items():
+            lists = {f"the group {group}": parse_protocols(text)
+                     for group in account.fields.get("groups", ()) if (text := of_groups.get(group))}
+            if not (lists or account.fields.get("protocols") or self._catalog.terms(USER, name).get("protocols")):
+                lists = {"the option login.protocols": default}
+            for holder, allowed in lists.items():
+                if lost := [one for one in account.protocols if not is_allowed(one, [allowed])]:
+                    blocked.setdefault((holder, " and ".join(lost)), []).append(name)
+        self._found.remarks += [f"{holder} blocks {lost}, which the source allows for {some_of(names)}; change that "
+                                "setting if they need it" for (holder, lost), names in blocked.items()]
+
+    def _remark_on_others(self) -> None:
+        """Reports the users that this import cannot keep in step with the source."""
+        found, records, remarks = self._found, self._records[USER], self._found.remarks
+        if others := {record.source for record in records.values()} - {self._source}:
+            remarks.append(f"the file is taken as the source {self._source}; if it is a version of another one "
+                           f"({some_of(others)}), name that with --source")
+        unrecorded = set(self._catalog.names(USER)) - records.keys()
+        if self._catalog.level < RELEASE_0_5:
+            remarks.append(f"imports are recorded from feature level {RELEASE_0_5} on, which --sync needs")
+        if listed := unrecorded & found.users.keys() - set(self._choices.overwrite):
+            if self._choices.adopt:
+                remarks.append(f"--adopt records {counted(len(listed), 'existing user')} as imported from "
+                               f"{self._source}: {some_of(listed)}")
+            else:
+                remarks.append(f"there is {NO_RECORD} of {some_of(listed)}, so --sync leaves them unchanged; if they "
+                               "came from this source, import it once with --adopt")
+            if rest := unrecorded - found.users.keys():
+                remarks.append(f"the file lacks {counted(len(rest), 'user')} with {NO_RECORD} ({some_of(rest)}); "
+                               "disable those that were removed from the source")

@@ -1,0 +1,235 @@
+"""A repeated import reports every difference, and a sync applies those that do not conflict with the cluster."""
+
+from __future__ import annotations
+
+import shutil
+from functools import partial
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+import trio
+
+from raftmft.cli.accounts.importing.sending import ROUTE, send
+from raftmft.cli.accounts.importing.unix import Tree
+from raftmft.cli.common.client import NotFound
+from raftmft.core import commands as c
+from raftmft.core.levels import RELEASE_0_4
+from raftmft.errors import RaftmftError
+from raftmft.features.accounts.api.user_import import UserImportApi
+from raftmft.features.accounts.importing.findings import Fields
+from raftmft.features.accounts.importing.merging import IN_BOTH, IN_CLUSTER, NOT_READ
+from raftmft.features.accounts.importing.reconciling import DELETED, NO_RECORD, Choices, Reconciliation
+from raftmft.node.api.operations import Caller
+from raftmft.node.config.plans import run_plan
+from raftmft.node.keys.hashes import password_matches
+from raftmft.node.runtime.errors import Rejected
+from tests.support.accounts.import_samples import HASH, KEY, OTHER_KEY, SECRET, found_in, without_secrets, write
+from tests.support.accounts.password_hashes import HASHES
+from tests.support.accounts.sftpgo_dumps import POOL, dump, user
+from tests.support.core.machine_world import key_line
+from tests.support.node.api_world import Client
+from tests.support.node.document_world import Cluster
+
+pytestmark = pytest.mark.slow
+
+
+class Site(Cluster):
+    """Also serves as the command's client. With `is_old`, it lacks the routes that version 0.4.0 lacks."""
+
+    is_old = False
+
+    def call(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
+        assert SECRET not in str(body)
+        if path.endswith("/status"):
+            return {"feature_level": self.machine.settings.level}
+        api = self.api
+        if path.startswith(ROUTE):
+            if self.is_old:
+                raise NotFound(path)
+            api = Client(UserImportApi(self.state, self).operations(), self._authenticate)
+            api.token = "any"
+        answer = trio.run(api.ask, method, path, body)
+        if answer.status != 200:
+            raise RaftmftError(answer.json["error"])
+        return answer.json
+
+    def get(self, path: str) -> Any:
+        return self.call("GET", path)
+
+    def edit(self, name: str, **fields: Any) -> None:
+        trio.run(partial(self.do, "PATCH", f"/users/{name}", **fields))
+
+    def imports(self, file: Path, tree: Tree = Tree(), dry_run: bool = False, **choices: Any) -> dict[str, str]:
+        """Returns the reason of each conflict and the state of each other difference, by name and field."""
+        self.report = send(cast(Any, self), found_in(file, tree=tree), dry_run=dry_run, **choices)
+        without_secrets(str(self.report))
+        return {f"{one['name']} {one['field']}".strip(): one["reason"] or one["state"]
+                for one in self.report["differences"]}
+
+    def sync(self, *users: Fields, **choices: Any) -> dict[str, str]:
+        return self.imports(dump(self.files, *users), sync=True, **choices)
+
+    def shown(self, name: str = "acme") -> Any:
+        return self.machine.catalog.show("user", name)
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(tmp_path)
+
+
+def test_every_difference_is_reported_and_a_sync_gives_what_a_first_import_would(site: Site, tmp_path: Path) -> None:
+    site.sync(user(password=HASH, public_keys=[KEY], max_sessions=2))
+    before, file = site.shown(), dump(tmp_path, user(
+        password=HASHES["bcrypt"], public_keys=[OTHER_KEY], expiration_date=10**12, groups=[{"name": "g", "type": 3}],
+        virtual_folders=[POOL | {"quota_size": 5}], filters={
+            "allowed_ip": ["10.0.0.0/8"], "denied_protocols": ["FTP"], "two_factor_protocols": ["SSH"],
+            "start_directory": "/pool"}))
+    fields = "password_hash keys max_sessions expires groups grants networks protocols enabled start_directory".split()
+    pending = dict.fromkeys(["pool quota_bytes", *(f"acme {field}" for field in fields)], "pending")
+    assert site.imports(file) == site.imports(file, sync=True, dry_run=True) == pending and site.shown() == before
+    assert site.imports(file, sync=True) == dict.fromkeys(pending, "applied")
+    fresh = Site(tmp_path / "fresh")
+    fresh.imports(file)
+    site.commands.clear()
+    assert site.shown() == fresh.shown() and not site.imports(file, sync=True) and not site.commands
+
+
+def test_changes_in_the_cluster_are_kept_for_each_field_and_key(site: Site) -> None:
+    site.sync(user(public_keys=[KEY], max_sessions=1))
+    site.ok(c.UserKeyAdd("acme", key_line(1)))
+    site.edit("acme", max_sessions=2, quota_bytes=7, links="share")
+    changed = user(public_keys=[OTHER_KEY], max_sessions=3)
+    site.sync(changed)
+    assert set(site.shown()["keys"]) == {key_line(1), OTHER_KEY}
+    assert site.sync(changed) == {"acme keys": IN_CLUSTER, "acme max_sessions": IN_BOTH, "acme quota_bytes": IN_CLUSTER}
+    site.sync(changed, overwrite=["acme"])
+    assert not site.sync(changed) and site.shown()["links"] == "share"
+
+
+def test_a_removed_user_is_disabled_and_returns_unless_an_administrator_disabled_it(site: Site) -> None:
+    site.sync(user(), user("b"))
+    assert site.sync(user("b")) == {"acme": "applied"} and not site.shown()["enabled"]
+    assert site.sync(user(), user("b")) == {"acme enabled": "applied"} and site.shown()["enabled"]
+    site.edit("acme", enabled=False)
+    assert not site.sync(user(status=0), user("b")) and not site.sync(user("b"))
+    assert site.sync(user(), user("b")) == {"acme enabled": IN_CLUSTER}
+
+
+def test_a_user_who_was_enabled_by_hand_is_reported_when_the_source_disables_it(site: Site) -> None:
+    held = user(filters={"two_factor_protocols": ["SSH"]})
+    site.sync(held, user("b"))
+    site.edit("acme", enabled=True)
+    assert site.sync(held, user("b")) == {"acme enabled": IN_CLUSTER}
+    assert site.sync(held | {"status": 0}, user("b")) == {"acme enabled": IN_BOTH}
+    assert site.sync(user("b")) == {"acme": IN_BOTH}
+
+
+def test_what_was_deleted_stays_deleted_and_a_new_user_of_that_name_is_left_alone(site: Site) -> None:
+    users = user(), user("b", virtual_folders=[POOL])
+    site.sync(*users)
+    site.ok(c.UserRemove("acme"))
+    site.call("DELETE", "/api/v1/folders/pool")
+    assert site.sync(*users) == {"acme": DELETED, "pool": DELETED, "b grants": DELETED} and not site.shown()
+    site.sync(*users, restore_deleted=True)
+    site.ok(c.UserRemove("acme"))
+    site.call("POST", "/api/v1/users", {"name": "acme"})
+    assert site.sync(user(password=HASH), users[1])["acme password_hash"] == NO_RECORD
+
+
+def test_a_new_user_may_share_a_folder_of_its_own_source(site: Site) -> None:
+    site.sync(user())
+    site.sync(user(), user("b", virtual_folders=[POOL]))
+    for _ in range(2):
+        site.sync(user("stranger", virtual_folders=[POOL]))
+        assert site.shown("b")["enabled"] and not site.shown("stranger")["enabled"]
+
+
+def test_another_server_a_part_or_a_renamed_file_disables_nobody(site: Site, tmp_path: Path) -> None:
+    users = [user(name, public_keys=[key_line(number)]) for number, name in enumerate("abcde")]
+    site.sync(*users)
+    assert site.sync(user("a", public_keys=[KEY]), user("x"), user("y")) == {"a keys": "it came from --source dump"}
+    assert "--complete" in site.sync(*users[:2])["c"]
+    renamed = dump(tmp_path / "final", users[0] | {"max_sessions": 1}, *users[1:4])
+    found = site.imports(renamed, sync=True)
+    assert found["a max_sessions"] == "applied" and "--complete" in found["e"]
+    assert all(one.enabled for one in site.machine.users.list())
+    assert site.imports(renamed, sync=True, complete=True) == {"e": "applied"}
+
+
+def test_plaintext_passwords_are_compared_and_missing_columns_remove_nothing(site: Site, tmp_path: Path) -> None:
+    table = write(tmp_path / "t.csv", f"user,password,enabled\nacme,{SECRET},no\n")
+    site.imports(table)
+    site.ok(c.ConfigSet("password.min_length", "10"))
+    site.caller = Caller("root", "operator")
+    assert not site.imports(table, dry_run=True)
+    assert site.imports(write(table, "user\nacme\n"), sync=True) == {
+        "acme enabled": NOT_READ, "acme password_hash": NOT_READ}
+    site.imports(write(table, f"user,password\nacme,{SECRET} again\n"), sync=True)
+    assert password_matches(site.shown()["password_hash"], f"{SECRET} again")
+    site.imports(write(table, "user,password\nacme,weak\n"), sync=True)
+    assert not site.shown()["password_hash"] and "at least 10" in str(site.report["remarks"])
+
+
+def test_files_that_were_not_read_remove_no_keys_and_a_filter_no_users(site: Site, tmp_path: Path) -> None:
+    passwd = write(tmp_path / "etc/passwd", "".join(
+        f"{name}:!:{uid}:100::/home/{name}:/bin/sh\n" for uid, name in enumerate("abcd", 1000)))
+    keys = {name: write(tmp_path / f"home/{name}/.ssh/authorized_keys", KEY) for name in "abcd"}
+    site.imports(passwd)
+    shutil.rmtree(tmp_path / "home/b")
+    keys["c"].unlink()
+    keys["c"].mkdir()
+    keys["d"].unlink()
+    assert site.imports(passwd, Tree(min_uid=1001), sync=True, complete=True) == {
+        "a": "it is left out by --min-uid", "b keys": NOT_READ, "c keys": NOT_READ, "d keys": "applied",
+        "d enabled": "applied"}
+
+
+def test_users_from_an_older_node_are_compared_and_can_be_adopted(site: Site, tmp_path: Path) -> None:
+    original = dump(tmp_path / "first", user(password=SECRET), user("gone"), user("deleted"))
+    site.is_old = True
+    site.imports(original)
+    with pytest.raises(RaftmftError, match="older version"):
+        site.imports(original, sync=True)
+    site.is_old = False
+    site.ok(c.UserRemove("deleted"))
+    now = user(password=SECRET, status=0)
+    assert site.sync(now) == {"acme enabled": NO_RECORD} and "(gone)" in str(site.report["remarks"])
+    assert site.imports(original, adopt=True) == {"deleted": DELETED}
+    assert site.sync(now, complete=True) == {"acme enabled": "applied", "gone": "applied"}
+
+
+def test_below_level_14_an_import_adds_and_compares_but_does_not_sync(tmp_path: Path) -> None:
+    site = Site(tmp_path, RELEASE_0_4)
+    site.imports(dump(tmp_path, user(filters={"start_directory": "/in"})))
+    assert "/in needs feature level 14" in str(site.report["remarks"])
+    assert site.imports(dump(tmp_path, user(status=0))) == {"acme enabled": NO_RECORD}
+    with pytest.raises(RaftmftError, match="level 14"):
+        site.sync(user())
+
+
+def test_a_concurrent_change_is_not_overwritten(site: Site) -> None:
+    site.sync(user())
+    work = Reconciliation(site.machine.catalog, found_in(dump(site.files, user(max_sessions=1))), Choices(sync=True),
+                          dry_run=False)
+    work.plan(("all",))
+    site.edit("acme", max_sessions=2)
+    with pytest.raises(Rejected, match="changed during the import"):
+        trio.run(run_plan, site, site.state, work.steps, "root")
+
+
+def test_a_blocked_protocol_is_reported(site: Site) -> None:
+    site.call("POST", "/api/v1/groups", {"name": "g", "protocols": "sftp"})
+    site.sync(user(), user("b", groups=[{"name": "g", "type": 3}], filters={"denied_protocols": ["HTTP"]}))
+    assert "login.protocols blocks https and ftps, which the source allows for acme" in str(site.report["remarks"])
+    assert "the group g blocks ftps, which the source allows for b" in str(site.report["remarks"])
+
+
+def test_a_manager_cannot_import_and_an_operator_gets_only_the_salts_of_imports(site: Site) -> None:
+    site.call("POST", "/api/v1/users", {"name": "own", "password": "a long password"})
+    site.caller = Caller("root", "operator")
+    assert "own" not in site.get(f"{ROUTE}/salts")["salts"]
+    site.caller = Caller("root", "manager")
+    with pytest.raises(RaftmftError, match="role operator"):
+        site.call("POST", ROUTE, {"findings": {}})
