@@ -95,9 +95,9 @@ export const USERS = {
   labels: {
     display_name_attribute: "Display name attributes", email_attribute: "Email address attribute",
     encoding: "Encoding", ignore: "Ignore", import_file: "File",
-    sync: "Apply the differences from earlier imports", import_source: "Source", complete: "The file has all users",
+    sync: "Apply the differences from earlier imports", import_source: "Source", complete: "All users are listed",
     overwrite_users: "Users to overwrite", restore_deleted: "Add deleted users, groups and folders again",
-    adopt: "Record the file as imported already", differences: "Differences",
+    adopt: "Record as imported already", differences: "Differences",
     import_conflicts: "Conflicts, which are left unchanged",
     new_folder: "Name of the new folder", no_passwords: "Do not import passwords",
     public_address: "Address that partners connect to", remarks: "Remarks",

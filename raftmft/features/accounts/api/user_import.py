@@ -84,7 +84,10 @@ class UserImportApi:
         await self._epoch.barrier()
         with validating():
             steps, done = await read_view(self._state.machine.path, plan)
-        await run_plan(self._epoch, self._state, steps, call.actor, dry_run=dry_run, on_encoded=resume_full_collections)
+        steps.reverse()
+        handed_over = (steps.pop() for _ in range(len(steps)))  # the rehearsal needs their memory
+        await run_plan(self._epoch, self._state, handed_over, call.actor, dry_run=dry_run,
+                       on_encoded=resume_full_collections)
         return done
 
 

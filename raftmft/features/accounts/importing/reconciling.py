@@ -22,6 +22,8 @@ from raftmft.node.config.plan import differences
 from raftmft.text.display import counted, one_line
 
 REMOVED, DELETED, NO_RECORD = "removed from the source", "it was deleted in the cluster", "no record of an import"
+_FOUND_IN = {"key-options": "keys", "password-ageing": "password_hash"}
+"""Restrictions that show only if a field is read."""
 _QUOTAS = {"quota_bytes", "max_files"}
 
 
@@ -52,8 +54,7 @@ class Reconciliation:
         self._dry_run = dry_run
         self._catalog, self._found, self._choices = catalog, found, choices
         self._records = {kind: records_of(catalog, kind) for kind in (FOLDER, GROUP, USER)}
-        self._source = choices.source or source_of(
-            found.file, {name: items_of(one.fields) for name, one in found.users.items()}, self._records[USER])
+        self._source = choices.source or source_of(found.file, found.document()["users"], self._records[USER])
         self._done: Fields = {"changes": [], "skipped": [], "differences": []}
         self._deleted: set[tuple[str, str]] = set()
         self._new: list[Account] = []
@@ -117,6 +118,8 @@ class Reconciliation:
         unread = self._found.unread | account.unread
         if present and "enabled" in account.unread and not account.reasons:
             fields.pop("enabled", None)
+        elif record and any(_FOUND_IN.get(reason) in unread for reason in record.reasons):
+            unread |= {"enabled"}
         elif record and record.reasons and "disabled" not in record.reasons:  # the import itself disabled the user
             unread -= {"enabled"}
         if account.password_problem and fields.get("password_hash") != (present or {}).get("password_hash") and (
@@ -140,10 +143,11 @@ class Reconciliation:
             if stored is None:
                 self._write(kind, name, fresh, {})
         else:
-            taken = self._possible(kind, name, merging.compare({}, {}, wanted, ()))
-            fields = merging.merged({}, taken)
-            fields = {key: fields[key] for key in DEFAULTS[kind] if key in fields}
-            self._write(kind, name, replace(fresh, base=merging.next_base({}, {}, wanted, taken)), {"add": fields})
+            if self._deleted:
+                taken = self._possible(kind, name, merging.compare({}, {}, wanted, ()))
+                fields, fresh = merging.merged({}, taken), replace(fresh, base=merging.next_base({}, {}, wanted, taken))
+            fields = {key: fields[key] for key, usual in DEFAULTS[kind].items() if fields.get(key, usual) != usual}
+            self._write(kind, name, fresh, {"add": fields})
             self._describe("add", kind, name, DEFAULTS[kind], fields)
             self._new += [account] if account else []
 
@@ -178,9 +182,9 @@ class Reconciliation:
         parts: Fields = {}
         if self._choices.sync and not obstacle:
             base = merging.next_base(record.base, ours, wanted, taken)
-            toggled = base.get("enabled") != record.base.get("enabled") or any(one.item == "enabled" for one in taken)
+            agrees = ours.get("enabled") == wanted.get("enabled") or any(one.item == "enabled" for one in taken)
             record = replace(record, base=base, salt=fresh.salt or record.salt,
-                             reasons=fresh.reasons if toggled else record.reasons)
+                             reasons=fresh.reasons if agrees else record.reasons)
             parts = self._setting(kind, name, present, merging.merged(ours, taken))
         if not obstacle and (parts or record != stored):
             self._write(kind, name, record, parts)
@@ -190,9 +194,11 @@ class Reconciliation:
 
     def _missing_user(self, name: str, record: Record, is_doubted: bool) -> None:
         present = self._catalog.show(USER, name)
-        if present is None or not present["enabled"]:
+        if present is None or (not present["enabled"] and record.reasons == [REMOVED]):
             return
-        if name in self._choices.overwrite:
+        if not present["enabled"]:
+            conflict = "it is disabled already"
+        elif name in self._choices.overwrite:
             conflict = ""
         elif name in self._found.left_out:
             conflict = "it is left out by --min-uid"
@@ -200,7 +206,7 @@ class Reconciliation:
             conflict = merging.IN_BOTH
         else:
             conflict = "the file may be partial; if it has all users, add --complete" if is_doubted else ""
-        self._report(USER, name, "", "removed", f"{REMOVED}, but enabled in the cluster", conflict)
+        self._report(USER, name, "", "removed", REMOVED + ", but enabled in the cluster" * present["enabled"], conflict)
         if self._choices.sync and not conflict:
             record = replace(record, base=record.base | base_of({"enabled": False}), reasons=[REMOVED])
             self._write(USER, name, record, self._setting(USER, name, present, {"enabled": False}))

@@ -10,7 +10,7 @@ from collections import Counter
 from itertools import count
 
 from raftmft.core.identity.access.fields import Fields
-from raftmft.features.accounts.importing.merging import Record, base_of, field_of
+from raftmft.features.accounts.importing.merging import Record, base_of, items_of
 
 STREAM = "-"
 """The location of a pipe, which says nothing about what comes through it."""
@@ -22,12 +22,12 @@ def is_same_file(record: Record, file: str) -> bool:
 
 
 def source_of(file: str, users: dict[str, Fields], records: dict[str, Record]) -> str:
-    """Returns the name of the source that has these users, or else an unused name. `users` has their items."""
+    """Returns the name of the source that has these users, or else an unused name. `users` has their fields."""
     form, _, location = file.partition(" ")
     sizes, votes = Counter(record.source for record in records.values()), Counter[str]()
-    for name, items in users.items():
+    for name, fields in users.items():
         if (record := records.get(name)) and record.file.startswith(f"{form} "):
-            credentials = {item: value for item, value in items.items() if field_of(item) in ("keys", "password_hash")}
+            credentials = items_of({key: fields[key] for key in fields.keys() & {"keys", "password_hash"}})
             shared = base_of(credentials).items() & record.base.items()
             votes[record.source] += is_same_file(record, file) + bool(shared)
     for source, number in votes.most_common(1):

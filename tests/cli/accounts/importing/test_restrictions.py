@@ -82,7 +82,9 @@ def changed(folder: Path, whole: Fields, path: str, value: Any) -> Path:
 def test_an_ordinary_dump_imports_cleanly_even_with_an_empty_new_field(tmp_path: Path, full: Fields,
                                                                        empty: Any) -> None:
     found = found_in(changed(tmp_path, full, "users.0.novel", empty))
-    assert is_enabled(found) and mounts(found) == {"/pool": ("pool", "/", "all")} and not found.users["acme"].remarks
+    assert is_enabled(found) and mounts(found) == {"/pool": ("pool", "/", "all")}
+    (remark,) = found.users["acme"].remarks
+    assert "may not use https" in remark, "it has web_client options"
 
 
 @pytest.mark.parametrize("level", [

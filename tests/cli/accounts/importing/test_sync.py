@@ -113,8 +113,8 @@ def test_a_removed_user_is_disabled_and_returns_unless_an_administrator_disabled
     assert site.sync(user("b")) == {"acme": "applied"} and not site.shown()["enabled"]
     assert site.sync(user(), user("b")) == {"acme enabled": "applied"} and site.shown()["enabled"]
     site.edit("acme", enabled=False)
-    assert not site.sync(user(status=0), user("b")) and not site.sync(user("b"))
-    assert site.sync(user(), user("b")) == {"acme enabled": IN_CLUSTER}
+    assert not site.sync(user(status=0), user("b")) and site.sync(user("b")) == {"acme": "it is disabled already"}
+    assert site.sync(user(), user("b")) == {"acme enabled": IN_BOTH}
 
 
 def test_a_user_who_was_enabled_by_hand_is_reported_when_the_source_disables_it(site: Site) -> None:
@@ -184,6 +184,14 @@ def test_files_that_were_not_read_remove_no_keys_and_a_filter_no_users(site: Sit
     assert site.imports(passwd, Tree(min_uid=1001), sync=True, complete=True) == {
         "a": "it is left out by --min-uid", "b keys": NOT_READ, "c keys": NOT_READ, "d keys": "applied",
         "d enabled": "applied"}
+
+
+def test_a_restriction_in_a_file_that_was_not_read_still_disables(site: Site, tmp_path: Path) -> None:
+    passwd = write(tmp_path / "etc/passwd", f"acme:{HASH}:1000:100::/home/acme:/bin/sh\n")
+    write(tmp_path / "home/acme/.ssh/authorized_keys", f'command="backup" {KEY}')
+    site.imports(passwd)
+    shutil.rmtree(tmp_path / "home")
+    assert site.imports(passwd, sync=True) == {"acme enabled": NOT_READ}
 
 
 def test_users_from_an_older_node_are_compared_and_can_be_adopted(site: Site, tmp_path: Path) -> None:

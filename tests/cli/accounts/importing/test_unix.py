@@ -78,7 +78,7 @@ def test_options_say_where_the_other_files_are(tmp_path: Path) -> None:
     tree = Tree(str(tmp_path / "r"), str(write(tmp_path / "s", f"acme:!{HASH}:1::::::")),
                 str(write(tmp_path / "g", "partners:x:600:acme")), ("/keys/%u-%U",), 500)
     found = found_in(write(tmp_path / "p", "acme:x:501:501::/in:/bin/false"), tree=tree, with_passwords=False)
-    assert found.users["acme"].fields == {"enabled": False, "groups": ["partners"], "keys": [KEY]}
+    assert found.users["acme"].fields == {"enabled": False, "groups": ["partners"], "keys": [KEY], "protocols": "sftp"}
 
 
 def test_nobody_comes_without_a_whole_line_of_shadow(tmp_path: Path) -> None:
