@@ -12,10 +12,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Version
 from raftmft.core.fs.blocks import FRAGMENT, NEW_NAME, RESUMABLE_MS, Sent
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Principal, Quota, charge
+from raftmft.core.identity.access.permissions import Quota
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text
 from raftmft.core.state import State
@@ -42,6 +44,7 @@ class BlockRollback:
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, audit: AuditWriter) -> None:
         self._state, self._namespace, self._uploads, self._audit = state, namespace, uploads, audit
         self._blocks, self._gate = namespace.fresh.blocks, namespace.gate
+        self._admission = Admission(state, namespace)
         self._blocks.on_release = self._released
 
     def run(self, file: int) -> None:
@@ -57,7 +60,7 @@ class BlockRollback:
             return
         self._gate.check(file)
         (user,) = db.execute("SELECT name FROM users WHERE uid = ?", (sent.uid,)).fetchone() or ("",)
-        quota = namespace.quota(Principal(0, "", "", sent.uid, user, read_only=0, enabled=1), tree)
+        quota = self._admission.quota(tree)
         location = self._gate.policies.path_of(tree) + path_text(self._gate.path_of(file))
         result = self._unpublish(sent, user, quota) if old is None else self._restore(sent, old, quota)
         self._blocks.rolled_back(sent)
@@ -86,12 +89,13 @@ class BlockRollback:
         return "the blocks are a partial upload"
 
     def _restore(self, sent: Sent, old: Replaced, quota: Quota) -> str:
-        state = self._state
         self._trash(sent, quota)
         self._gate.reverting(sent.file, old.version, sent.undo, old.since_ms, old.author)
-        state.db.execute("UPDATE inodes SET version=?, mtime=?, digest=?, size=?, depth=?, ids=?, ctime=? WHERE id=?",
-                         (old.version, old.mtime, old.digest, old.size, old.depth, old.ids, state.now_s, sent.file))
-        charge(state, self._namespace.tree_of(sent.file), file_bytes=old.size - sent.size)
+        tree, mode, atime = self._state.db.execute(
+            "SELECT uid, mode, atime FROM inodes WHERE id = ?", (sent.file,)).fetchone()
+        version = Version(Source(origins.ROLLBACK), tree, sent.name, Manifest(old.size, old.depth, old.ids), old.digest,
+                          mode=mode, atime=atime, mtime=old.mtime, file=sent.file, replaced_bytes=sent.size)
+        self._admission.store(version, reverts_to=old.version)
         # Other uploads may have used the old file's space. One file may exceed the quota, but not any number of them.
         if old.size > sent.size and 0 < quota.quota_bytes < quota.used_bytes - sent.size:
             self._gate.protect(sent.file, sent.parent, sent.name, RESUMABLE_MS)

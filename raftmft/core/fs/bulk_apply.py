@@ -11,18 +11,20 @@ releases have only the handlers. tests/core/machine/test_bulk_apply.py compares 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol
 
-from raftmft.core.fs.attributes import columns_of
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Batch, Source, Space, Version
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.commands import OpenRead, PutFile
 from raftmft.core.fs.inline_uploads import check_length
-from raftmft.core.fs.namespace import FILE, PERMISSION_BITS, Place
+from raftmft.core.fs.namespace import Place
 from raftmft.core.fs.opens import INSERT_OPEN, Opens
-from raftmft.core.fs.publish import INSERT_FILE, check_file
+from raftmft.core.fs.publish import check_file, version_of
 from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.identity.access.permissions import Principal, Quota, charge, writer
-from raftmft.core.identity.access.rights import ALL, WRITE
+from raftmft.core.identity.access.permissions import Principal, writer
+from raftmft.core.identity.access.rights import ALL
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.state import State
 from raftmft.core.wiring import Context
@@ -70,15 +72,6 @@ class NewOpens:
         self._rows = {}
 
 
-class _Growth:
-    """A tree's quota before the series, and what the series has added to the tree."""
-
-    __slots__ = ("files", "quota", "size_bytes")
-
-    def __init__(self, quota: Quota) -> None:
-        self.quota, self.files, self.size_bytes = quota, 0, 0
-
-
 class NewFiles:
     """A Series of PutFile that create files. `is_followed` returns whether rules or expectations may see uploads."""
 
@@ -86,16 +79,14 @@ class NewFiles:
         self._state, self._settings, _, self._audit = context
         self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
         self._is_followed = is_followed
-        self._inodes: list[tuple[Any, ...]] = []
-        self._names: dict[tuple[int, bytes], tuple[int, bytes, int, int]] = {}
+        self._batch = Batch(self._state, fs.namespace)
         self._directories: dict[int, tuple[int, int]] = {}
-        self._trees: dict[int, _Growth] = {}
 
-    def admit(self, command: PutFile) -> tuple[Principal, Place] | None:
+    def admit(self, command: PutFile) -> tuple[Principal, Place, Version, Space] | None:
         """See Series."""
-        state, namespace, target, size = self._state, self._namespace, command.target, command.manifest.size
+        state, namespace, target, names = self._state, self._namespace, command.target, self._batch.names
         key = parent, name = target.parent, target.name
-        if command.goes_on or target.file or key in self._names or (not self._names and self._is_followed()):
+        if command.goes_on or target.file or key in names or (not names and self._is_followed()):
             return None
         may_have_rows = state.cache.may_have_rows
         if may_have_rows["policies"] and namespace.gate.policies.over(parent) is not None:
@@ -105,32 +96,27 @@ class NewFiles:
         self._uploads.check_content(command.manifest, self._settings.placement)
         check_file(command, principal)
         self._uploads.check_settled(parent, name)
-        profile = namespace.profiles.of(principal.user)
-        profile.check_size(size)
         if self._uploads.find(parent, name) is not None:
             return None
-        place = namespace.place(profile.view, parent, name)
-        if not place.rights & WRITE or (may_have_rows["partials"] and self._has_partial(principal, place, key)):
+        place = namespace.place(principal.user, parent, name)
+        if not place.rights or (may_have_rows["partials"] and self._has_partial(principal, place, key)):
             return None
         if may_have_rows["attempts"] and self._settings.level >= RELEASE_0_5 and self._uploads.attempts.has_any(*key):
             return None
-        growth = self._trees.get(place.tree)
-        if growth is None:
-            growth = self._trees[place.tree] = _Growth(namespace.quota(principal, place.tree))
-        growth.quota.check(growth.size_bytes + size, growth.files + 1)
-        return principal, place
+        version = version_of(command, principal, Source(origins.UPLOAD, principal.user, state.index), place, target)
+        return principal, place, version, self._batch.admit(version, partial(namespace.quota, principal))
 
     def _has_partial(self, principal: Principal, place: Place, key: tuple[int, bytes]) -> bool:
         if not place.label:
             return self._partials.get(principal.uid, *key) is not None
         return bool(self._state.db.execute("SELECT 1 FROM partials WHERE parent = ? AND name = ?", key).fetchone())
 
-    def add(self, command: PutFile, admitted: tuple[Principal, Place]) -> dict[str, Any]:
+    def add(self, command: PutFile, admitted: tuple[Principal, Place, Version, Space]) -> dict[str, Any]:
         """See Series."""
-        principal, place = admitted
+        principal, place, version, space = admitted
         target, manifest, record = command.target, command.manifest, self._audit.record
-        file, now, columns = self._state.index, self._state.now_s, columns_of(command.attrs)
-        session, member, address, uid, user = principal[:5]
+        file = self._state.index
+        session, member, address, _, user = principal[:5]
         record("open", user=user, path=target.path, target=target.label, member=member, address=address,
                session=session, size=0, outcome="ok, to write")
         record("publish", user=user, path=place.text, target=place.label, member=member, address=address,
@@ -140,24 +126,14 @@ class NewFiles:
         if place.rights != ALL or blocks.may_exist or self._state.cache.may_have_rows["share_links"]:
             blocks.published(principal, Opening(file), (target.parent, target.name), file, manifest.size,
                              is_fresh=place.rights != ALL)
-        self._inodes.append((
-            file, FILE, columns.get("mode", target.mode & PERMISSION_BITS), place.tree, uid, columns.get("atime", now),
-            columns.get("mtime", now), now, manifest.size, manifest.depth, manifest.ids, command.digest, file))
-        self._names[target.parent, target.name] = (target.parent, target.name, file, FILE)
-        self._directories[target.parent] = (now, target.parent)
-        growth = self._trees[place.tree]
-        growth.files += 1
-        growth.size_bytes += manifest.size
+        self._batch.add(target.parent, version, space)
+        self._directories[target.parent] = (self._state.now_s, target.parent)
         return {}
 
     def flush(self) -> None:
         """See Series."""
-        if not self._trees:
-            return
-        db = self._state.db
-        db.executemany(INSERT_FILE, self._inodes)
-        db.executemany("INSERT INTO dentries VALUES (?,?,?,?)", self._names.values())
-        db.executemany("UPDATE inodes SET mtime = ?1, ctime = ?1 WHERE id = ?2", self._directories.values())
-        for tree, growth in self._trees.items():
-            charge(self._state, tree, files=growth.files, file_bytes=growth.size_bytes)
-        self._inodes, self._names, self._directories, self._trees = [], {}, {}, {}
+        if self._directories:
+            self._batch.flush()
+            self._state.db.executemany("UPDATE inodes SET mtime = ?1, ctime = ?1 WHERE id = ?2",
+                                       self._directories.values())
+            self._directories = {}

@@ -6,6 +6,7 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
+from raftmft.core.fs.admission import Space, check_size, check_space
 from raftmft.core.fs.commands import CopyData
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.partials import Partials
@@ -43,8 +44,9 @@ class DataCopies:
         place = self._namespace.place(principal.user, upload.parent, upload.name)
         if not place.rights & OVERWRITE:
             need(place.rights, WRITE)
-        self._namespace.profiles.of(principal.user).check_size(command.size)
-        self._namespace.quota(principal, place.tree, [upload.id]).check(command.size, replaced=self._replaced(upload))
+        check_size(self._namespace.profiles.of(principal.user), command.size)
+        quota = self._namespace.quota(principal, place.tree, [upload.id])
+        check_space(Space(quota, command.size, replaced=self._replaced(upload)))
         inode, version, path, digest = row
         self._uploads.add_source(upload.id, inode, version, command.content)
         self._audit.record(

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from raftmft.core.command import Path
 from raftmft.core.fs import preconditions
+from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.fs.commands import Precondition
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Entry, Namespace, Resolved, not_found
 from raftmft.core.fs.partials import Partials
@@ -66,15 +67,15 @@ class Descriptions:
         if resolved.kind == DIRECTORY or not resolved.rights & (WRITE | OVERWRITE):
             return MAX_FILE_SIZE
         profile = self._namespace.profiles.of(principal.user)
-        profile.check_name(resolved.name)
-        profile.check_size(size)
+        check_name(profile, resolved.name)
+        check_size(profile, size)
         if size > MAX_FILE_SIZE:
             raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
         partial = self._partials.get(principal.uid, resolved.parent, resolved.name)
         saved, replaced = partial.size if partial else 0, entry["size"] if entry else 0
         earlier = self._reservations.yielding_at(principal, resolved.parent, resolved.name)
         quota = self._namespace.quota(principal, resolved.tree, earlier)
-        quota.check(size, int(resolved.kind != FILE), saved=saved, replaced=replaced)
+        check_space(Space(quota, size, int(resolved.kind != FILE), saved, replaced))
         if condition is not None:
             preconditions.check(condition, entry)
         return quota.largest_size(saved=saved, replaced=replaced) if quota.quota_bytes else MAX_FILE_SIZE

@@ -8,8 +8,10 @@ forbidden.
 
 from __future__ import annotations
 
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, check_name, check_size
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Resolved
-from raftmft.core.identity.access.permissions import Principal, charge
+from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import DELETE, LIST, MKDIR, OVERWRITE, READ, RENAME, WRITE, need
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
@@ -26,7 +28,7 @@ class Moves:
     """The checks and the accounting of a rename. NameChanges changes the directory entries."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace = state, namespace
+        self._state, self._namespace, self._admission = state, namespace, Admission(state, namespace)
 
     def finishes(self, source: Resolved, target: Resolved) -> bool:
         """Returns whether the rename is a step of an upload: it renames a file with a temporary or provisional name
@@ -66,7 +68,7 @@ class Moves:
         if replace and target.kind is not None and not is_placeholder:
             need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
         if source.kind != DIRECTORY:
-            profile.check_name(target.name)
+            check_name(profile, target.name, origins.MOVE)
         if source.kind is None and source.tree != target.tree:
             raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
 
@@ -81,8 +83,8 @@ class Moves:
         for _, name, kind, size, names in rows:
             need(target.rights, _TO_MAKE[kind])
             if kind != DIRECTORY:
-                profile.check_name(name)
-                profile.check_size(size)
+                check_name(profile, name, origins.MOVE)
+                check_size(profile, size, origins.MOVE)
             if names > 1:
                 raise Refuse(Code.CONFLICT, "a file with several names cannot be moved there; copy it")
         if source.tree == target.tree:
@@ -92,7 +94,7 @@ class Moves:
         if any(row[0] in written for row in rows):
             raise Refuse(Code.CONFLICT, "an upload there is not finished; finish or remove it first")
         sizes = [size for _, _, kind, size, _ in rows if kind == FILE]
-        self._namespace.quota(principal, target.tree).check(sum(sizes), len(sizes))
+        self._admission.relocate(origins.MOVE, source.tree, target.tree, sum(sizes), len(sizes))
         self._namespace.directories.check(target.tree, len(rows) - len(sizes))
         gate = self._namespace.gate
         # A file that is pending inspection has no name yet, so retention does not apply to it.
@@ -104,8 +106,6 @@ class Moves:
                             "WHERE id IN ({ids})", [row[0] for row in rows],
                             target.tree, self._namespace.symlinks.are_confined, principal.uid)
         gate.arrived_all(files, source.tree, target.tree)
-        charge(self._state, source.tree, files=-len(sizes), file_bytes=-sum(sizes))
-        charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))
 
     def _paths(self, source: Resolved, files: list[int]) -> list[tuple[int, str]]:
         """Returns (file, path) for each file, with the path that it had in the source's tree."""

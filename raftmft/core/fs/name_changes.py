@@ -14,6 +14,7 @@ from typing import Any
 from raftmft.core.audit.kinds import LOCATIONS
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, Handlers, Path
+from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
@@ -303,7 +304,7 @@ class NameChanges:
         if not (resolved.kind == DIRECTORY and resolved.rights):  # `mkdir -p` expects EXISTS for an existing directory
             need(resolved.rights, rights)
         if rights & WRITE:
-            self._namespace.profiles.of(principal.user).check_name(resolved.name)
+            check_name(self._namespace.profiles.of(principal.user), resolved.name)
         self._check_free(resolved)
         self._namespace.directories.check(resolved.tree)
         return resolved

@@ -6,19 +6,20 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers
-from raftmft.core.fs.attributes import check_attrs, columns_of
-from raftmft.core.fs.commands import Publish, PutFile
-from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Place
+from raftmft.core.fs.admission import NO_QUOTA, Admission, Source, Space, Version
+from raftmft.core.fs.attributes import check_attrs
+from raftmft.core.fs.commands import Publish, PutFile, UploadTarget
+from raftmft.core.fs.namespace import DIRECTORY, FILE, PERMISSION_BITS, Namespace, Place
+from raftmft.core.fs.origins import UPLOAD, Origin
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Upload, Uploads
-from raftmft.core.identity.access.permissions import Principal, charge, writer
+from raftmft.core.identity.access.permissions import Principal, Quota, writer
 from raftmft.core.identity.access.rights import ATTRIBUTES, OVERWRITE, WRITE, need
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
 MAX_DIGEST_CHARS = 256
-INSERT_FILE = "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,x'')"
 
 
 def check_file(command: Publish | PutFile, principal: Principal) -> None:
@@ -32,13 +33,22 @@ def check_file(command: Publish | PutFile, principal: Principal) -> None:
         raise Refuse(Code.INVALID, "the size asked for is not the content's")
 
 
+def version_of(command: Publish | PutFile, principal: Principal, source: Source, place: Place,
+               target: Upload | UploadTarget) -> Version:
+    """Returns an upload as the version of a new file. Inspection wraps the handlers that publish one."""
+    attrs = command.attrs
+    mode = (target.mode if attrs.mode is None else attrs.mode) & PERMISSION_BITS
+    return Version(source, place.tree, target.name, command.manifest, command.digest, principal.uid, mode, attrs.atime,
+                   attrs.mtime, rights=place.rights, is_inspected=True)
+
+
 class Publisher:
     """Applies Publish. After a rejection the upload is still live, so that its node can retry or end it."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads,
                  audit: AuditWriter) -> None:
         self._state, self._namespace, self._partials = state, namespace, partials
-        self._uploads, self._audit = uploads, audit
+        self._uploads, self._audit, self._admission = uploads, audit, Admission(state, namespace)
         self.handlers: Handlers = {Publish: self.publish}
 
     def publish(self, command: Publish) -> dict[str, Any]:
@@ -48,7 +58,8 @@ class Publisher:
         self.check(command, principal)
         return self.finish(command, principal, upload)
 
-    def write(self, command: Publish, principal: Principal, upload: Upload) -> tuple[int, int, Place]:
+    def write(self, command: Publish, principal: Principal, upload: Upload,
+              origin: Origin = UPLOAD) -> tuple[int, int, Place]:
         """Writes the content to a new or existing file, and returns the file's ID, mtime and location. Raises Refuse.
         """
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
@@ -63,23 +74,24 @@ class Publisher:
             self._namespace.visitors.check_new_file(principal, parent, name)
         self._uploads.check_settled(parent, name)
         place = self._namespace.place(principal.user, parent, name)
-        self._namespace.profiles.of(principal.user).check_size(command.manifest.size)
+        version = version_of(command, principal, Source(origin, principal.user, upload.id), place, upload)
         fresh = self._namespace.fresh
         undo = fresh.blocks.prepare_undo(principal, upload.opening, (parent, name), file or 0)
         if file is None:
-            file, mtime = self._write_new(command, principal, upload, place)
+            file = self._write_new(version, principal, upload, place)
         else:
-            mtime = self._write_over(command, principal, upload, file, name, place)
+            self._write_over(command, version, principal, upload, file, name, place)
         fresh.blocks.published(principal, upload.opening, (parent, name), file, command.manifest.size,
                                is_fresh=fresh.published(principal, file, name, place.rights), undo=undo)
-        return file, mtime, place
+        return file, self._state.now_s if version.mtime is None else version.mtime, place
 
-    def finish(self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
+    def finish(self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0,
+               origin: Origin = UPLOAD) -> dict[str, Any]:
         """Publishes and audits an upload that has passed `check`.
 
         For a file that was pending inspection, `closed_at` is the Raft index of its CLOSE.
         """
-        file, mtime, place = self.write(command, principal, upload)
+        file, mtime, place = self.write(command, principal, upload, origin)
         self._uploads.forget(upload.id)
         self._audit.record(
             "publish", user=principal.user, path=place.text, target=place.label,
@@ -119,33 +131,27 @@ class Publisher:
         self._namespace.unlink(upload.parent, upload.name, file)
         return None
 
-    def _write_new(self, command: Publish, principal: Principal, upload: Upload, place: Place) -> tuple[int, int]:
+    def _write_new(self, version: Version, principal: Principal, upload: Upload, place: Place) -> int:
         """Creates the file. bulk_apply.py must have the same effects."""
-        manifest, state = command.manifest, self._state
         partial = self._partials.get(principal.uid, upload.parent, upload.name)
-        need(place.rights, WRITE)
-        self._namespace.quota(principal, place.tree, [upload.id]).check(
-            manifest.size, 1, saved=partial.size if partial else 0)
+        quota = self._quota(principal, upload, place)
+        file = self._admission.store(version, Space(quota, version.content.size, 1, partial.size if partial else 0))
         if partial is not None or place.label:
-            self._uploads.old_overwrites.displace_partials(principal.uid, state.index, upload.parent, upload.name)
+            self._uploads.old_overwrites.displace_partials(principal.uid, file, upload.parent, upload.name)
             self._partials.drop_all(parent=upload.parent, name=upload.name)
-        if state.cache.may_have_rows["attempts"]:
+        if self._state.cache.may_have_rows["attempts"]:
             self._uploads.overwrites.published(principal.uid, principal.session, 0, upload.parent, upload.name,
                                                is_replaced=True)
-        now, file = state.now_s, state.index
-        columns = columns_of(command.attrs)
-        mtime = columns.get("mtime", now)
-        state.db.execute(
-            INSERT_FILE,
-            (file, FILE, columns.get("mode", upload.mode), place.tree, principal.uid, columns.get("atime", now), mtime,
-             now, manifest.size, manifest.depth, manifest.ids, command.digest, state.index))
         self._namespace.add_name(upload.parent, upload.name, file, FILE)
         self._namespace.changed(upload.parent)
-        charge(state, place.tree, files=1, file_bytes=manifest.size)
-        return file, mtime
+        return file
 
-    def _write_over(self, command: Publish, principal: Principal, upload: Upload, file: int, name: bytes,
-                    place: Place) -> int:
+    def _quota(self, principal: Principal, upload: Upload, place: Place) -> Quota:
+        """Without rights, the tree may not exist any more, and the admission fails before it needs the quota."""
+        return self._namespace.quota(principal, place.tree, [upload.id]) if place.rights else NO_QUOTA
+
+    def _write_over(self, command: Publish, version: Version, principal: Principal, upload: Upload, file: int,
+                    name: bytes, place: Place) -> None:
         manifest, state = command.manifest, self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)).fetchone()
@@ -157,27 +163,20 @@ class Publisher:
         is_new = is_new or (is_synced and fresh.may_continue(principal.uid, file, place.rights))
         is_block = fresh.blocks.is_extension(file, upload.id, manifest.size)
         is_restart = upload.truncate and fresh.blocks.may_restart(principal.uid, file)
-        need(place.rights, WRITE if is_new or is_own or is_block or is_restart else OVERWRITE)
+        sets_mode = command.attrs.mode is not None and (is_new or place.rights & ATTRIBUTES)
+        version = version._replace(
+            file=file, replaced_bytes=old_size, mode=version.mode if sets_mode else mode,
+            atime=atime if version.atime is None else version.atime,
+            needed_rights=WRITE if is_new or is_own or is_block or is_restart else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
+            self._admission.admit(version, Space(NO_QUOTA, 0))  # the sender's limits and rights are reported first
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
         partial = self._partials.get(upload.uid, upload.parent, upload.name)
         if partial is not None and ((upload.file and partial.upload == upload.id)
                                     or self._namespace.lookup(upload.parent, upload.name) == (file, FILE)):
             self._partials.drop(upload.uid, upload.parent, upload.name)
-        self._namespace.quota(principal, place.tree, [upload.id]).check(manifest.size, replaced=old_size)
-        self._namespace.gate.replacing(file, goes_on=is_synced or is_block or (is_own and not old_size),
-                                       finisher=principal.uid if is_own else 0, author=principal.uid)
-        columns = columns_of(command.attrs)
-        if not is_new and not place.rights & ATTRIBUTES:
-            columns.pop("mode", None)
-        mtime: int = columns.get("mtime", state.now_s)
-        state.db.execute(
-            "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
-            "WHERE id=?",
-            (columns.get("mode", mode), columns.get("atime", atime), mtime, state.now_s, manifest.size,
-             manifest.depth, manifest.ids, command.digest, state.index, file))
-        charge(state, place.tree, file_bytes=manifest.size - old_size)
+        self._admission.store(version, Space(self._quota(principal, upload, place), manifest.size, replaced=old_size),
+                              goes_on=is_synced or is_block or (is_own and not old_size),
+                              finisher=principal.uid if is_own else 0)
         self._uploads.overwrites.published(principal.uid, principal.session, file, upload.parent, upload.name,
                                            is_replaced=bool(upload.truncate or not upload.file or not manifest.size))
-        self._namespace.releases += 1
-        return mtime

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core.command import Handlers
+from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.commands import BeginUpload, NoteSentName
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -37,7 +38,7 @@ class Renaming:
         is_temporary = self._namespace.fresh.is_temporary
         for name in (usual, usual.replace(b" (%d)" % number, b"_%d" % number), b"%d_%b" % (number, sent)):
             with suppress(Refuse):
-                self._namespace.profiles.of(user).check_name(name)
+                check_name(self._namespace.profiles.of(user), name)
                 if len(name) <= MAX_NAME_BYTES and (is_temporary(sent) or not is_temporary(name)):
                     return name
         raise Refuse(Code.PERMISSION, f"the name {text_of(sent)} cannot be used now; give the file another name, or "
@@ -70,7 +71,7 @@ class Renaming:
     def _note(self, command: NoteSentName) -> dict[str, Any]:
         check_path((command.sent,))
         user = writer(self._state, command.session).user
-        self._namespace.profiles.of(user).check_name(command.sent)
+        check_name(self._namespace.profiles.of(user), command.sent)
         with suppress(Refuse):  # the upload itself gets that refusal, unless it only repeats a finished request
             _, resolved, _ = self._uploads.check_open(BeginUpload(command.session, command.path, exclusive=True))
             if resolved.kind is None:

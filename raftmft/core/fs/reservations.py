@@ -23,6 +23,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, Handlers
+from raftmft.core.fs.admission import Space, check_space
 from raftmft.core.fs.commands import ReserveSpace
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -127,7 +128,7 @@ class Reservations:
         if size > promised:
             quota = quota._replace(reserved_bytes=quota.reserved_bytes + max(0, -slack_left))
             slack_left = max(0, slack_left)
-        quota.check(size, saved=saved, replaced=replaced)
+        check_space(Space(quota, size, saved=saved, replaced=replaced))
         free_bytes = quota.largest_size(saved=saved, replaced=replaced) - size
         granted = size if command.is_announced else size + min(free_bytes, _headroom(size, free_bytes + slack_left))
         allowed = max(granted, promised)  # the worker has continued to write up to the earlier promise

@@ -24,6 +24,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Attrs, Handler, Handlers
+from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.fs.attributes import check_attrs
 from raftmft.core.fs.commands import (
     BeginUpload,
@@ -293,8 +294,8 @@ class ResumableUploads:
         if size > MAX_FILE_SIZE:
             raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
         profile = namespace.profiles.of(principal.user)
-        profile.check_name(row.name)
-        profile.check_size(size)
+        check_name(profile, row.name)
+        check_size(profile, size)
         if principal.is_visitor:
             namespace.visitors.check_size(principal, size)
         file, kind = namespace.lookup(row.parent, row.name) or (0, None)
@@ -302,7 +303,7 @@ class ResumableUploads:
         replaced_bytes = replaced[1].size if replaced else 0
         own = {row.upload, *self._reservations.yielding_at(principal, row.parent, row.name)}
         quota = namespace.quota(principal, row.tree, own)
-        quota._replace(used_bytes=quota.used_bytes - replaced_bytes).check(size, saved=row.size)
+        check_space(Space(quota._replace(used_bytes=quota.used_bytes - replaced_bytes), size, saved=row.size))
         return place
 
     def _writer_of(self, principal: Principal, row: Resumable) -> Upload:

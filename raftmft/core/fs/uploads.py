@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
+from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.fs.attempts import Attempts
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.clients import Clients
@@ -154,10 +155,10 @@ class Uploads:
                          else blocks.may_extend(principal, resolved.inode, resolved.rights))
         need(resolved.rights, WRITE if resolved.kind != FILE or (command.create and command.exclusive) or is_own
              or is_unfinished else OVERWRITE if command.truncate else OVERWRITE | READ)
-        profile.check_name(resolved.name)
+        check_name(profile, resolved.name)
         self.check_settled(resolved.parent, resolved.name)
         if resolved.kind is None and (resolved.tree != principal.uid or profile.own):
-            self._namespace.quota(principal, resolved.tree).check(0, 1)
+            check_space(Space(self._namespace.quota(principal, resolved.tree), 0, 1))
         if resolved.kind == LINK:
             raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
         if resolved.kind not in (FILE, None):
@@ -279,11 +280,11 @@ class Uploads:
             return {}
         place = self._namespace.place(principal.user, upload.parent, upload.name)
         need(place.rights, WRITE)
-        self._namespace.profiles.of(principal.user).check_size(size)
+        check_size(self._namespace.profiles.of(principal.user), size)
         quota, saved = self._namespace.quota(principal, place.tree, [upload.id]), partial.size if partial else 0
         if upload.file and quota.quota_bytes and size > quota.largest_size(saved=saved):
             return {}
-        quota.check(size, saved=saved)
+        check_space(Space(quota, size, saved=saved))
         self._partials.put(upload.uid, upload.parent, upload.name, upload.id, command.manifest, upload.mode, partial)
         return {}
 

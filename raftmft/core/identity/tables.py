@@ -162,6 +162,11 @@ _IMPORTED_ACCOUNTS = """CREATE TABLE imported_accounts (
         kind TEXT NOT NULL, name TEXT NOT NULL, origin INTEGER NOT NULL, record TEXT NOT NULL,
         PRIMARY KEY (kind, name)) WITHOUT ROWID"""
 
+_REMOVED_SENDERS = (
+    "CREATE TABLE removed_senders (name TEXT NOT NULL, at INTEGER NOT NULL, profile TEXT NOT NULL, "
+    "PRIMARY KEY (name, at)) WITHOUT ROWID",
+)
+
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -181,5 +186,6 @@ LAYOUTS = {
         Table("ended_sessions", "number")]),
     RELEASE_0_4: Layout((*_BAN_INDEXES, *_TOTALS, _REVOKED_SESSIONS, _BY_EMAIL, _BY_LOWER_NAME, _RECOVERY_CODES), [
         Table("recovery_codes", "uid, number")]),
-    RELEASE_0_5: Layout((_IMPORTED_ACCOUNTS,), [Table("imported_accounts", "kind, name")]),
+    RELEASE_0_5: Layout((_IMPORTED_ACCOUNTS, *_REMOVED_SENDERS), [
+        Table("imported_accounts", "kind, name"), Table("removed_senders", "name, at")]),
 }

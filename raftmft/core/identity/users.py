@@ -15,6 +15,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
+from raftmft.core.identity.access import removed_senders
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.access.fields import EMAIL, USER, Fields
 from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
@@ -179,6 +180,7 @@ class Users:
         self.end_password_tokens(user.uid)
         self.forget_api_keys(user.uid)
         self.on_remove(user.name, user.uid)
+        removed_senders.remember(self._state, self._namespace.profiles, user.name)
         self._partials.drop_all(uid=user.uid)
         self._namespace.remove_tree(user.home)
         for table in ("user_keys", "totp", "users"):

@@ -12,12 +12,14 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import IMPORT
 from raftmft.core.command import RELEASE_0_5, Handlers
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Space, Version, check_space
 from raftmft.core.fs.attributes import MAX_TIME_S
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS
 from raftmft.core.fs.publish import MAX_DIGEST_CHARS
 from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.identity.access.permissions import Quota, charge
+from raftmft.core.identity.access.permissions import Quota
 from raftmft.core.identity.access.views import View
 from raftmft.core.imports.commands import ImportEntry, ImportStart
 from raftmft.core.imports.records import ImportRecords, Record, identity
@@ -29,7 +31,7 @@ from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
-from raftmft.core.retention.restore.handlers import BUSY, MAX_TEXT_CHARS, is_busy, quota_of
+from raftmft.core.retention.restore.handlers import BUSY, MAX_TEXT_CHARS, is_busy
 from raftmft.core.retention.restore.screening import NO_LINK, Screening
 from raftmft.core.retention.trash import FIRST_DIRECTORY, TrashStore
 from raftmft.core.rules.registry import RuleRegistry
@@ -70,6 +72,7 @@ class Imports:
         self._state, self._settings, _, self._audit = context
         self._fs, self._namespace, self._gate = fs, fs.namespace, fs.namespace.gate
         self._trash_store, self._registry = trash_store, registry
+        self._admission = Admission(self._state, fs.namespace)
         self._screening = Screening(self._state, registry)
         self.records = ImportRecords(self._state)
         self.handlers: Handlers = {ImportStart: self._start, ImportEntry: self._import}
@@ -95,7 +98,8 @@ class Imports:
 
     def quota(self, tree: int) -> Quota:
         """Returns the limits and usage of a home or folder. Raises Refuse if it does not exist."""
-        return quota_of(self._namespace, self.tree(tree)[0], tree)
+        self.tree(tree)
+        return self._admission.quota(tree)
 
     def tree(self, tree: int) -> tuple[str, int]:
         """Returns the name and the root of a home or folder."""
@@ -187,8 +191,8 @@ class Imports:
         self.check_idle(plan, entry.path[-1 - plan.missing])
         self._namespace.directories.check(entry.tree, plan.missing + (entry.kind != FILE and not plan.inode))
         if entry.kind == FILE:
-            quota_of(self._namespace, plan.tree_name, entry.tree).check(
-                entry.size, not plan.inode, replaced=plan.replaced_bytes)
+            quota = self._admission.quota(entry.tree)
+            check_space(Space(quota, entry.size, not plan.inode, replaced=plan.replaced_bytes), origins.IMPORT)
         elif entry.kind == LINK:
             self._namespace.symlinks.check_creation()
             if self.case_of(entry) is not None:
@@ -249,25 +253,19 @@ class Imports:
     def _write(self, entry: ImportEntry, plan: Plan) -> int:
         """Creates the entry or replaces its content, and returns its inode."""
         state, namespace, manifest, name = self._state, self._namespace, entry.manifest, entry.path[-1]
-        maker, size = max(entry.tree, 0), len(entry.target) or entry.size
         if entry.kind == FILE:
             self._fs.uploads.check_content(
                 manifest, self._settings.placement if entry.placement is None else entry.placement)
-            charge(state, entry.tree, files=int(not plan.inode), file_bytes=size - plan.replaced_bytes)
+            self._admission.store(version_of(entry, plan))
             if plan.inode:
-                self._gate.replacing(plan.inode, author=maker)
-                state.db.execute(
-                    "UPDATE inodes SET mode=?, atime=?, mtime=?, ctime=?, size=?, depth=?, ids=?, digest=?, version=? "
-                    "WHERE id=?", (entry.mode, entry.atime, entry.mtime, state.now_s, size, manifest.depth,
-                                   manifest.ids, entry.digest, state.index, plan.inode))
-                namespace.releases += 1
                 return plan.inode
         elif plan.inode:
             namespace.unlink(plan.parent, name, plan.inode)
         parent = self._make_parents(entry, plan) if plan.missing else plan.parent
-        state.db.execute("INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,?)", (
-            state.index, entry.kind, entry.mode, entry.tree, maker, entry.atime, entry.mtime, state.now_s, size,
-            manifest.depth, manifest.ids, entry.digest, state.index if entry.kind == FILE else 0, entry.target))
+        if entry.kind != FILE:
+            namespace.add_inode(entry.kind, entry.mode, entry.tree, max(entry.tree, 0), entry.target)
+            state.db.execute("UPDATE inodes SET atime = ?, mtime = ? WHERE id = ?",
+                             (entry.atime, entry.mtime, state.index))
         namespace.add_name(parent, name, state.index, entry.kind)
         if entry.kind == LINK:
             namespace.symlinks.add(state.index, is_old=True)
@@ -292,6 +290,12 @@ class Imports:
         self._audit.record(IMPORT, user=clipped(entry.actor) or None, path=plan.tree_name + path_text(entry.path),
                            target=text_of(entry.target) or None, size=entry.size if entry.kind == FILE else None,
                            digest=entry.digest, outcome=outcome)
+
+
+def version_of(entry: ImportEntry, plan: Plan) -> Version:
+    """Returns the version that a file's entry writes, once inspection has accepted it."""
+    return Version(Source(origins.IMPORT), entry.tree, entry.path[-1], entry.manifest, entry.digest, max(entry.tree, 0),
+                   entry.mode, entry.atime, entry.mtime, plan.inode, plan.replaced_bytes, is_inspected=True)
 
 
 def identity_of(entry: ImportEntry) -> bytes:

@@ -12,9 +12,11 @@ from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
 from raftmft.core.command import AUTOMATION, SAFE_TRASH, Attrs, Path
-from raftmft.core.fs.attributes import columns_of
+from raftmft.core.fs.admission import NO_QUOTA, Admission, Source, Space, Version
 from raftmft.core.fs.commands import Publish
-from raftmft.core.fs.namespace import FILE, FILE_MODE, Entry, Namespace, entry_of
+from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
+from raftmft.core.fs.origins import RESCUE, UPLOAD
+from raftmft.core.fs.publish import version_of
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.inspection import uploaders
@@ -91,6 +93,7 @@ class PendingFiles:
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
+        self._admission = Admission(state, namespace)
         self.is_stirred = False
         self.on_drop: Callable[[int], None] = lambda session: None
 
@@ -153,13 +156,17 @@ class PendingFiles:
         return uploaders.as_uploader(self._namespace, self._uploader(row), row.user, row.uid, row.parent)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add(self, principal: Principal, where: tuple[int, bytes], mode: int, command: Publish,
+    def add(self, principal: Principal, where: tuple[int, bytes], upload: Upload, command: Publish,
             passed: tuple[int, ...]) -> None:
-        """Adds a pending file at `where`, which is (parent, name). Its ID is the current Raft index."""
-        state = self._state
-        number = self.add_inode(self._namespace.tree_of(where[0]), principal.uid, mode, command.manifest,
-                                command.digest)
-        self.set(number, nlink=0, **columns_of(command.attrs))
+        """Adds a pending file at `where`, which is (parent, name). Its ID is the current Raft index. Raises Refuse.
+
+        The caller has tried to publish the upload, which has checked the rights and the number of files.
+        """
+        state, place = self._state, self._namespace.place(principal.user, *where)
+        version = version_of(command, principal, Source(UPLOAD, principal.user, upload.id), place, upload)
+        space = Space(self._admission.quota(place.tree), command.manifest.size)
+        number = self._admission.store(version._replace(needed_rights=0), space)
+        self.set(number, nlink=0)
         state.db.execute("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
                          "VALUES (?,?,?,?,?,?,?,?,?,'')",
                          (number, *where, principal.session, principal.member, principal.address, principal.user,
@@ -169,7 +176,7 @@ class PendingFiles:
 
     def add_rescued(self, name: bytes, user: str, member: str, content: Manifest, digest: str, reason: str) -> None:
         """Adds a rescued file. It counts toward no quota, and outlives the user."""
-        number = self.add_inode(0, 0, FILE_MODE, content, digest)
+        number = self._admission.store(Version(Source(RESCUE, user), 0, name, content, digest), Space(NO_QUOTA, 0))
         self.set(number, nlink=0)
         self._rows("INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "
                    "VALUES (?,?,?,0,?,'',?,'[]',?,?)", number, NOWHERE, name, member, user, self._state.now_ms, reason)
@@ -188,15 +195,8 @@ class PendingFiles:
                     "AND EXISTS (SELECT 1 FROM inodes WHERE id = held.parent)", uid):
                 self.record_uploader(number, user, parent, name)
 
-    def add_inode(self, tree: int, maker: int, mode: int, content: Manifest, digest: str) -> int:
-        """Creates a file inode with this content, charges it to the tree's quota, and returns its ID."""
-        number = self._namespace.add_inode(FILE, mode, tree, maker)
-        self.set(number, size=content.size, depth=content.depth, ids=content.ids, digest=digest, version=number)
-        charge(self._state, tree, files=1, file_bytes=content.size)
-        return number
-
     def set(self, number: int, **columns: Any) -> None:
-        """Updates columns of a file's inode."""
+        """Updates attributes of a file's inode."""
         self._state.db.execute(f"UPDATE inodes SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
                                (*columns.values(), number))
 

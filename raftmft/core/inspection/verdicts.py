@@ -14,8 +14,10 @@ from typing import Any
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5, Handler, Handlers, Verdict
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Space, Version, check_space
 from raftmft.core.fs.commands import Publish
-from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
+from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -53,7 +55,7 @@ class Inspection:
                  publisher: Publisher, publish: Handler, registry: RuleRegistry, audit: AuditWriter) -> None:
         self._state, self._namespace, self._partials, self._uploads = state, namespace, partials, uploads
         self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
-        self._settings = settings
+        self._settings, self._admission = settings, Admission(state, namespace)
         self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
         self.on_release: list[Callable[[int], None]] = []
         """Called with the ID of a pending file before it is published."""
@@ -128,8 +130,7 @@ class Inspection:
             self._publisher.write(command, principal, upload)
         parent, name = self._namespace.where(upload.file, upload.parent, upload.name) or (upload.parent, upload.name)
         self._end(upload)
-        self._namespace.quota(principal, self._namespace.tree_of(parent)).check(command.manifest.size)
-        self.pending.add(principal, (parent, name), upload.mode, command, verdict.passed)
+        self.pending.add(principal, (parent, name), upload, command, verdict.passed)
         if is_kept:
             self._state.db.execute("UPDATE held SET error = ? WHERE id = ?", (verdict.text, self._state.index))
         self._namespace.fresh.published(principal, self._state.index, name, WRITE)
@@ -197,7 +198,7 @@ class Inspection:
         """Raises Refuse if the pending file could not currently be published. Changes nothing."""
         with self._attempt(keep=False):
             self.pending.drop(row := self._known(number))
-            self._publisher.write(row.publish, row.principal, row.upload)
+            self._publisher.write(row.publish, row.principal, row.upload, origins.RELEASE)
 
     def drop(self, row: PendingFile, why: str) -> None:
         """Deletes a pending file, and records the reason in the audit log."""
@@ -218,7 +219,7 @@ class Inspection:
             listener(row.id)
         with self.pending.as_uploader(row):
             self.pending.drop(row)
-            self._publisher.finish(row.publish, row.principal, row.upload, row.id)
+            self._publisher.finish(row.publish, row.principal, row.upload, row.id, origins.RELEASE)
 
     def _known(self, number: int) -> PendingFile:
         if (row := self.pending.get(number)) is None:
@@ -273,14 +274,14 @@ class Inspection:
         try:
             namespace.profiles.catalog.require(FOLDER, str(folder))
             (root,) = self._state.db.execute("SELECT id FROM folders WHERE name = ?", (str(folder),)).fetchone()
-            namespace.quota(principal, root).check(case.content.size, 1)
+            check_space(Space(self._admission.quota(root), case.content.size, 1), origins.QUARANTINE)
             if namespace.lookup(root, name) is not None:
                 raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
         except Refuse as refusal:
             raise Refuse(Code.CONFLICT, f"the quarantine does not take it: {refusal.rejection.text}") from None
         self._partials.drop_all(parent=root, name=name)
-        namespace.add_name(root, name, self.pending.add_inode(root, 0, FILE_MODE, case.content, case.facts["digest"]),
-                           FILE)
+        version = Version(Source(origins.QUARANTINE, principal.user), root, name, case.content, case.facts["digest"])
+        namespace.add_name(root, name, self._admission.store(version), FILE)
         namespace.changed(root)
         self.record(principal, case, f"quarantined by {verdict.text}", f"/:{folder}/{text_of(name)}")
 

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
+from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.commands import BeginUpload, Publish
 from raftmft.core.fs.namespace import Look, Resolved, Rows, not_found
 from raftmft.core.fs.uploads import NOT_BY_VISITOR
@@ -235,7 +236,7 @@ class Visitors(VisitorPolicy):
         self._check_in_directory(link, path)
         if self._namespace.fresh.is_temporary(path[-1]):  # the visitor could never give it its final name
             raise Refuse(Code.PERMISSION, f"the name {text_of(path[-1])} is not allowed")
-        self._namespace.profiles.of(who.user).check_name(path[-1])
+        check_name(self._namespace.profiles.of(who.user), path[-1])
         return (*link.path, self._free_name(link, path[-1]))
 
     def add_resumable(self, who: Principal, idle_since_ms: int) -> int:

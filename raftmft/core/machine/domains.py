@@ -22,6 +22,7 @@ from raftmft.core.fs.search import FileSearch
 from raftmft.core.fs.unfinished import Discards, UnfinishedLists
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.gateways.registry import Gateways
+from raftmft.core.identity.access import removed_senders
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.wiring import IdentityDomain
@@ -219,6 +220,7 @@ class Domains:
             more.append(self.imports.records.sweep())
         if self.settings.level >= levels.RELEASE_0_5:
             more.append(self.uploads.attempts.sweep())
+            more.append(removed_senders.sweep(self._state))
         more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
         more.append(self.namespace.sent_names.sweep())
         if self.triggers.observer:

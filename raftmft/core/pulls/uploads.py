@@ -15,6 +15,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import PULL, PullOrigin
 from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers, Path
+from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
 from raftmft.core.fs.namespace import LINK, Resolved
 from raftmft.core.fs.resumable_store import Owner, ResumableStore
@@ -129,7 +130,7 @@ class PullUploads:
         self._records.check_space(job)
         resolved = self._resolve(job, who, (*settings.target_path, *names))
         if settings.if_exists == RENAME:
-            self._namespace.profiles.of(who.user).check_name(file.name)  # a number must not make it acceptable
+            check_name(self._namespace.profiles.of(who.user), file.name)  # a number must not make it acceptable
             if resolved.kind is not None or not self._is_free(resolved.parent, resolved.name):
                 free_name = self._free_name(who, resolved.parent, file.name)
                 self._namespace.sent_names.put(resolved.parent, free_name, [file.name])

@@ -6,11 +6,12 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Path
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Version
 from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, FILE, Namespace, not_a_directory
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
@@ -35,7 +36,7 @@ class TrashStore:
                  uploads: Uploads, audit: AuditWriter) -> None:
         self._state, self._namespace, self._locate, self._partials = state, namespace, browser.locate, partials
         self._uploads, self._audit, self._policies = uploads, audit, namespace.gate.policies
-        self._rows = self._policies.rows
+        self._rows, self._admission = self._policies.rows, Admission(state, namespace)
 
     def kept(self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "",
              offset: int = 0) -> list[dict[str, Any]] | Rejection:
@@ -72,7 +73,7 @@ class TrashStore:
     # --- apply ---------------------------------------------------------------------------------------------------
     def restore(self, command: FileRestore) -> dict[str, Any]:
         """Creates a new file with the content, mode and mtime of a kept version. That version remains kept."""
-        state, namespace = self._state, self._namespace
+        namespace = self._namespace
         tree, view, names = self._locate(command.path)
         source, (which, values) = tree + path_text(names), self._of_file(view, names)
         rows = self._rows(f"SELECT version, maker, mode, mtime, size, depth, ids, digest FROM kept WHERE {which} AND "
@@ -90,10 +91,8 @@ class TrashStore:
             if not command.overwrite:
                 raise Refuse(Code.EXISTS, f"{clipped(target)} exists; give --overwrite, or another path by --to")
             namespace.unlink(parent, names[-1], there[0])
-        self._charge_quota(tree, view, size)
-        file = namespace.add_inode(FILE, mode, view.uid, maker)
-        self._rows("UPDATE inodes SET mtime = ?, size = ?, depth = ?, ids = ?, digest = ?, version = ? WHERE id = ?",
-                   mtime, size, depth, ids, digest, state.index, file)
+        file = self._admission.store(Version(Source(origins.KEPT_VERSION), view.uid, names[-1],
+                                             Manifest(size, depth, ids), digest, maker, mode, mtime=mtime))
         self.put_name(parent, names[-1], file)
         # Restart the trash period, because a repair in progress knows the content only by its old version.
         self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", self._policies.clock_ms(), version)
@@ -114,8 +113,7 @@ class TrashStore:
         if count > MAX_ARCHIVED_NAMES:
             raise Refuse(Code.LIMIT, f"it has more than {MAX_ARCHIVED_NAMES} names; remove some")
         tree, view, _ = self._locate(policy.archive)
-        self._charge_quota(tree, view, size)
-        charge(self._state, policy.tree, files=-1, file_bytes=-size)
+        self._admission.relocate(origins.ARCHIVE, policy.tree, view.uid, size)
         places = self._rows("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name", file)
         for parent, name in places:
             namespace.drop_name(parent, name)
@@ -165,8 +163,3 @@ class TrashStore:
         self._partials.drop_all(parent=parent, name=name)
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
-
-    def _charge_quota(self, tree: str, view: View, size: int) -> None:
-        owner = Principal(0, "", "", max(view.uid, 0), tree[1:], read_only=0, enabled=1)
-        self._namespace.quota(owner, view.uid).check(size, 1)
-        charge(self._state, view.uid, files=1, file_bytes=size)

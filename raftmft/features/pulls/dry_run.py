@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import NamedTuple
 
+from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.identity.access import rights
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.machine.state_machine import Machine
@@ -79,10 +80,10 @@ def _check_limits(machine: Machine, job: Job, planner: Planner, file: RemoteFile
     profile = machine.profiles.of(user)
     rule = profile.view.rule(planner.selection.local_path(file.path))
     rights.need(rule.rights, rights.WRITE)
-    profile.check_name(file.name)
-    profile.check_size(file.size)
+    check_name(profile, file.name)
+    check_size(profile, file.size)
     if job.settings.if_exists != REPLACE and file.key(job.settings.connection) not in machine.pulls.partials(job):
-        namespace.quota(Principal(0, "", "", job.uid, user, 0, 1), rule.mount.tree).check(file.size, 1)
+        check_space(Space(namespace.quota(Principal(0, "", "", job.uid, user, 0, 1), rule.mount.tree), file.size, 1))
 
 
 def _planned(planner: Planner, decision: Decision) -> PlannedFile:

@@ -16,7 +16,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt
-from raftmft.core.rules.actions.files import NO_FILE
+from raftmft.core.rules.actions.files import NO_FILE, source_of
 from raftmft.core.rules.actions.targets import OVERWRITE
 from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.events import Event
@@ -180,9 +180,8 @@ class Attempt:
 
         limits = results.quota_limits(self._machine, path, action.exists, is_published=not self._redo)
         limits += results.disk_limits(self._services.volume)
-        if self._kind.expands:
-            limits += results.upload_limits(self._machine, file.facts["user"], file.facts["file"], path)
-        guard = results.ResultGuard(path, limits, file.size, self._result_bytes)
+        check_sender = partial(results.check_sender, self._machine, source_of(file, self._name), path)
+        guard = results.ResultGuard(path, limits, file.size, self._result_bytes, check_sender)
         async with aclosing(guard.admit(pieces, self._save_result_size)) as admitted:
             await self._services.contents.store(admitted, commit)
 

@@ -17,6 +17,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 
+from raftmft.core.fs.admission import Source
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import FOLDER, owner_of
 from raftmft.core.machine.state_machine import Machine
@@ -53,9 +54,11 @@ class Limit:
 class ResultGuard:
     """The limits for one result, as they are when the guard is created. `path` is "/USER/path" or "/:FOLDER/path"."""
 
-    def __init__(self, path: str, limits: list[Limit], input_bytes: int, known_bytes: int) -> None:
+    def __init__(self, path: str, limits: list[Limit], input_bytes: int, known_bytes: int,
+                 check_sender: Callable[[int], None] = lambda size: None) -> None:
         """Raises Failed if the size that an earlier run has measured, `known_bytes`, still does not fit."""
-        self._check = partial(check_size, path, limits)
+        self._check, self._check_sender = partial(check_size, path, limits), check_sender
+        check_sender(known_bytes)
         self._check(known_bytes)
         unmeasured_bytes = max(MAX_UNMEASURED_BYTES, MAX_UNMEASURED_EXPANSION * input_bytes)
         self._max_stored = min([limit.size for limit in limits] + [known_bytes + unmeasured_bytes])
@@ -68,6 +71,7 @@ class ResultGuard:
         size = 0
         async for piece in pieces:
             size += len(piece)
+            self._check_sender(size)
             if size <= self._max_stored:
                 yield piece
             else:
@@ -96,13 +100,12 @@ def disk_limits(volume: Volume) -> list[Limit]:
             Limit(free, f"the cluster's disks have {free} bytes left; free space or add members", is_final=False)]
 
 
-def upload_limits(machine: Machine, user: str, source: str, path: str) -> list[Limit]:
-    """Returns the maximum upload size of the user who sent `source`, if `path` is in the same home or folder."""
-    profile = machine.profiles.get(user)
-    if profile is None or not profile.max_upload_bytes or owner_of(source) != owner_of(path):
-        return []
-    return [Limit(profile.max_upload_bytes, f"is larger than the maximum upload size of user {user} "
-                  f"({profile.max_upload_bytes} bytes); raise it, then retry the event", is_final=True)]
+def check_sender(machine: Machine, source: Source, path: str, size: int) -> None:
+    """Raises Failed if the sender's limits forbid a result with this name and at least this size."""
+    try:
+        machine.file_actions.admission.check_unwrapped(source, bytes_of(path), size)
+    except (Refuse, ValueError) as refusal:
+        raise Failed(str(refusal), final=True) from None
 
 
 def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool) -> list[Limit]:

@@ -22,14 +22,17 @@ from blake3 import blake3
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.command import Verdict
+from raftmft.core.fs.admission import Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import FOLDER, owner_of
+from raftmft.core.identity.access.removed_senders import sender_of
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, check_path, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventAction, EventEntry
+from raftmft.core.rules.actions.files import source_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.rules.events import Event
 from raftmft.core.state import Refuse
@@ -82,7 +85,7 @@ class Unpacker:
     def __init__(self, machine: Machine, epoch: Epoch, contents: Contents, volume: results.Volume, judge: Judge,
                  archive: Event, command: EventEntry) -> None:
         self._machine, self._epoch, self._contents, self._volume, self._judge = machine, epoch, contents, volume, judge
-        self._archive, self._command = archive, command
+        self._archive, self._command, self._source = archive, command, source_of(archive, "unzip")
         self._reader = ZipReader(partial(contents.read, archive.content), archive.size)
         self._directory = self._usual_directory = ""
 
@@ -113,7 +116,7 @@ class Unpacker:
         except Refuse as refusal:
             raise Failed(f"{self._directory} cannot take the archive's files: {refusal}",
                          final=refusal.rejection.code == Code.NAME_TOO_LONG) from None
-        await self._check_sender(files, missing)
+        await self._check_rights(files, missing)
         verdicts = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
         for path in missing:
             await self._propose(replace(self._command, target=self._target(path)))
@@ -142,32 +145,30 @@ class Unpacker:
             parent, _, name = path.rpartition(b"/")
             check_path((*base, *path.split(b"/"), b"_"))
             inodes[path] = self._subdirectory(inodes[parent], name, self._target(path))
-        upload_limits = results.upload_limits(machine, self._archive.facts["user"], self._archive.facts["file"],
-                                              self._directory)
         more_bytes = more_files = peak_bytes = peak_files = 0
         async for path, entry in walk.over(files, QUERY_COST):
             parent, _, name = path.rpartition(b"/")
             check_path((*base, *path.split(b"/")))
-            results.check_size(self._target(path), upload_limits, entry.size)
+            results.check_sender(machine, self._source, text_of(path), entry.size)
             freed_bytes = self._replaced_bytes(inodes[parent], name, self._target(path))
             more_bytes, more_files = more_bytes + entry.size - (freed_bytes or 0), more_files + (freed_bytes is None)
             peak_bytes, peak_files = max(peak_bytes, more_bytes), max(peak_files, more_files)
         missing = [path for path in directories if not inodes[path]]
-        root, size = self._root(), sum(entry.size for _, entry in files)
+        tree, size = machine.namespace.tree_of(self._root()), sum(entry.size for _, entry in files)
         whole_quota = results.quota_limits(machine, self._directory, self._command.exists, is_published=False)
         results.check_size(self._directory, whole_quota + results.disk_limits(self._volume), size)
-        machine.file_actions.quota_of(root).check(peak_bytes, peak_files)
-        machine.namespace.directories.check(machine.namespace.tree_of(root), new_directories + len(missing))
+        check_space(Space(machine.file_actions.admission.quota(tree), peak_bytes, peak_files), self._source.origin)
+        machine.namespace.directories.check(tree, new_directories + len(missing))
         return missing
 
-    async def _check_sender(self, files: Files, directories: list[bytes]) -> None:
-        """Raises Failed if an archive would get around the sender's allowed names or rights.
+    async def _check_rights(self, files: Files, directories: list[bytes]) -> None:
+        """Raises Failed if an archive would get around the sender's rights.
 
         An action needs no rights, so a rule may unpack where the sender cannot write. However, the sender chooses the
         names of the archive and its entries, and these must not lead to a path that is more restricted than that.
         """
         user, walk, root = self._archive.facts["user"], Walk(), self._root()
-        if (profile := self._machine.profiles.get(user)) is None:
+        if (profile := sender_of(self._machine.profiles, user, self._source.transfer)) is None:
             return
 
         def rights_at(target: str) -> int:
@@ -179,12 +180,6 @@ class Unpacker:
             if usual & ~(rights := rights_at(self._target(path))) and not rights & WRITE:
                 raise BadArchive(f"user {user} may not write {clipped(self._target(path))}; ask for an archive with "
                                  "other names, or grant the right and retry the event")
-        async for path, entry in walk.over(files, QUERY_COST):
-            try:
-                profile.check_name(path.rpartition(b"/")[2])
-            except Refuse:
-                raise BadArchive(f"the name of '{entry.shown}' is not allowed for user {user}; ask for an archive "
-                                 "without it, or extend the user's or group's --names and retry the event") from None
 
     def _root(self) -> int:
         kind, name = owner_of(self._directory)

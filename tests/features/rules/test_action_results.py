@@ -107,7 +107,7 @@ def manifest(size):
 async def node(tmp_path, monkeypatch, nursery):
     monkeypatch.setattr(delivery, "now_ms", lambda: NOW_MS + int(1000 * trio.current_time()))
     node = Node(tmp_path)
-    kind = Kind({"to": None, **TARGET_OPTIONS}, len, None, node.expand, needs_file=True, expands=True)
+    kind = Kind({"to": None, **TARGET_OPTIONS}, len, None, node.expand, needs_file=True)
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(kinds, "expand", kind)
     nursery.start_soon(node.delivery.run)
@@ -147,11 +147,12 @@ async def test_a_replaced_file_frees_its_space(node, autojump_clock):
     assert (event.state, node.stored) == ("done", 900)
 
 
-async def test_the_upload_size_does_not_apply_to_another_home(node, autojump_clock):
+async def test_the_upload_size_also_applies_in_another_home(node, autojump_clock):
     node.ok(c.UserAdd("bob"))
     node.set_user(max_upload_bytes=SOURCE_BYTES)
     await node.start(900, "to=/bob/out")
-    assert (await node.ended()).state == "done"
+    event = await node.ended()
+    assert event.state == "failed" and "maximum upload size of user ann" in event.error
 
 
 @pytest.mark.parametrize(("volume", "state", "cause"), [

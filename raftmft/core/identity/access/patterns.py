@@ -37,7 +37,8 @@ class Patterns:
 
     def __init__(self, text: str) -> None:
         each = _lowered(text.encode()).split(",")
-        self._allowed = _AnyOf([one for one in each if not one.startswith("!")] or ["*"])
+        self.allowing = [one for one in each if not one.startswith("!")] or ["*"]
+        self._allowed = _AnyOf(self.allowing)
         self._denied = _AnyOf([one[1:] for one in each if one.startswith("!")])
 
     def fits(self, name: bytes) -> bool:
@@ -45,10 +46,17 @@ class Patterns:
         text = _lowered(name.rstrip(b". "))
         return self._allowed.matches(text) and not self._denied.matches(text)
 
+    def allows(self, name: bytes) -> bool:
+        """Like `fits`, but ignores the patterns with "!"."""
+        return self._allowed.matches(_lowered(name.rstrip(b". ")))
+
+    def excludes(self, name: bytes) -> bool:
+        """Returns whether a pattern with "!" matches the name."""
+        return self._denied.matches(_lowered(name.rstrip(b". ")))
+
     def fits_renamed(self, name: bytes, sent: Sequence[bytes]) -> bool:
         """Like `fits`, for a file with sent names (fs/sent_names.py). A number does not lift an exclusion."""
-        return any(map(self.fits, sent)) or (
-            self.fits(name) and not any(self._denied.matches(_lowered(one.rstrip(b". "))) for one in sent))
+        return any(map(self.fits, sent)) or (self.fits(name) and not any(map(self.excludes, sent)))
 
     def work_ns(self, names: int, name_bytes: int) -> int:
         """Estimates the worst-case time that `fits` takes for `names` names with a total length of `name_bytes`."""

@@ -14,12 +14,10 @@ from raftmft.core.command import SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, USER_PLACEHOLDER, Division, subdirectory_of
 from raftmft.core.identity.access.fields import GROUP, START_DIRECTORY, USER, Fields, moment_ms, path_of
-from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
-from raftmft.core.names import text_of
 from raftmft.core.options import DOWNLOAD_KEY, PROTOCOLS_KEY, UPLOAD_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, PULL, is_allowed, level_of_protocols, parse_protocols
@@ -42,7 +40,8 @@ class Profile:
     def __init__(self, view: View, own: Fields, groups: dict[str, Fields]) -> None:
         self.view, self.own, self.groups = view, own, groups
         self.max_upload_bytes: int = min(self.each("max_upload_bytes"), default=0)
-        self._names = self.each("names")
+        self.name_lists: list[str] = self.each("names")
+        self.is_removed = False
         self._networks = [parse_sources(text) for text in self.each("networks")]
         self.protocol_lists = [parse_protocols(text) for text in self.each("protocols")]
 
@@ -55,17 +54,6 @@ class Profile:
         if self.own.get("expires") and now_ms >= moment_ms(self.own["expires"]):
             return "account expired"
         return "" if all(admits(sources, parse_host(address)) for sources in self._networks) else "network not allowed"
-
-    def check_name(self, name: bytes) -> None:
-        """Raises Refuse(PERMISSION) unless the user may give a file this name."""
-        for patterns in self._names:
-            if not name_fits(patterns, name):
-                raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
-
-    def check_size(self, size: int) -> None:
-        """Raises Refuse(LIMIT) unless the user may write a file of this size."""
-        if 0 < self.max_upload_bytes < size:
-            raise Refuse(Code.LIMIT, f"File too large: at most {self.max_upload_bytes} bytes")
 
 
 class Profiles:

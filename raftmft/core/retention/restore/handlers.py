@@ -9,11 +9,12 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Space, Version
 from raftmft.core.fs.attributes import MAX_TIME_S
-from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS, Namespace, not_a_directory
+from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS, not_a_directory
 from raftmft.core.fs.publish import MAX_DIGEST_CHARS
 from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.identity.access.permissions import Principal, Quota, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.inspection.verdicts import uninspected
 from raftmft.core.manifest import EMPTY, Manifest
@@ -45,11 +46,6 @@ class _Slot(NamedTuple):
     missing: int
 
 
-def quota_of(namespace: Namespace, tree_name: str, tree: int) -> Quota:
-    """Returns the limits and usage of a tree whose name is "/USER" or "/:FOLDER"."""
-    return namespace.quota(Principal(0, "", "", max(tree, 0), tree_name[1:], read_only=0, enabled=1), tree)
-
-
 def is_busy(state: State, parent: int, name: bytes, inode: int) -> bool:
     """Returns whether an upload or a pending file is bound to a name or to its inode, or is in that directory."""
     return state.db.execute(
@@ -66,7 +62,7 @@ class RestoreHandlers:
     def __init__(self, state: State, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry,
                  audit: AuditWriter) -> None:
         self._state, self._fs, self._namespace, self._gate = state, fs, fs.namespace, fs.namespace.gate
-        self._trash_store, self._audit = trash_store, audit
+        self._trash_store, self._audit, self._admission = trash_store, audit, Admission(state, fs.namespace)
         self.screening = Screening(state, registry)
         self.handlers: Handlers = {RestoreRecord: self._record, RestorePut: self._put, RestoreRemove: self._remove}
 
@@ -169,8 +165,7 @@ class RestoreHandlers:
         if slot.kind == DIRECTORY:
             raise Refuse(Code.IS_A_DIRECTORY, CHANGED)
         self._check_content(content, command)
-        tree_name = "/" + command.path.split("/")[1]
-        before, directories = quota_of(namespace, tree_name, tree), namespace.directories.count(tree)
+        before, directories = self._admission.quota(tree), namespace.directories.count(tree)
         if slot.inode:
             policy = self._gate.policies.get(tree)
             if not command.may_destroy and not (policy and policy.trash_ms):
@@ -180,18 +175,20 @@ class RestoreHandlers:
         if namespace.directories.count(tree) + more_names > directories:
             namespace.directories.check(tree, more_names)
         parent = self._trash_store.make_directories(slot.view, slot.names[:-1], command.maker)
-        inode = namespace.add_inode(command.kind, command.mode, tree, command.maker, command.target)
-        state.db.execute("UPDATE inodes SET mtime = ? WHERE id = ?", (command.mtime, inode))
         if command.kind == FILE:
-            state.db.execute("UPDATE inodes SET size = ?, depth = ?, ids = ?, digest = ?, version = id WHERE id = ?",
-                             (content.size, content.depth, content.ids, command.digest, inode))
-            charge(state, tree, files=1, file_bytes=content.size)
+            # Only the net growth counts, so a tree that exceeds its quota can still get smaller files back.
+            self._fs.partials.drop_all(parent=parent, name=slot.names[-1])
+            now = self._admission.quota(tree)
+            growth = Space(before, now.used_bytes + content.size - before.used_bytes, now.files + 1 - before.files)
+            inode = self._admission.store(Version(
+                Source(origins.RESTORE), tree, slot.names[-1], content, command.digest, command.maker,
+                command.mode & PERMISSION_BITS, mtime=command.mtime, is_inspected=True), growth)
+        else:
+            inode = namespace.add_inode(command.kind, command.mode, tree, command.maker, command.target)
+            state.db.execute("UPDATE inodes SET mtime = ? WHERE id = ?", (command.mtime, inode))
         self._trash_store.put_name(parent, slot.names[-1], inode, command.kind)
         if command.kind == LINK:
             namespace.symlinks.add(inode)
-        # Only the net growth counts, so a tree that exceeds its quota can still get smaller files back.
-        after = quota_of(namespace, tree_name, tree)
-        before.check(after.used_bytes - before.used_bytes, max(0, after.files - before.files))
 
     def _check_content(self, content: Manifest, command: RestorePut) -> None:
         """Raises Refuse unless the chunks are safe from the sweep: referenced by the state, or newly stored."""

@@ -15,6 +15,8 @@ from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Path
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
@@ -26,7 +28,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.history import fingerprint_of
 from raftmft.core.retention.enforcement.policies import Policy
 from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
-from raftmft.core.retention.restore.handlers import BUSY, NOT_KEPT, WOULD_BE_LOST, is_busy, quota_of
+from raftmft.core.retention.restore.handlers import BUSY, NOT_KEPT, WOULD_BE_LOST, is_busy
 from raftmft.core.retention.restore.plan import (
     ATTRIBUTES,
     CREATE,
@@ -291,9 +293,9 @@ class Planner:
                 raise Refuse(Code.QUOTA, OVER_LIMIT)
             step = step._replace(is_permanent=True)
         if growth.file_bytes > 0 or growth.files > 0:
-            quota = quota_of(self._namespace, self._tree_name, policy.tree)
-            quota._replace(used_bytes=quota.used_bytes + total.file_bytes,
-                           files=quota.files + total.files).check(growth.file_bytes, max(0, growth.files))
+            quota = Admission(self._state, self._namespace).quota(policy.tree)
+            quota = quota._replace(used_bytes=quota.used_bytes + total.file_bytes, files=quota.files + total.files)
+            check_space(Space(quota, growth.file_bytes, max(0, growth.files)), origins.RESTORE)
         if growth.names > 0:
             self._namespace.directories.check(policy.tree, total.names + growth.names)
         if wanted and step.action in (CREATE, REPLACE) and self._screening.case_of(self.places.put(step, wanted)):

@@ -1,7 +1,7 @@
 """Applies the actions of rules on files. An action ends its turn in the same log entry, so it happens exactly once.
 
-Actions require no rights, but quotas and the target's inspection rules apply. A copy shares the chunks of the event's
-content. Move and delete follow the file through renames. They leave a file alone if it has been overwritten, because
+The origin of a target (fs/origins.py) decides which policies apply to it. A copy shares the event's
+chunks. Move and delete follow the file through renames. They leave a file alone if it has been overwritten, because
 that upload has its own event; a move then delivers the event's content like a copy. Each action causes events of its
 own, except for the rules that led to it.
 
@@ -16,11 +16,13 @@ from typing import Any
 
 from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult, Unpacked
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
-from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
+from raftmft.core.command import RELEASE_0_5, Handlers
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Version
+from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.sent_names import derived
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Principal, charge
+from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import bytes_of, path_text
@@ -38,8 +40,16 @@ from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
 
 NO_FILE = "the event has no file: it is of a directory, of a download in part, or the file had been replaced"
+_ORIGINS = {"unzip": origins.UNZIP, **dict.fromkeys(("copy", "zip", "encrypt"), origins.DELIVERY)}
 MAX_CHAIN = 4
 """The maximum number of rules in a chain that starts with one operation of a user."""
+
+
+def source_of(event: Event, action: str) -> Source:
+    """Returns the source of the files that an action makes from the event's. Any new action counts as a conversion."""
+    facts, origin = event.facts, _ORIGINS.get(action, origins.CONVERSION)
+    stem = (facts["name"].rpartition(".")[0] or facts["name"]) if origin == origins.CONVERSION else ""
+    return Source(origin, facts["user"], facts.get("sequence", facts["index"]), bytes_of(stem))
 
 
 class FileActions:
@@ -51,7 +61,7 @@ class FileActions:
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
         self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
         self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
-        self._attempts, self.quota_of = attempts, targets.quota
+        self._attempts, self.admission = attempts, Admission(state, namespace)
         self.handlers: Handlers = {
             EventFile: self.apply_level_5, EventAction: self.apply, EventFileAttempt: self.apply_recorded,
             EventEntry: self.apply_entry}
@@ -149,13 +159,12 @@ class FileActions:
     def _copy(self, event: Event, command: EventAction, parent: int, name: bytes, outcome: str = "ok") -> Event:
         """Creates the target file, and returns the event with that file in place of its own."""
         copy = self._written(event, command)
+        version = Version(source_of(event, self._action_of(event, command)), self._namespace.tree_of(parent), name,
+                          copy.content, copy.facts["digest"], is_inspected=True)
         name, sent = self._choose(copy, parent, name, command.exists)
         self._targets.clear(parent, name, command.exists, self._protect_ms(event))
-        tree = self._targets.charge(parent, copy.content)
+        file = self.admission.store(version)
         self._inspect(event, command)
-        file = self._namespace.add_inode(FILE, FILE_MODE, tree, 0)
-        self._state.db.execute("UPDATE inodes SET size=?, depth=?, ids=?, digest=?, version=id WHERE id=?",
-                               (copy.size, copy.depth, copy.ids, copy.facts["digest"], file))
         self._place(copy, parent, name, file, sent)
         self._namespace.gate.set_author(file, self._uid(event))
         facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent, outcome)
@@ -164,6 +173,14 @@ class FileActions:
         if command.verb == "write" and self._fresh.is_on:
             self._events.set_file(copy, event.step + 1)
         return copy
+
+    def _action_of(self, event: Event, command: EventAction) -> str:
+        """Returns the action that has made the content. Below level 14, only the node checks the sender's limits."""
+        if command.content is None or self._namespace.profiles.catalog.level < RELEASE_0_5:
+            return "copy"
+        if command.verb != "write":
+            return "unzip"
+        return str(self._registry.spec_of(event.version)["actions"][event.step]["line"]).partition(" ")[0]
 
     def _move(self, event: Event, command: EventAction, parent: int, name: bytes) -> None:
         namespace, targets, source = self._namespace, self._targets, self._source(event)
@@ -189,9 +206,8 @@ class FileActions:
                 raise Refuse(Code.CONFLICT, "the file is being written, or has several names")
             namespace.gate.leaving(tree, lambda: [
                 (event.file, path_text((*namespace.gate.path_of(source[0]), source[1])))])
-            charge(self._state, tree, files=-1, file_bytes=-event.size)
-            self._state.db.execute("UPDATE inodes SET uid = ? WHERE id = ?",
-                                   (targets.charge(parent, event.content), event.file))
+            self.admission.relocate(origins.DELIVERY, tree, namespace.tree_of(parent), event.size)
+            self._state.db.execute("UPDATE inodes SET uid = ? WHERE id = ?", (namespace.tree_of(parent), event.file))
         self._inspect(event, command)
         namespace.changed(source[0])
         self._place(event, parent, name, event.file, sent)

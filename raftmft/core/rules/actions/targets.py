@@ -1,4 +1,4 @@
-"""Prepares the target of a file action: creates its directories, resolves name conflicts, and charges the quota."""
+"""Prepares the target of a file action: creates its directories, and resolves name conflicts."""
 
 from __future__ import annotations
 
@@ -7,9 +7,7 @@ from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.core.identity.access.permissions import Principal, Quota, charge
 from raftmft.core.identity.access.views import View
-from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -86,18 +84,6 @@ class Targets:
         self._partials.drop_all(parent=parent, name=name)
         self._namespace.add_name(parent, name, inode, kind)
         self._namespace.changed(parent)
-
-    def charge(self, parent: int, content: Manifest) -> int:
-        """Charges a file to the quota of the directory's tree, and returns that tree. Raises Refuse(QUOTA)."""
-        self.quota(parent).check(content.size, 1)
-        tree = self._namespace.tree_of(parent)
-        charge(self._state, tree, files=1, file_bytes=content.size)
-        return tree
-
-    def quota(self, directory: int) -> Quota:
-        """Returns the quota of the directory's tree."""
-        _, called, view = self._tree(directory)
-        return self._namespace.quota(Principal(0, "", "", max(view.uid, 0), called, read_only=0, enabled=1), view.uid)
 
     def text(self, parent: int, name: bytes) -> str:
         """Returns the path of a directory entry, beginning with its tree."""

@@ -105,8 +105,6 @@ class Kind:
       read that log, so they must not include the path of a URL or the arguments of a program.
     - `secrets` names the options that are stored encrypted and never shown.
     - `warnings` returns lines for an administrator who sets an action that is valid but probably not what was meant.
-    - `expands` means that the sender of the file controls the size of the result, so the sender's maximum upload size
-      applies to it.
     - `form` describes the action and each of its options for the rule editor.
     - `test` tries the options with a sample job, as `form.test` announces. It returns the receiver's answer or what was
       checked, and raises Failed. Without it, a test calls `perform`.
@@ -121,7 +119,6 @@ class Kind:
     timeout_s: int = 30
     needs_file: bool = False
     warnings: Callable[[Options], list[str]] = _no_warnings
-    expands: bool = False
     form: Form | None = None
     test: Callable[[Options, Job], Awaitable[str]] | None = None
     destination: Callable[[Options, Facts], str] = _no_destination

@@ -111,5 +111,5 @@ FORM = Form("Run a program", "Runs a program on the node, with the file on stand
                        "/USER/path, or a path relative to the file's directory."),
     "exists": replace(RESULT_INPUTS["exists"], is_advanced=True),
 }, test="Runs the program once, with a short sample text on standard input and RAFTMFT_EVENT_EVENT=test.")
-KIND = Kind({"run": None, **OUTPUT_OPTIONS}, _check, _describe, _perform, timeout_s=60, expands=True, form=FORM,
+KIND = Kind({"run": None, **OUTPUT_OPTIONS}, _check, _describe, _perform, timeout_s=60, form=FORM,
             test=_test, destination=_destination)

@@ -250,7 +250,7 @@ _kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT
                 destination=destination)
 KINDS = {
     "decrypt": _kind({**_OPTIONS, "to": "{{stem}}", "mdc": "yes"}, partial(_check, "PRIVATE", "PUBLIC", "mdc"),
-                     partial(_describe, "decrypt"), _decrypt, expands=True, form=_DECRYPT_FORM, test=_test_decrypt),
+                     partial(_describe, "decrypt"), _decrypt, form=_DECRYPT_FORM, test=_test_decrypt),
     "encrypt": _kind({**_OPTIONS, "to": "{{name}}.pgp", "armor": "no"}, partial(_check, "PUBLIC", "PRIVATE", "armor"),
                      partial(_describe, "encrypt"), _encrypt, form=_ENCRYPT_FORM, test=_test_encrypt),
 }
