@@ -78,7 +78,6 @@ def test_a_staged_chunk_of_another_placement_is_refused(r):
 
 def test_an_overwrite_that_an_outdated_node_proposes_is_checked_again(r):
     r.put(r.ann, "a")
-    file = prepare(r, "a").file
     r.ok(r.move("a", "b"))
     assert c.UploadTarget(*r.ok(c.PrepareOverwrite(r.ann, path("a"), 0o640))["target"]) == prepare(r, "a")
     r.ok(c.UserSet("ann", read_only=True))

@@ -27,6 +27,7 @@ from raftmft.files.user_session import UserSession
 from raftmft.files.write.checkpoint import CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
+from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.runtime.ordering import ORDERED, Position, RequestOrder
 from raftmft.node.services.files import Files
@@ -65,6 +66,7 @@ class TwoNodes:
     def __init__(self, folder: Path, users: list[str], *, is_inline: bool = False,
                  timings: WorkerTimings = PATIENT) -> None:
         self.world = World(folder / "state.db")
+        self.world.now_ms = now_ms()  # the nodes compare expiry times with the real clock
         self.world.rise()
         self.is_inline, self.timings = is_inline, timings
         for user in users:
