@@ -19,10 +19,11 @@ def test_a_job_is_tried_and_run_and_its_page_follows_the_run(page, ann, cluster,
     visit(page, "jobs")
     saved = do(page, "Add job", {"Name": "statements", "Connection": "bank", "Remote directory": "out",
                                  "File names": "*.xml", "Store as user": "demo", "Target directory": "/bank",
-                                 "Unchanged for": "0s"})
+                                 "Unchanged for": "0s", "Exclude": "archive\n.*"})
     assert saved == "It runs only on request."
 
     visit(page, "job?name=statements")
+    expect(page.locator("main")).to_contain_text("archive, .*")
     dialog = begin(page, "Dry run: statements")
     dialog.locator(".primary").click()
     expect(dialog).to_contain_text("Would take 2 files, 1 ignored.")

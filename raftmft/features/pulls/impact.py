@@ -51,7 +51,7 @@ def of_change(before: Job | None, settings: JobSettings, level: int) -> Iterator
     if not before.records:
         return
     if (old.connection, old.source_path) != (settings.connection, settings.source_path):
-        if level >= RELEASE_0_4 and settings.if_unchanged == SKIP:
+        if level >= RELEASE_0_4 and settings.if_unchanged == SKIP and not old.archive_paths:
             yield ("unless this is the same directory, the next run reads its files, and does not store those whose "
                    "name and content are unchanged; check with raftmft job run --dry-run")
         else:

@@ -9,7 +9,6 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from raftmft.core.identity.access.selector import checked_exclusions
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
 from raftmft.core.pulls.jobs import (
@@ -27,6 +26,7 @@ from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag
 from raftmft.node.config.schedule import ScheduleText
+from raftmft.node.config.selection import Exclusions
 from raftmft.node.runtime import schedules
 from raftmft.text.schedules import FORMS
 
@@ -94,7 +94,7 @@ class PullJob(Resource):
                                       "directory, which is the default")
     names: Annotated[_Text, values.from_text(_names, values.STRINGS), Form(emptied="none")] = Field(
         "*", description="the file names, like *.xml,!test*; default: any name that is not a temporary one")
-    exclude: Annotated[list[str], values.from_texts(checked_exclusions), Form(emptied="none")] = Field(
+    exclude: Exclusions = Field(
         [], description="the files and whole directories to leave out, like archive, .* or /eu/old")
     user: Annotated[_Text, _text(composed), picker("users"), REQUIRED] = Field(
         "", description="the user whose uploads the files become")

@@ -169,3 +169,30 @@ def test_a_silent_server_ends_the_run(lone, sftp_partner):
         jobs.start("in")
         assert "no progress" in jobs.finish("in")["error"]
     assert fetch_processes(lone, lone.names[0]) == []
+
+
+def test_two_spellings_share_files_and_neither_archives_nor_exclusions_are_taken(cluster, sftp_partner, ftps_partner,
+                                                                                s3_partner):
+    def run(name, **changes):
+        jobs.call("PATCH", f"jobs/{name}", changes)
+        jobs.start(name)
+        ended = jobs.finish(name)
+        assert ended["state"] == "done", ended
+        return ended["files"], ended["removed"]
+
+    jobs = Jobs(cluster)
+    for name, partner in {"sftp": sftp_partner, "ftps": ftps_partner, "s3": s3_partner}.items():
+        partner.put("out/a", b"new")
+        partner.put("out/old/b", b"old")
+        spelling = f"/{partner.endpoint.directory}/out"
+        if partner is not s3_partner:
+            (partner.directory / (spelling := "link")).symlink_to("out")
+        jobs.add(name, partner, recursive=True, after="move", move_to=f"{spelling}/1")
+        jobs.run("job", "set", name, "--path", "out", "--exclude", "old")
+        jobs.add(copy := f"{name}-copy", partner, if_unchanged="take", **{"from": spelling})
+        assert [run(name), run(copy), run(copy, **{"from": "out"}), run(name)] == [(1, 0), (1, 0), (0, 0), (0, 1)]
+        assert run(name, move_to="out/2") == run(name, after="delete") == (0, 0)
+        assert partner.names() == ["out/1/a", "out/old/b"]
+    assert b"out/1, out/2" in jobs.run("job", "show", "s3")
+    jobs.run("job", "set", "s3", "--former-archive", "none", "--exclude", "none")
+    assert run("s3") == (2, 2)

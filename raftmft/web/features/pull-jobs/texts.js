@@ -32,8 +32,8 @@ export const TEXTS = {
   hints: {
     remote_directory: "A relative path begins at the connection's directory, which is the default.",
     remote_names: "Example: *.xml,!test*. Default: any name. Temporary names are never taken.",
-    remote_exclude: "Files and whole directories to leave out. Examples: archive, .*, /eu/old.",
-    former_archives: "Directories that files were moved to earlier. The job does not enter them.",
+    remote_exclude: "Files and whole directories to leave out, one on each line. Examples: archive, .*, /eu/old.",
+    former_archives: "Directories that files were moved to earlier, one on each line. The job does not enter them.",
     job_user: "The files become this user's uploads, so the user's rights, quota and rules apply.",
     target_directory: "As that user sees it, such as /inbox/bank. Default: /.",
     job_schedule: "Examples: every 5m, or 30 6 * * mon-fri Europe/Berlin. Leave it empty to run only on request.",
