@@ -17,7 +17,9 @@ def test_the_forms_set_every_kind_of_expectation_and_dismiss_a_miss(page, ann):
     form.locator(".primary").click()
     expect(form.get_by_role("group", name="Left out")).to_contain_text("easter-48 Carnival")
     form.locator(".primary").click()
-    do(page, "Expect a download", {"Name": "invoices", "In folder": "/demo/out", "Collect within": "4h"})
+    do(page, "Expect a download", {"Name": "invoices", "In folder": "/demo/out", "Collect within": "4h",
+                                   "Directory": "ready", "Exclude": "tmp\n.*"})
+    expect(row(page, "invoices")).to_contain_text("in /demo/out/ready except tmp, .*")
     expect(row(page, "orders")).to_contain_text("by 06:00 mon-wed Europe/Berlin")
     expect(row(page, "invoices")).to_contain_text("collected within 4 hours")
 

@@ -159,3 +159,17 @@ def disable_a_selection(page, ann):
     page.get_by_role("dialog").locator(".primary").click()
     expect(page.locator(".badge[data-is=disabled]")).to_have_count(3)
     assert [rule["name"] for rule in ann.ask("GET", "/api/v1/rules").json["rules"] if rule["enabled"]] == ["orders"]
+
+
+@ONE_NODE
+def test_the_editor_sets_a_directory_and_exclusions(page, ann):
+    ann.ask("POST", "/api/v1/rules", {"name": "staged", "on": ["upload"], "exclude": ["a", "b"], "actions": ["delete"]})
+    visit(page, "rule-editor?name=staged")
+    expect(page.get_by_label("Exclude")).to_have_value("a\nb")
+    page.get_by_label("Directory", exact=True).fill("ready/")
+    page.get_by_label("Exclude").clear()
+    page.get_by_label("Exclude").press_sequentially("tmp\n.*")
+    expect(page.get_by_text("--path ready --exclude tmp --exclude '.*'")).to_be_visible()
+    save(page)
+    expect(page.get_by_text("tmp, .*")).to_be_visible()
+    ann.ask("DELETE", "/api/v1/rules/staged")
