@@ -7,6 +7,7 @@ import { SignIn } from "./account/signin.js";
 import { api, useEvent } from "./api.js";
 import { FormDialog } from "./dialog.js";
 import { useAttempt } from "./fields.js";
+import { folderHref } from "./files/list.js";
 import { FilesPage } from "./files/page.js";
 import { StoragePage } from "./files/storage.js";
 import { TrashPage } from "./files/trash.js";
@@ -37,17 +38,19 @@ const REFRESH_AGAIN_MS = 3000;
 /** All tabs share one cookie, so each tab tells the others who is signed in. */
 const otherTabs = new BroadcastChannel("user");
 
-const startOf = (me) => encodedPath(me.start_directory ?? "").replace(/^\/$/, "");
-
-function useRoute(me) {
+function useRoute() {
   const [hash, setHash] = useState(location.hash);
   useEvent("hashchange", () => setHash(location.hash));
   const [, name, rest] = hash.match(/^#\/(\w+)(.*)$/) ?? [];
-  return Object.hasOwn(PAGES, name) ? { name, rest } : { name: "files", rest: startOf(me) };
+  return Object.hasOwn(PAGES, name) ? { name, rest } : { name: "files", rest: "" };
+}
+
+function openStartDirectory({ start_directory = "/" }) {
+  if (!location.hash && start_directory !== "/") location.replace(folderHref(encodedPath(start_directory)));
 }
 
 function SignedIn({ me, onChanged, signOut }) {
-  const { name, rest } = useRoute(me);
+  const { name, rest } = useRoute();
   const { label, Page, setsTitle } = PAGES[name];
   const { error, attempt } = useAttempt();
   const [isAsking, setAsking] = useState(false);
@@ -88,6 +91,7 @@ function Client() {
     if (answer.me) {
       uploads.setUser(answer.me.user);
       otherTabs.postMessage(answer.me.user);
+      openStartDirectory(answer.me);
       setState(answer);
     } else if (answer.error.status === 401) {
       uploads.hold();

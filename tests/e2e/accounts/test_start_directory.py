@@ -11,7 +11,7 @@ from tests.support.clients.ftps import ftplib_client
 
 def test_every_client_uploads_into_the_start_directory(lone, tmp_path):
     lone.run("user", "set", "demo", "--start-directory", "home/{user}/")
-    assert "start directory: /home/demo" in lone.run("user", "show", "demo", "--effective").stdout
+    assert b"start directory: /home/demo" in lone.run("user", "show", "demo", "--effective").stdout
     (source := tmp_path / "sftp").write_bytes(b"content")
     host, port = lone.node("n1")["sftp"].rsplit(":", 1)
     key, known_hosts = lone.about["users"][0]["key"], lone.about["known_hosts"]
