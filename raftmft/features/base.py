@@ -13,6 +13,7 @@ import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
+from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
@@ -29,7 +30,7 @@ from raftmft.node.config.common.model import Resource
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.plan import Plan
 from raftmft.node.config.sections import Export, Omission, Section
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import StateView, read_view
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.clusterkeys import ClusterKeys
@@ -183,11 +184,24 @@ class Feature:
         return []
 
     @staticmethod
+    def change_warnings(view: StateView, steps: Sequence[Command]) -> list[str]:
+        """Returns warnings about how its items combine with a rule or connection that these commands set."""
+        return []
+
+    @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
         """Adds what the feature starts to do when the pause of a restored cluster ends."""
 
 
 FeatureKinds = Sequence[type[Feature]]
+
+
+async def change_warnings(features: FeatureKinds, machine: Machine, command: Command) -> list[str]:
+    """Returns the warnings of all features about a command, before or after it is applied."""
+    if not features:
+        return []
+    return await read_view(machine.path, lambda view: [line for feature in features
+                                                       for line in feature.change_warnings(view, [command])])
 
 
 class FeatureSet:

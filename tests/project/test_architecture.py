@@ -58,7 +58,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
 FEATURE_USES = {
     "accounts": {"audit", "mail"}, "transfers": {"audit"}, "retention": {"audit"},
     "backup": {"accounts", "audit", "retention"},
-    "rules": {"audit", "backup", "connections", "mail", "transfers"}, "pulls": {"accounts", "connections"},
+    "rules": {"audit", "backup", "connections", "mail", "transfers"}, "pulls": {"accounts", "connections", "rules"},
     "share_links": {"accounts", "mail"}}
 """The other features that a feature may import."""
 KNOWN_TO_SERVER = {"accounts", "audit", "backup", "retention", "rules"}

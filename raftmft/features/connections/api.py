@@ -16,6 +16,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
+from raftmft.features.base import FeatureKinds, change_warnings
 from raftmft.features.connections import descriptions, endpoints, model, specs
 from raftmft.features.connections.impact import of_connection_change
 from raftmft.features.connections.problems import problems_of
@@ -48,8 +49,8 @@ class ConnectionsApi:
     """The operations behind `raftmft connection`."""
 
     def __init__(self, machine: Machine, epoch: Epoch, vault: Vault, settings: Settings,
-                 everywhere: TestEverywhere | None = None) -> None:
-        self._machine, self._epoch, self._vault = machine, epoch, vault
+                 everywhere: TestEverywhere | None = None, features: FeatureKinds = ()) -> None:
+        self._machine, self._epoch, self._vault, self._features = machine, epoch, vault, features
         self._tester = ConnectionTester(machine, epoch, settings, everywhere)
 
     def operations(self) -> list[Operation]:
@@ -91,6 +92,9 @@ class ConnectionsApi:
             else:
                 draft = specs.from_request(before, stored, call.body)
         warnings = {"warnings": of_connection_change(self._machine.pulls, before, draft.spec)}
+        if before is not None:  # nothing uses a new one
+            warnings["warnings"] += await change_warnings(self._features, self._machine,
+                                                          ConnectionSet(name, json.dumps(draft.spec)))
         if is_dry_run:
             return await self._try(name, draft, call.actor) | warnings
         sealed = specs.kept_seal(before, stored, draft)

@@ -31,7 +31,8 @@ class ConnectionsFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        return [*ConnectionsApi(self._machine, node.epoch, node.vault, node.settings, self.mounts.test).operations(),
+        return [*ConnectionsApi(self._machine, node.epoch, node.vault, node.settings, self.mounts.test,
+                                node.features.kinds).operations(),
                 *ConnectionPreviews(node.state, node.epoch).operations()]
 
     @staticmethod

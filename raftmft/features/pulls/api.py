@@ -19,6 +19,7 @@ from raftmft.core.pulls.jobs import Job, JobSettings, no_job
 from raftmft.core.pulls.runs import MAX_WARNINGS
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls import impact, subdirectories
+from raftmft.features.pulls.circulation import circulation_warnings
 from raftmft.features.pulls.descriptions import STATUS, Document, progress_of, shown_status
 from raftmft.features.pulls.health import JobHealth
 from raftmft.features.pulls.model import PullJob, changed, fields_in
@@ -30,6 +31,7 @@ from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.config.impact import SHAPE
+from raftmft.node.config.view import read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -116,6 +118,8 @@ class PullJobsApi:
         doubts = await warnings_of(machine, name, job.settings, current_target(machine, job.settings))
         others = {one.name: one.settings for one in machine.pulls.using(settings.connection)}
         doubts += [line for *names, line in subdirectories.of_archives(others) if name in names][:MAX_WARNINGS]
+        saved = PullJobSet(name, job.version, job.settings.encode())
+        doubts += await read_view(machine.path, lambda view: circulation_warnings(view, [saved]))
         shown["warnings"] = [*shown["problems"], *impact.of_change(before, settings, machine.settings.level),
                              *dict.fromkeys([*shown["warnings"], *doubts])]
         return shown if before else shown | {"skipped": skipped}

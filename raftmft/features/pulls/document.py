@@ -12,6 +12,7 @@ from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.features.accounts.impact import without_grants
 from raftmft.features.pulls import impact, subdirectories
+from raftmft.features.pulls.circulation import circulation_warnings
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
 from raftmft.features.pulls.warnings import of_home
@@ -50,6 +51,8 @@ def plan_all(plan: Plan) -> None:
     for name, owner, line in subdirectories.of_archives({job.name: job.settings for job in unchanged} | planned):
         if name in planned or owner in planned:
             plan.warn(line)
+    for line in circulation_warnings(plan.stored.view, plan.steps, afterwards):
+        plan.warn(line)
     plan.lose("pull jobs", impact.target_changes(unchanged, functools.cache(plan.stored.catalog.show), afterwards))
 
 

@@ -29,7 +29,7 @@ def target_of(settings: JobSettings, lookup: Lookup) -> Target | None:
     """Returns the target of a job in any configuration, or None if its user does not exist there."""
     if (account := lookup(USER, settings.user)) is None:
         return None
-    return _target(settings, _view_of(settings.user, account, lookup), account["read_only"])
+    return _target(settings, view_of(settings.user, account, lookup), account["read_only"])
 
 
 def current_target(machine: Machine, settings: JobSettings) -> Target | None:
@@ -59,7 +59,7 @@ def is_retargeted(before: Job | None, settings: JobSettings) -> bool:
                                  for name in ("user", "target", "if_exists"))
 
 
-def _view_of(user: str, account: Fields, lookup: Lookup) -> View:
+def view_of(user: str, account: Fields, lookup: Lookup) -> View:
     """Like the view of the user's profile, but its trees have no ids."""
     holders = [((), account), *(((group,), lookup(GROUP, group)) for group in sorted(account["groups"]))]
     rules = []

@@ -39,7 +39,7 @@ def of_home(settings: JobSettings, target: Target, is_folder: Callable[[str], bo
 
 
 def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
-    for pattern in _wanted(settings):
+    for pattern in wanted_patterns(settings.patterns):
         if "\\" not in pattern and machine.namespace.fresh.is_temporary(bytes_of(pattern)):
             yield f"{pattern} is a temporary name (see the option upload.temporary_names), so such files are not taken"
     if settings.after != KEEP and not settings.marker and not settings.stable_for_s:
@@ -70,9 +70,11 @@ def _exists(machine: Machine, settings: JobSettings) -> bool:
 
 def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str]:
     """Yields a line for each other job that may take the same files, if either of them deletes or moves files."""
-    if not (servers := _same_servers(view, settings.connection)):
+    if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", settings.connection)):
         return
-    directory = whole_path(own := servers[settings.connection], settings.source_path)
+    own = _pinned(rows[0][0])
+    servers = same_servers(view, own) | {settings.connection: own}
+    directory = whole_path(own, settings.source_path)
     for job in sorted((job for one in servers for job in view.pulls.using(one)), key=lambda job: job.name):
         other = job.settings
         if job.name == name or (settings.after, other.after) == (KEEP, KEEP) or not _may_share_names(settings, other):
@@ -90,14 +92,10 @@ def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str
                    "its own copy, and a file stays on the server until both have taken it")
 
 
-def _same_servers(view: StateView, connection: str) -> dict[str, Endpoint]:
-    """Returns the connections that have this one's account, or its user and host key, including itself."""
-    if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", connection)):
-        return {}
-    own = _pinned(rows[0][0])
+def same_servers(view: StateView, own: Endpoint) -> dict[str, Endpoint]:
+    """Returns the connections that have this account, or its user and host key."""
     part = json.dumps(own.directory)[1:-1] if own.kind == DIRECTORY else plain_part(own.bucket or own.user)
-    rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%') OR name = ?",
-                     part.lower(), connection)
+    rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%')", part.lower())
     if own.kind == DIRECTORY:  # the connections to the directories above it
         rows += view.rows("SELECT name, spec FROM connections "
                           "WHERE instr(?, replace(json_extract(spec, '$.url'), 'file://', '')) = 1", own.directory)
@@ -109,16 +107,18 @@ def _pinned(text: str) -> Endpoint:
     return replace(server_of(spec := json.loads(text)), host_keys=spec.get("host_key", "").splitlines())
 
 
-def _wanted(settings: JobSettings) -> list[str]:
-    return [pattern for pattern in settings.patterns.split(",") if not pattern.startswith("!")] or ["*"]
+def wanted_patterns(patterns: str) -> list[str]:
+    """Returns the patterns of a list that are not negated."""
+    return [pattern for pattern in patterns.split(",") if not pattern.startswith("!")] or ["*"]
+
+
+def merged_patterns(first: str, patterns: str) -> list[str]:
+    """Returns names that are likely to match both a pattern and a list, if any does."""
+    return list(dict.fromkeys(name for second in wanted_patterns(patterns)
+                              for name in (first.replace("*", second), second.replace("*", first), first, second)))
 
 
 def _may_share_names(one: JobSettings, other: JobSettings) -> bool:
     """An estimate: it tries names that are made from one pattern of each job."""
-    for first in _wanted(one):
-        for second in _wanted(other):
-            names = (first.replace("*", second), second.replace("*", first), first, second)
-            if any(name_fits(one.patterns, name.encode()) and name_fits(other.patterns, name.encode())
-                   for name in names):
-                return True
-    return False
+    return any(name_fits(one.patterns, name.encode()) and name_fits(other.patterns, name.encode())
+               for first in wanted_patterns(one.patterns) for name in merged_patterns(first, other.patterns))

@@ -19,6 +19,7 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
 from raftmft.features.audit.reading import AuditReader
+from raftmft.features.base import FeatureKinds, change_warnings
 from raftmft.features.connections.endpoints import for_action
 from raftmft.features.rules import drafts, model, schema, specs, steps
 from raftmft.features.rules.action_tests import ActionTester, Busy
@@ -58,9 +59,10 @@ class RulesApi:
     """The operations behind `raftmft rule`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, reader: AuditReader,
-                 settings: Settings | None = None, transfers: Transfers | None = None) -> None:
+                 settings: Settings | None = None, transfers: Transfers | None = None,
+                 features: FeatureKinds = ()) -> None:
         self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
-        self._settings = settings
+        self._settings, self._features = settings, features
         self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings, transfers)
 
     def operations(self) -> list[Operation]:
@@ -98,7 +100,12 @@ class RulesApi:
         return await listing("rules", rules, lambda name: (rule := rules.read(name)) and self._shown(rule, checker))
 
     async def _show(self, call: Call) -> Any:
-        return self._shown(await self._known(call), self._checker())
+        shown = self._shown(rule := await self._known(call), self._checker())
+        shown["warnings"] += await self._warnings_of_others(rule.name, rule.spec)
+        return shown
+
+    async def _warnings_of_others(self, name: str, spec: specs.Spec) -> list[str]:
+        return await change_warnings(self._features, self._machine, RuleSet(name, json.dumps(spec)))
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -111,6 +118,7 @@ class RulesApi:
             spec = await self._changed(rule, call.body)
         await self._epoch.value(RuleSet(rule.name, json.dumps(spec), rule.version, call.actor))
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
+        problems += await self._warnings_of_others(rule.name, spec)
         return {"warnings": [*problems, *specs.warnings_of(spec, self._vault),
                              *self._checker().path_warnings(rule.name, spec)]}
 
@@ -164,6 +172,7 @@ class RulesApi:
         warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
                                                   *specs.warnings_of(draft.spec, sealer),
                                                   *self._checker().path_warnings(name, draft.spec)]
+        warnings += await self._warnings_of_others(name, draft.spec) if draft.spec else []
         return {"errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
                 "warnings": warnings, "next_run": iso_or_none(due),
                 "command": drafts.command_of(name, draft, is_new=is_new)}

@@ -87,7 +87,8 @@ class RulesFeature(Feature):
         node = self._node
         state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
         reuse = ReuseChecks(self._machine, node.presence)
-        return [*RulesApi(state, epoch, node.vault, reader, node.settings, self._transfers).operations(),
+        return [*RulesApi(state, epoch, node.vault, reader, node.settings, self._transfers,
+                          node.features.kinds).operations(),
                 *EventsApi(state, epoch, reuse, reader).operations(), *InspectionApi(state, epoch, reuse).operations(),
                 *RulePreviews(state, epoch).operations()]
 

@@ -59,10 +59,10 @@ class Cluster(World):
         simple = (UserCasApi, BansApi, ConfigApi, ExpectationsApi)
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
                   UsersApi(state, self, FEATURES), SharingApi(state, self, FEATURES),
-                  DocumentsApi(state, self, vault), RulesApi(state, self, vault, None),
+                  DocumentsApi(state, self, vault), RulesApi(state, self, vault, None, features=FEATURES),
                   TotpApi(self.machine, self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
-                  ConnectionsApi(self.machine, self, vault, self.settings),
+                  ConnectionsApi(self.machine, self, vault, self.settings, features=FEATURES),
                   MailApi(self.machine, self, vault, self.settings),
                   PullJobsApi(self.machine, self, None), PullRunsApi(self.machine, self, None),
                   *all_previews(state, self, None),

@@ -39,7 +39,7 @@ NO_PIN = "SHA256:" + "A" * 43
 """A fingerprint that matches no key. A test uses it to learn the server's host key, and sends no credentials."""
 
 
-def _target(template: str, facts: Facts) -> bytes:
+def remote_path(template: str, facts: Facts) -> bytes:
     """Returns the remote path, with the original bytes of file names.
 
     Only {{path}}, {{file}} and {{before}} can insert slashes. No fact can lead to a parent directory, to the root or to
@@ -82,7 +82,7 @@ def _server(options: Options) -> str:
 
 
 def _describe(options: Options, facts: Facts) -> str:
-    return f"push {facts['file']} to {text_of(_target(options['to'], facts))} at {_server(options)}"
+    return f"push {facts['file']} to {text_of(remote_path(options['to'], facts))} at {_server(options)}"
 
 
 class _Link:
@@ -158,7 +158,7 @@ async def _order(options: Options, job: Job) -> dict[str, object]:
     host, port = allowed_addresses.server_of(options["server"], 22)
     route = await proxies.route(job.machine, job.settings, host, port)
     return {
-        **_placement(options, job, [host, port, options["user"]], _target(options["to"], job.facts)),
+        **_placement(options, job, [host, port, options["user"]], remote_path(options["to"], job.facts)),
         "addresses": route.addresses, "proxy": route.proxy, "host": host, "port": port,
         "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
         **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}
@@ -166,7 +166,7 @@ async def _order(options: Options, job: Job) -> dict[str, object]:
 
 def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> dict[str, object]:
     """Returns the order for outbound/push/main.py."""
-    path = _target(options["to"], job.facts)
+    path = remote_path(options["to"], job.facts)
     if endpoint.kind == S3:
         path = path.removeprefix(b"./")  # it guards a leading ~, which means nothing in a key
     return {**_placement(options, job, endpoint.place, path), "endpoint": asdict(endpoint), "size": job.facts["size"]}
@@ -194,7 +194,7 @@ async def _perform(options: Options, job: Job) -> str:
         await link.save_for_next_attempt()
         raise
     if link.is_delivered:
-        return f"stored as {_stored_as(_target(options['to'], job.facts), endpoint)}"
+        return f"stored as {_stored_as(remote_path(options['to'], job.facts), endpoint)}"
     if is_final:
         await link.save("")  # so that `event retry` sends the file again
     else:

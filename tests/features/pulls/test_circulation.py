@@ -1,0 +1,88 @@
+"""A job and rules that would pass a file around get a warning, whichever of them is set last."""
+
+import json
+
+import pytest
+
+from raftmft.features.pulls import circulation
+from tests.support.node.document_world import Cluster
+
+pytestmark = pytest.mark.slow
+PIN = "SHA256:" + "A" * 43
+JOB = {"connection": "bank", "user": "ann", "from": "out", "to": "/inbox/bank", "after": "delete"}
+ACCOUNTS = {"folders": {"inbox": {}, "erp": {}},
+            "groups": {"staff": {"grants": [{"folder": "inbox", "rights": "drop-box"}]}},
+            "users": {"ann": {"groups": ["staff"]}}}
+
+
+def rule(*actions, **fields):
+    return {"on": ["upload"], "actions": list(actions), **fields}
+
+
+def push(to="out/", connection="bank", **fields):
+    return rule(f"push connection={connection} to={to}", **fields)
+
+
+def circles(answer):
+    return [line for line in answer["warnings"] if "circulate" in line]
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    cluster = Cluster(tmp_path)
+    for name, url in ("bank", "u@bank.example"), ("alias", "u@BANK.example:22/~/out"), ("other", "v@bank.example"):
+        await cluster.do("POST", "/connections", name=name, url=f"sftp://{url}", password="secret", host_key=PIN)
+    return cluster
+
+
+CIRCLES = [
+    ({}, push()), ({"from": "./out/"}, push("{{name}}", "alias")), ({}, push("/home/u/out/")),
+    ({"from": "/out"}, push()),
+    ({"recursive": True}, push("out/{{date}}/")), ({"names": "*.csv"}, push(names="order*", groups=["staff"])),
+    ({"recursive": True}, push("out/eu/", path="/:inbox/bank/eu")), ({}, push(min_bytes=9, names="a[0-9]?.xml")),
+    ({}, rule("move to=/:erp/", folders=["inbox"], names="a*"), push(folders=["erp"], names="*.csv")),
+    ({}, rule("move to=ready/"), push(on=["rename"])), ({}, rule("zip", "push connection=bank to=out/")),
+    ({}, rule("move to=/:inbox/ready/"), push(path="ready"))]
+HARMLESS = [
+    ({}, push("in/")), ({}, push("out/sub/")), ({}, push(connection="other")), ({"enabled": False}, push()),
+    ({}, push(enabled=False)), ({}, push(users=["bob"])), ({}, push(folders=["erp"])), ({}, push(on=["download"])),
+    ({}, push(protocols="sftp")), ({"names": "*.xml"}, push(names="*.csv")), ({}, push(exclude=["bank"])),
+    ({}, push(path="/:inbox/outgoing")), ({}, push("out/{{name}}.ack", names="*.csv")),
+    ({"recursive": True, "exclude": ["sent"]}, push("out/sent/")), ({"recursive": True, "from": "/out"}, push("in/")),
+    ({"recursive": True, "after": "move", "move_to": "out/done"}, push("out/done/")),
+    ({"names": "*.csv"}, rule("zip", "push connection=bank to=out/")),
+    ({}, rule("copy to=/:erp/", names="*.xml"), push(folders=["erp"], names="*.csv"))]
+
+
+async def test_a_preview_warns_only_if_a_file_would_keep_returning(cluster):
+    wrong = []
+    for case in CIRCLES + HARMLESS:
+        rules = {f"r{number}": one for number, one in enumerate(case[1:])}
+        text = json.dumps({**ACCOUNTS, "jobs": {"in": JOB | case[0]}, "rules": rules})
+        if len(circles(await cluster.apply_file(text, dry_run=True))) != (case in CIRCLES):
+            wrong.append(case)
+    assert not wrong
+
+
+@pytest.mark.parametrize("few_jobs", [0, 100])
+async def test_whatever_closes_the_circle_gets_the_warning(cluster, monkeypatch, few_jobs):
+    monkeypatch.setattr(circulation, "FEW_JOBS", few_jobs)
+    await cluster.apply_file(json.dumps({**ACCOUNTS, "jobs": {"in": JOB}}))
+    direct = rule(f"push server=bank.example user=u password=x host_key={PIN} to=out/", folders=["erp"], names="*.csv")
+    assert not circles(await cluster.do("POST", "/rules", name="send", **direct))
+    [line] = circles(await cluster.do("POST", "/rules", name="copy", **rule("copy to=/:erp/", folders=["inbox"])))
+    assert "job in -> rule copy -> rule send -> job in" in line
+    assert circles(await cluster.do("GET", "/rules/send")) == [line]
+    assert circles(await cluster.do("POST", "/rule-check", name="send", names="*.xml")) == [line]
+    assert circles(await cluster.do("PATCH", "/jobs/in", names="a*")) == [line]
+    assert not circles(await cluster.do("POST", "/rules", name="unrelated", **push("in/")))
+    for directory, expected in ("/~/sub", []), ("", [line]):
+        assert circles(await cluster.do("PATCH", "/connections/bank", url=f"sftp://u@bank.example{directory}",
+                                        password="secret")) == expected
+
+
+async def test_a_circle_through_two_servers_is_reported_once(cluster):
+    [line] = circles(await cluster.apply_file(json.dumps({
+        **ACCOUNTS, "jobs": {"a": JOB, "b": JOB | {"connection": "other", "to": "/b"}},
+        "rules": {"there": push(connection="other", folders=["inbox"]), "back": push(path="/ann/b")}})))
+    assert "job a -> rule there -> job b -> rule back -> job a" in line
