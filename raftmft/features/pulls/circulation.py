@@ -52,7 +52,7 @@ FEW_JOBS, FEW_CHANGES = 100, 20
 """Beyond FEW_JOBS, only the jobs that share a server, user or folder with one of FEW_CHANGES are followed."""
 MAX_STEPS, MAX_STEPS_PER_CHANGE = 30_000, 20
 """Limits how often a sample is compared with a rule or job."""
-MAX_SAMPLES, MAX_JOBS_IN_CIRCLE, MAX_WARNINGS = 64, 3, 5
+MAX_SAMPLES, MAX_RELATED_JOBS, MAX_JOBS_IN_CIRCLE, MAX_WARNINGS = 64, 500, 3, 5
 _KINDS = {RuleSet: "rule", ConnectionSet: "connection", PullJobSet: "job", PullJobRemove: "job"}
 _HOME = "home"
 Trail = tuple[tuple[str, str], ...]
@@ -127,7 +127,7 @@ class _Search:
             yield from (name for name, in pulls.rows(
                 "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value) OR "
                 "EXISTS (SELECT 1 FROM json_each(?) WHERE value != '/' AND instr(location || '/', value) = 1) LIMIT ?",
-                json.dumps(spec["users"]), json.dumps(trees), FEW_JOBS))
+                json.dumps(spec["users"]), json.dumps(trees), MAX_RELATED_JOBS))
         for server in filter(None, servers):
             yield from (job.name for one in same_servers(self._view, server) for job in pulls.using(one))
 
