@@ -18,7 +18,7 @@ from raftmft.text.display import counted
 
 AT_ONCE = 200
 GONE = "it is no longer in the source"
-UNKNOWN_SOURCE = "an older version imported it and recorded no source; if that is this directory, add --any-source"
+UNKNOWN_SOURCE = "an older version did not record its source; if that was this directory, use --sync --any-source"
 _WORDS = {0: "directory", 1: "file", 2: "link", None: "special file"}
 
 

@@ -123,7 +123,7 @@ class Installation:
         """A file that 0.4.0 has imported has no recorded source, so its removal needs --any-source."""
         (self.tree / "large").unlink()
         words = ("file", "import", str(self.tree), "/demo/old", "--sync", "--yes")
-        assert b"add --any-source" in self.cluster.run(*words, check=False).stdout
+        assert b"use --sync --any-source" in self.cluster.run(*words, check=False).stdout
         assert listed(self.cluster, *words, "--any-source")["removed"] == 1
 
     def download_imported(self):
