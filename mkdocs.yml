@@ -101,6 +101,7 @@ nav:
       - reference/api.md
       - reference/metrics.md
       - reference/exit-codes.md
+      - reference/file-policies.md
       - reference/backup-format.md
       - reference/clients.md
       - reference/client-guesses.md

@@ -17,6 +17,7 @@ def pages() -> dict[str, str]:
         "settings.md": tables.settings_page(),
         "metrics.md": tables.metrics_page(),
         "client-guesses.md": tables.client_guesses_page(),
+        "file-policies.md": tables.file_policies_page(),
         "exit-codes.md": tables.exit_codes_page(),
     }
     reference = {f"reference/{name}": text for name, text in by_name.items()}

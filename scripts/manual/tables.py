@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from raftmft.cli.common.exit_codes import MEANINGS
+from raftmft.core.fs.origins import ORIGINS, POLICIES
 from raftmft.core.levels import BASELINE
 from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
 from raftmft.node.host.settings import Settings
@@ -98,6 +99,21 @@ def _metric_row(family: Metric) -> tuple[str, str, str]:
     labels = sorted({label for sample in family.samples for label in sample.labels} - {"le"})
     description = sentence(family.documentation) + (f" Labels: {codes(labels)}." if labels else "")
     return f"`{family.name}{suffix}`", "gauge" if family.type == "info" else family.type, description
+
+
+def file_policies_page() -> str:
+    """Returns docs/reference/file-policies.md."""
+    return page(
+        "File policies", "`raftmft/core/fs/origins.py`",
+        paragraph("The origin of a file decides which policies apply to it. The rights, the patterns of `--names` "
+                  "without and with `!`, and the size (`--max-upload`) are the sender's "
+                  "[limits](../accounts/limits.md). The quota and the [inspection](../automation/inspection.md) are "
+                  "those of the target. Legal holds and write-once periods apply to every origin."),
+        table(("Origin", *POLICIES),
+              [(origin.title, *("Exempt" if policy in origin.exempt else "Applies" for policy in POLICIES))
+               for origin in ORIGINS]),
+        paragraph("For unpacked and decrypted files, see also "
+                  "[Limits of the sender](../automation/transform.md#limits-of-the-sender)."))
 
 
 def exit_codes_page() -> str:

@@ -141,8 +141,10 @@ class Admission:
         if EXCLUDED_NAMES not in exempt and patterns.excludes(name):
             if not source.stem:
                 return False
-            rules_part = name.replace(source.stem, b"/", 1)  # no pattern contains a slash
-            if any(one.excludes(name) and not one.excludes(rules_part) for one in map(compiled, names.split(","))):
+            # A short stem may also occur in the rule's own text. No pattern contains a slash.
+            rules_parts = [b"/".join(split(source.stem, 1)) for split in (name.split, name.rsplit)]
+            if any(one.excludes(name) and (one.excludes(source.stem) or not any(map(one.excludes, rules_parts)))
+                   for one in map(compiled, names.split(","))):
                 return False
         return ALLOWED_NAMES in exempt or patterns.allows(name) or all(
             one.rstrip("*").endswith(CONTAINERS) or self._namespace.fresh.is_temporary(one.encode())

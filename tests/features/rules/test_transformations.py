@@ -12,7 +12,7 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown
@@ -154,6 +154,30 @@ async def test_only_the_rule_and_not_the_sender_can_choose_a_directory_that_is_c
     event = await node.unzip(archive(b"first", entry), f"to={to}")
     assert ("user ann may not write" in event.error, event.state) == (is_refused, "failed" if is_refused else "done")
     assert node.machine.catalog.stored("folder", "f")[0] == (0 if is_refused else 2)
+
+
+@pytest.mark.parametrize(("entry", "cause"), [(b"closed/a", "may not write"), (b"x.exe", "the removed user ann"),
+                                              (b"a.csv", "")])
+async def test_a_removed_senders_rights_and_names_still_apply_to_an_archive(tmp_path, entry, cause):
+    node, grant = Node(tmp_path, RELEASE_0_5), {"folder": "f", "at": "/shared"}
+    node.ok(c.Arrange(encode([Change("add", "folder", "f", {}),
+                              Change("grant", "user", "ann", {**grant, "path": "/", "rights": "all"}),
+                              Change("grant", "user", "ann", {**grant, "path": "/closed", "rights": "none"})])))
+    node.set(names="*.zip,!*.exe")
+    await node.rule("unzip to=.", names="*.zip")
+    node.upload(b"shared/in.zip", archive(b"first", entry))
+    node.ok(c.UserRemove("ann"))
+    assert cause in (await node.attempt()).error
+    assert node.machine.catalog.stored("folder", "f")[0] == (1 if cause else 3)
+
+
+async def test_a_programs_output_with_an_excluded_name_is_not_stored(node):
+    node.set(names="!*.exe")
+    await node.rule("command run=/bin/cat to=new/{{stem}}", "delete")
+    node.upload(b"x.exe.gz", b"data")
+    event = await node.attempt()
+    assert event.state == "failed" and "'/ann/new/x.exe' is not allowed for user ann" in event.error
+    assert node.files() == {"x.exe.gz": b"data"}
 
 
 @pytest.mark.parametrize("is_late", [False, True])
