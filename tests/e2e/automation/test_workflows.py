@@ -74,9 +74,9 @@ def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster
 
 def test_a_partner_who_may_send_only_archives_gets_all_but_excluded_names_unpacked(shared_cluster, tmp_path):
     cluster = shared_cluster
-    for name in ("zips", "entries"):
+    for name in ("parcels", "opened"):
         folder(cluster, name)
-    cluster.run("rule", "add", "limited", "--on", "upload", "--folder", "zips", "--do", "unzip to=/:entries/",
+    cluster.run("rule", "add", "limited", "--on", "upload", "--folder", "parcels", "--do", "unzip to=/:opened/",
                 "--do", "delete")
     cluster.run("user", "set", "demo", "--names", "*.zip,!*.exe")
     try:
@@ -84,15 +84,15 @@ def test_a_partner_who_may_send_only_archives_gets_all_but_excluded_names_unpack
         with zipfile.ZipFile(tmp_path / "a.zip", "w") as archive:
             archive.writestr("a.csv", "text")
             archive.writestr("x.exe", "text")
-        cluster.sftp("n1", f"put {tmp_path}/a.zip zips/\n")
+        cluster.sftp("n1", f"put {tmp_path}/a.zip parcels/\n")
         [event] = events(cluster, "limited", "failed")
-        assert "'x.exe' is not allowed" in event["error"] and list(contents(cluster, "zips")) == ["a.zip"]
+        assert "'x.exe' is not allowed" in event["error"] and list(contents(cluster, "parcels")) == ["a.zip"]
         cluster.run("user", "set", "demo", "--names", "*.zip")
         cluster.run("event", "retry", str(event["id"]))
         events(cluster, "limited", "done")
     finally:
         cluster.run("user", "set", "demo", "--names", "none")
-    assert contents(cluster, "entries") == {"a.csv": b"text", "x.exe": b"text"}
+    assert contents(cluster, "opened") == {"a.csv": b"text", "x.exe": b"text"}
 
 
 def test_a_file_is_deleted_only_after_a_complete_download(shared_cluster, tmp_path):

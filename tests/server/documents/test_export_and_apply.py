@@ -39,7 +39,7 @@ NOT_CONFIGURATION = {
     "clock", "certificates", "tokens", "outcomes", "sessions", "opens", "inodes", "dentries", "uploads", "sources",
     "last_logins", "ended_sessions", "failure_batches", "failed_uploads",
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
-    "audit_marks", "imports", "imported", "imported_accounts", "ftp_uploads", "ftp_replaced",
+    "audit_marks", "imports", "imported", "imported_accounts", "ftp_uploads", "ftp_replaced", "removed_senders",
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "protected_trash", "stale_histories",
     "reservations", "reserved_trees",
