@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import islice, product
+from posixpath import basename
 from typing import Any
 
 from raftmft.core.command import PULL_JOBS
@@ -75,7 +76,8 @@ class _Search:
         self._profiles, self._steps_left = view.fs.namespace.profiles, MAX_STEPS + MAX_STEPS_PER_CHANGE * len(changes)
         self._registry = RuleRegistry(view.context.state, view.context.settings, self._profiles, view.context.audit)
         self._connection, self._jobs = cache(self._read_connection), dict[str, JobSettings]()
-        self._jobs_at: dict[Account, list[str]] = defaultdict(list)
+        self._jobs_at: dict[tuple[Account, bytes], list[str]] = defaultdict(list)
+        """The jobs by their accounts and the last names of their directories."""
         self._new_rules: dict[str, list[Rule]] = defaultdict(list)
         self._nearby: dict[tuple[str, str, str], list[Rule]] = {}
         self._hints: dict[tuple[str, tuple[bytes, ...]], None] = {}
@@ -111,7 +113,7 @@ class _Search:
         for name, settings in jobs.items():
             if settings.enabled and (server := self._connection(settings.connection)):
                 self._jobs[name] = settings
-                self._jobs_at[account_of(server)].append(name)
+                self._jobs_at[account_of(server), basename(whole_path(server, settings.source_path))].append(name)
 
     def _related_jobs(self, step: Any) -> Iterator[str]:
         servers, pulls = [], self._view.pulls
@@ -179,23 +181,24 @@ class _Search:
         profile = Profile(view_of(user, account, self._accounts), {}, {group: {} for group in account["groups"]})
         with self._profiles.replaced(user, profile):
             facts = self._registry.facts(user=user, path=path_text(selection.local_path(path))) | {"protocol": PULL}
-            pushes = list(self._pushes(facts, None, (), settings.connection))
+            pushes = list(self._pushes(facts, None, (), settings))
         for options, target, rules in pushes:
             way = (*trail, ("job", job), ("connection", settings.connection), *rules,
                    ("connection", options["connection"]))
             if (server := self._server(options)) is not None:
-                for other in self._limited(self._jobs_at[account_of(server)]):
+                ends = sorted({b"", server.user.encode(), *whole_path(server, target).split(b"/")[:-1]})
+                for other in self._limited(one for end in ends for one in self._jobs_at[account_of(server), end]):
                     source, own = self._jobs[other].source_path, self._connection(self._jobs[other].connection)
                     for names, home in _below(whole_path(own or server, source), whole_path(server, target), server):
                         yield from self._take(other, joined(source, *names), (*way, *home))
 
     def _pushes(self, facts: Facts, before: Facts | None, chain: Trail,
-                connection: str) -> Iterator[tuple[Options, bytes, Trail]]:
+                job: JobSettings) -> Iterator[tuple[Options, bytes, Trail]]:
         """Yields the options, the remote path and the chain of rules of each push of a new or renamed file."""
-        rules = self._matching(UPLOAD, facts, connection)
+        rules = self._matching(UPLOAD, facts, job)
         if before is not None:
             rules = [rule for rule in rules if is_scoped(rule.spec) and self._registry.unmet(rule, before)]
-            rules += self._matching(RENAME, facts, connection)
+            rules += self._matching(RENAME, facts, job)
         for rule in rules:
             if ("rule", rule.name) in chain:
                 continue
@@ -214,9 +217,9 @@ class _Search:
                         files[source if is_moved else step + 1] = written
                         is_renamed = is_moved and tree == file["file"].split("/")[1]
                         if len(chain) < MAX_CHAIN:
-                            yield from self._pushes(written, file if is_renamed else None, way, connection)
+                            yield from self._pushes(written, file if is_renamed else None, way, job)
 
-    def _matching(self, trigger: str, facts: Facts, connection: str) -> list[Rule]:
+    def _matching(self, trigger: str, facts: Facts, job: JobSettings) -> list[Rule]:
         """Returns the rules for an event, and notes the hints of those that only want another name or directory."""
         def candidates(facts: Facts, ignored: Sequence[str], **options: bool) -> list[Rule]:
             keys = dict.fromkeys(("", facts["user"], facts["folder"], *self._profiles.groups_of(facts["user"])))
@@ -229,7 +232,8 @@ class _Search:
         directory = facts["file"].rpartition("/")[0]
         if (key := (trigger, facts["user"], directory)) not in self._nearby:
             found = candidates(facts | {"file": directory}, SELECTION, any_name=True, below=True)
-            found.sort(key=lambda rule: (rule.version > 0, f"connection={connection}" not in str(rule.spec["actions"])))
+            words = f"connection={job.connection}", f"{text_of(basename(job.source_path))}/", "to="
+            found.sort(key=lambda rule: (rule.version > 0, [word not in str(rule.spec["actions"]) for word in words]))
             self._nearby[key] = found[:MAX_SAMPLES]
         for rule in self._nearby[key]:
             self._hints[rule.spec["names"], selection_of(rule.spec).selector.directory] = None
