@@ -121,7 +121,7 @@ def discard(client: Client, output: str, number: int) -> None:
     """Discard an unfinished upload, and free its quota.
 
     ID is a number from 'raftmft file unfinished'. An upload in progress fails, and its sender has to start again. No
-    published file is changed.
+    published file is changed. The sender of an interrupted overwrite gets the size of the published file again.
     """
     say(output, client.call("DELETE", f"/api/v1/unfinished/{number}"), f"upload {number} discarded")
 

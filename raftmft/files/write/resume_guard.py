@@ -26,7 +26,7 @@ from raftmft.wire.worker.uploads import NoteOverwrite, Overwritten
 FINGERPRINTED_BYTES, LEAST_CONCLUSIVE_BYTES = 1024, 256
 """A shorter match could be a header line that an append repeats."""
 NO_BYTES = bytes(2)
-"""A fingerprint that matches nothing. An empty one is reserved for an open that truncates (core/fs/overwrites.py)."""
+"""A fingerprint that matches nothing. An empty one is reserved for an open that truncates (core/fs/attempts.py)."""
 NOTE_AFTER_S = 0.5
 """An overwrite that finishes sooner needs no log entry for its fingerprint."""
 UNFINISHED = "an upload that replaces this file has not finished, and another version is in place"

@@ -451,7 +451,7 @@ class Upload:
         if self._record is not None:
             await self._record.flush()
         if self.file and isinstance(self.saves.failure, Refused):
-            keep = False  # for an overwrite, this means that it was refused (core/fs/overwrites.py)
+            keep = False  # for an overwrite, this means that it was refused (core/fs/attempts.py)
         try:
             await self.commit_end(keep=keep and not self.is_too_large)
         except RaftmftError as error:
