@@ -24,18 +24,18 @@ from raftmft.core.state import State
 GUARD_MS = 7 * EXPIRE_AFTER_MS
 MAX_SENDERS = 16
 """How many interrupted attempts are kept for one user and name."""
-_HOST, _SOFTWARE = "rtrim(s.address, '0123456789')", "s.protocol || ' ' || s.client"
-_IS_SENDER = f"(a.uid = s.uid AND a.host = {_HOST} AND a.software = {_SOFTWARE})"
+_SOFTWARE = "s.protocol || ' ' || s.client"
+_SENDER = f"rtrim(s.address, '0123456789') || {_SOFTWARE}"
+_IS_SENDER = f"(a.uid = s.uid AND a.sender = {_SENDER})"
 _WRITER = "coalesce((SELECT id FROM sessions WHERE id = a.session), 0)"
 _IN_PLACE = ("EXISTS (SELECT 1 FROM dentries d JOIN inodes i ON i.id = d.inode WHERE d.parent = a.parent "
              "AND d.name = a.name AND i.id = a.file AND +i.version = a.version)")
 _HIDES = f"(a.hides_size AND ({_IS_SENDER} OR (a.uid = s.uid AND a.software = '')) AND {_IN_PLACE})"
 _GUARDED = (f"CASE WHEN a.uid != s.uid THEN a.file = :file AND a.since_ms > :now - {EXPIRE_AFTER_MS} "
-            f"ELSE a.replacer = '' OR {_IS_SENDER} OR (a.software = {_SOFTWARE} AND a.replacer != {_HOST} || "
-            f"{_SOFTWARE}) END")
+            f"ELSE a.replacer = '' OR {_IS_SENDER} OR (a.software = {_SOFTWARE} AND a.replacer != {_SENDER}) END")
 """Other users are guarded for a day, unless the file is replaced. All clients of the user are guarded until one of
 them, the `replacer`, has uploaded the whole file, and from then on only the others with the sender's software."""
-_COLUMNS = "attempts (parent, name, uid, host, software, id, since_ms, until_ms"
+_COLUMNS = "attempts (parent, name, uid, sender, software, id, since_ms, until_ms"
 WITHOUT_BYTES = (
     "SELECT 'attempt' AS kind, id, uid, parent, name, 0 AS file, 0 AS size, since_ms, 0 AS upload, '' AS source FROM "
     f"attempts a WHERE hides_size AND NOT {_WRITER} AND software NOT GLOB '{HTTPS} *' AND {_IN_PLACE} "
@@ -60,7 +60,7 @@ class Attempts:
             f"SELECT {_WRITER} AS writer, {_HIDES} AS hides, fingerprint, since_ms, a.id * (software != ''), "
             "a.uid != :uid AS is_foreign FROM attempts a JOIN sessions s ON s.id = :session "
             f"WHERE parent = :parent AND name = :name AND {_GUARDED} "
-            "ORDER BY hides DESC, writer > 0 AND NOT hides, is_foreign, a.id DESC, a.uid, host, software LIMIT 1",
+            "ORDER BY hides DESC, writer > 0 AND NOT hides, is_foreign, a.id DESC, a.uid, sender LIMIT 1",
             {"uid": uid, "session": session, "file": file, "parent": parent, "name": name, "now": now_ms}).fetchone()
         return Overwrite(row[0], bool(row[1]), row[2], row[3], row[4], bool(row[5])) if row else None
 
@@ -92,10 +92,10 @@ class Attempts:
         """A fingerprint belongs to the session's current attempt, and a resume keeps the one that it has."""
         self._state.db.execute(
             f"INSERT INTO {_COLUMNS}, session, file, version, hides_size, fingerprint) SELECT d.parent, d.name, s.uid, "
-            f"{_HOST}, {_SOFTWARE}, ?1, ?2, ?2 + {GUARD_MS}, s.id, i.id, i.version * ?3, ?3, ?4 FROM dentries d JOIN "
-            "inodes i ON i.id = d.inode JOIN sessions s ON s.id = ?5 WHERE d.parent = ?6 AND d.name = ?7 "
+            f"{_SENDER}, {_SOFTWARE}, ?1, ?2, ?2 + {GUARD_MS}, s.id, i.id, i.version * ?3, ?3, ?4 FROM dentries d "
+            "JOIN inodes i ON i.id = d.inode JOIN sessions s ON s.id = ?5 WHERE d.parent = ?6 AND d.name = ?7 "
             f"AND i.ids != x'' AND s.protocol != '{PULL}' AND ?8 IN (0, i.id) AND ?9 IN (0, i.version) "
-            "ON CONFLICT (parent, name, uid, host, software) DO UPDATE SET since_ms = ?2, hides_size = ?3, "
+            "ON CONFLICT (parent, name, uid, sender) DO UPDATE SET since_ms = ?2, hides_size = ?3, "
             "id = CASE WHEN session = ?5 AND ?4 != x'' THEN id ELSE ?1 END, until_ms = excluded.until_ms, "
             "session = ?5, file = excluded.file, version = excluded.version, replacer = '', fingerprint = CASE WHEN "
             "EXISTS (SELECT 1 FROM partials WHERE upload = +?1 AND upload > 0) THEN fingerprint ELSE ?4 END",
@@ -117,9 +117,9 @@ class Attempts:
         """Guards whatever has or gets the name of an upload that was meant to be the whole file."""
         db = self._state.db
         db.execute(
-            f"INSERT INTO {_COLUMNS}) SELECT ?1, ?2, uid, {_HOST}, {_SOFTWARE}, ?3, ?4, ?4 + {GUARD_MS} FROM sessions "
-            f"s WHERE id = ?5 AND protocol != '{PULL}' AND source NOT GLOB 'link:*' ON CONFLICT (parent, name, uid, "
-            "host, software) DO UPDATE SET id = max(id, ?3), until_ms = excluded.until_ms, replacer = ''",
+            f"INSERT INTO {_COLUMNS}) SELECT ?1, ?2, uid, {_SENDER}, {_SOFTWARE}, ?3, ?4, ?4 + {GUARD_MS} FROM "
+            f"sessions s WHERE id = ?5 AND protocol != '{PULL}' AND source NOT GLOB 'link:*' ON CONFLICT (parent, "
+            "name, uid, sender) DO UPDATE SET id = max(id, ?3), until_ms = excluded.until_ms, replacer = ''",
             (parent, name, upload, self._state.stamp_ms, session))
         at = "FROM attempts WHERE parent = ?1 AND name = ?2 AND uid = ?3"
         db.execute(f"DELETE {at} AND id <= (SELECT id {at} ORDER BY id DESC LIMIT 1 OFFSET {MAX_SENDERS})",
@@ -148,7 +148,7 @@ class Attempts:
         """Records that a file has its old content again, after the session's upload in blocks has failed."""
         self._state.db.execute(
             f"INSERT OR REPLACE INTO {_COLUMNS}, file, version, hides_size) SELECT ?1, ?2, u.uid, "
-            f"coalesce({_HOST}, ''), coalesce({_SOFTWARE}, ''), ?3, ?4, ?4 + {GUARD_MS}, i.id, i.version, 1 FROM "
+            f"coalesce({_SENDER}, ''), coalesce({_SOFTWARE}, ''), ?3, ?4, ?4 + {GUARD_MS}, i.id, i.version, 1 FROM "
             "inodes i, users u LEFT JOIN sessions s ON s.id = ?5 WHERE i.id = ?6 AND i.size > 0 AND u.uid = ?7",
             (parent, name, upload, self._state.stamp_ms, session, file, uid))
 
@@ -162,7 +162,7 @@ class Attempts:
             # The session of a file that was pending inspection may have ended. It then counts as any client.
             db.execute(f"DELETE FROM attempts AS a WHERE {at} AND uid = ?4 AND NOT {_WRITER} AND (software = '' OR "
                        f"coalesce((SELECT {_IS_SENDER} FROM sessions s WHERE s.id = ?3), 1))", values)
-            db.execute(f"UPDATE attempts AS a SET file = 0, replacer = coalesce((SELECT {_HOST} || {_SOFTWARE} FROM "
+            db.execute(f"UPDATE attempts AS a SET file = 0, replacer = coalesce((SELECT {_SENDER} FROM "
                        f"sessions s WHERE s.id = ?3 AND a.uid = ?4), replacer) WHERE {at}", values)
 
     def discarded(self, uid: int, parent: int, name: bytes, upload: int) -> None:
@@ -172,10 +172,10 @@ class Attempts:
 
     def sweep(self) -> bool:
         """Deletes or renews up to EXPIRE_AT_ONCE guards. Returns True if there may be more."""
-        db, now_ms, key = self._state.db, self._state.now_ms, "parent, name, uid, host, software"
+        db, now_ms, key = self._state.db, self._state.now_ms, "parent, name, uid, sender"
         rows = db.execute(f"SELECT {_IN_PLACE} OR {_WRITER}, {key} FROM attempts a WHERE until_ms <= ? "
                           f"ORDER BY until_ms, {key} LIMIT ?", (now_ms, EXPIRE_AT_ONCE)).fetchall()
         for is_renewed, *values in rows:
             change = f"UPDATE attempts SET until_ms = {now_ms + GUARD_MS}" if is_renewed else "DELETE FROM attempts"
-            db.execute(f"{change} WHERE ({key}) = (?,?,?,?,?)", values)
+            db.execute(f"{change} WHERE ({key}) = (?,?,?,?)", values)
         return len(rows) == EXPIRE_AT_ONCE

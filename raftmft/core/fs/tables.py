@@ -177,19 +177,20 @@ _SENDER_VIEW = (
 )
 
 _ATTEMPTS = (
-    # See attempts.py. `id` is the Raft index that began the attempt. `host` and `software` are empty if the sender is
+    # See attempts.py. `id` is the Raft index that began the attempt. `sender` and `software` are empty if they are
     # not known. `file` and `version` are what it began to replace, or 0 if that no longer matters.
     """CREATE TABLE attempts (
-        parent INTEGER NOT NULL, name BLOB NOT NULL, uid INTEGER NOT NULL, host TEXT NOT NULL, software TEXT NOT NULL,
+        parent INTEGER NOT NULL, name BLOB NOT NULL, uid INTEGER NOT NULL, sender TEXT NOT NULL, software TEXT NOT NULL,
         id INTEGER NOT NULL, since_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL, session INTEGER NOT NULL DEFAULT 0,
         file INTEGER NOT NULL DEFAULT 0, version INTEGER NOT NULL DEFAULT 0, hides_size INTEGER NOT NULL DEFAULT 0,
         fingerprint BLOB NOT NULL DEFAULT x'', replacer TEXT NOT NULL DEFAULT '',
-        PRIMARY KEY (parent, name, uid, host, software)) WITHOUT ROWID""",
+        PRIMARY KEY (parent, name, uid, sender)) WITHOUT ROWID""",
     "CREATE INDEX attempts_by_user ON attempts (uid, parent)",
     "CREATE INDEX attempts_by_id ON attempts (id)",
     "CREATE INDEX attempts_by_expiry ON attempts (until_ms)",
     "CREATE TRIGGER attempt_user_removed AFTER DELETE ON users BEGIN DELETE FROM attempts WHERE uid = old.uid; END",
-    "INSERT INTO attempts SELECT d.parent, d.name, o.uid, coalesce(rtrim(s.address, '0123456789'), ''), "
+    "INSERT INTO attempts SELECT d.parent, d.name, o.uid, "
+    "coalesce(rtrim(s.address, '0123456789') || s.protocol || ' ' || s.client, ''), "
     "coalesce(s.protocol || ' ' || s.client, ''), coalesce(p.begun, (SELECT max(id) FROM uploads u WHERE "
     "u.session = o.session AND +u.file = o.file), o.file), o.since_ms, o.since_ms + 86400000, o.session, "
     "o.file * o.hides_size, i.version, o.hides_size, o.fingerprint, '' FROM overwrites o CROSS JOIN inodes i "
@@ -404,5 +405,5 @@ LAYOUTS = {
         Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
     RELEASE_0_5: Layout((*_REFERENCE_LOG_SIZES, *_ATTEMPTS),
-                        [Table("attempts", "parent, name, uid, host, software")]),
+                        [Table("attempts", "parent, name, uid, sender")]),
 }
