@@ -209,8 +209,8 @@ class Directories:
             real = await self._asked(whole)
             home = await self._resolved(b"") if whole else b""
             is_doubtful = whole and real in (b"/", home) and real not in (b"", whole)
-            if is_doubtful and real == await self._asked(checks.joined(whole, b"raftmft-probe")):
-                real = b""  # the server has one answer for any path
+            if is_doubtful and await self._asked(b"/") in (real, b""):
+                real = b""  # the server may have one answer for any path
             if whole and not real:
                 parent, name = posixpath.split(whole)
                 parent = checks.joined(home, parent) if parent.count(b"/") > MAX_DEPTH else await self._resolved(parent)

@@ -117,7 +117,7 @@ def test_a_job_does_not_move_files_to_where_they_are(w):
 
 @pytest.mark.parametrize("answer", [b"", b"/", b"/home", b"LIBRARY"])
 def test_a_server_that_cannot_resolve_paths_still_has_its_files_moved(w, answer):
-    w.server.real_path = AsyncMock(return_value=answer)
+    w.server.real_path = AsyncMock(side_effect=lambda path: answer * (path in (b"", b"/", b"out", b"out/done")))
     add_job(w, "elsewhere", source="other")
     w.edit(recursive=True, after="move", move_to="out/done")
     w.server.put("a")
