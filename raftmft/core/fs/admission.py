@@ -93,7 +93,7 @@ def check_size(sender: Profile, size: int, origin: Origin = UPLOAD) -> None:
 
 def check_space(space: Space, origin: Origin = UPLOAD) -> None:
     """Raises Refuse(QUOTA) unless the quota has the space."""
-    if QUOTA not in origin.exempt:
+    if (space.quota.quota_bytes or space.quota.max_files) and QUOTA not in origin.exempt:
         space.quota.check(space.size, space.files, saved=space.saved, replaced=space.replaced)
 
 
@@ -111,8 +111,9 @@ class Admission:
         elif source.sender and (sender := self._profiles.get(source.sender)) is not None:
             if sender.name_lists and self._profiles.catalog.level >= RELEASE_0_5:  # earlier, only the open checks it
                 check_name(sender, version.name, origin)
-            check_size(sender, version.content.size, origin)
-        if RIGHTS not in origin.exempt:
+            if sender.max_upload_bytes:
+                check_size(sender, version.content.size, origin)
+        if version.needed_rights & ~version.rights and RIGHTS not in origin.exempt:
             need(version.rights, version.needed_rights)
         check_space(space, origin)
         if INSPECTION not in origin.exempt and not version.is_inspected:

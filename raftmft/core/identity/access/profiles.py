@@ -69,6 +69,8 @@ class Profiles:
 
     def get(self, user: str) -> Profile | None:
         """Returns the user's profile, or None if the user does not exist."""
+        if user in self._kept and not self._replaced:
+            return self._kept[user]
         profile = self._replaced.get(user) or self._kept.get(user)
         if profile is None and (profile := self._read(user)) is not None:
             if self._rules > MAX_KEPT_RULES:

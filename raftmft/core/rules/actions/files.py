@@ -49,7 +49,7 @@ def source_of(event: Event, action: str) -> Source:
     """Returns the source of the files that an action makes from the event's. Any new action counts as a conversion."""
     facts, origin = event.facts, _ORIGINS.get(action, origins.CONVERSION)
     stem = (facts["name"].rpartition(".")[0] or facts["name"]) if origin == origins.CONVERSION else ""
-    return Source(origin, facts["user"], facts.get("sequence", facts["index"]), bytes_of(stem))
+    return Source(origin, facts["user"], facts.get("sequence") or facts["index"], bytes_of(stem))
 
 
 class FileActions:
