@@ -7,6 +7,7 @@ a password, a hash, or a value that could be one.
 
 from __future__ import annotations
 
+import json
 import posixpath
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -189,7 +190,9 @@ class Findings:
     def for_request(self) -> Fields:
         """Returns the findings as JSON values, without plaintext passwords."""
         omitted: Any = {"now": True, "users": {"__all__": {"password", "keys", "ignored"}}}
-        return dict(TypeAdapter(Findings).dump_python(self, mode="json", exclude=omitted, exclude_defaults=True))
+        values = TypeAdapter(Findings).dump_python(self, mode="json", exclude=omitted, exclude_defaults=True)
+        # Remarks quote the names of files, which need not be UTF-8.
+        return dict(json.loads(json.dumps(values, ensure_ascii=False).encode(errors="replace")))
 
     def document(self) -> dict[str, dict[str, Fields]]:
         """Returns the findings as a document for `apply`."""

@@ -13,7 +13,7 @@ from raftmft.core.identity.import_records import IMPORT, digest_of, origin_of
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.protocols import is_allowed, parse_protocols
 from raftmft.features.accounts.importing import merging
-from raftmft.features.accounts.importing.findings import Account, Findings
+from raftmft.features.accounts.importing.findings import PASSWORD_FIELDS, Account, Findings
 from raftmft.features.accounts.importing.merging import Difference, Record, base_of, items_of
 from raftmft.features.accounts.importing.preparing import folders_of, hold_for_folders, report
 from raftmft.features.accounts.importing.sources import is_same_file, source_of
@@ -241,7 +241,8 @@ class Reconciliation:
             self.steps.append(Change(IMPORT, kind, name, parts | {"record": stored}))
 
     def _describe(self, verb: str, kind: str, name: str, before: Fields, fields: Fields) -> None:
-        details = "; ".join(differences(before, fields, is_new=verb == "add"))
+        ordered = dict(sorted(fields.items(), key=lambda pair: pair[0] in PASSWORD_FIELDS))  # as in `raftmft apply`
+        details = "; ".join(differences(before, ordered, is_new=verb == "add"))
         self._done["changes"].append(one_line(f"{verb} {kind} {name}{details and ': '}{details}"))
 
     def _report_item(self, kind: str, name: str, one: Difference, reasons: Collection[str]) -> None:

@@ -227,6 +227,11 @@ def test_a_concurrent_change_is_not_overwritten(site: Site) -> None:
         trio.run(run_plan, site, site.state, work.steps, "root")
 
 
+def test_the_name_of_a_file_need_not_be_utf_8(site: Site, tmp_path: Path) -> None:
+    site.imports(write(tmp_path / "m\udcfcller.csv", "user\n# none\nacme\n"))
+    assert site.shown()
+
+
 def test_a_blocked_protocol_is_reported(site: Site) -> None:
     site.call("POST", "/api/v1/groups", {"name": "g", "protocols": "sftp"})
     site.sync(user(), user("b", groups=[{"name": "g", "type": 3}], filters={"denied_protocols": ["HTTP"]}))
