@@ -31,7 +31,7 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import SELECTION, SIZES, Facts, Rule, RuleRegistry, without
 from raftmft.core.rules.selection import is_scoped, selection_of
 from raftmft.core.rules.store import triggers_of
-from raftmft.core.rules.triggers import RENAME, UPLOAD
+from raftmft.core.rules.uploads import RENAME, UPLOAD
 from raftmft.features.base import Lookup
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.directories import Account, account_of, whole_path
@@ -51,7 +51,7 @@ from raftmft.outbound.remote.endpoint import SFTP, Endpoint
 
 FEW_JOBS, FEW_CHANGES = 100, 20
 """Beyond FEW_JOBS, only the jobs that share a server, user or folder with one of FEW_CHANGES are followed."""
-MAX_STEPS, MAX_STEPS_PER_CHANGE = 30_000, 20
+MAX_STEPS, MAX_STEPS_PER_CHANGE, STEPS_PER_JOB = 30_000, 20, 15
 """Limits how often a sample is compared with a rule or job."""
 MAX_SAMPLES, MAX_RELATED_JOBS, MAX_JOBS_IN_CIRCLE, MAX_WARNINGS = 64, 500, 3, 5
 _KINDS = {RuleSet: "rule", ConnectionSet: "connection", PullJobSet: "job", PullJobRemove: "job"}
@@ -85,14 +85,16 @@ class _Search:
 
     def warnings(self) -> Iterator[str]:
         self._load()
-        reported = set[tuple[str, str]]()
+        reported, has_other_changes = set[tuple[str, str]](), any(kind != "job" for kind, _ in self._changes)
         for name in sorted(self._jobs, key=lambda name: ("job", name) not in self._changes):
-            if ("job", name) not in reported and (trail := self._circle_of(name)):
+            if self._changes.keys() <= reported or not (has_other_changes or ("job", name) in self._changes):
+                return
+            if ("job", name) not in reported and (trail := self._circle_of(name)) and trail[0] not in reported:
                 reported.update(trail)
                 way = " -> ".join(f"{kind} {one}" for kind, one in dict.fromkeys(trail) if kind in ("job", "rule"))
                 condition = f" if the login directory is {dict(trail)[_HOME]}" if _HOME in dict(trail) else ""
                 yield (f"files can circulate in an endless loop{condition}, because a push returns them to where they "
-                       f"are taken: {way} -> job {name}; push to another directory, or separate the files with "
+                       f"are taken: {way} -> job {trail[0][1]}; push to another directory, or separate the files with "
                        "--names or --exclude")
 
     def _load(self) -> None:
@@ -169,15 +171,17 @@ class _Search:
         return ()
 
     def _take(self, job: str, path: bytes, trail: Trail) -> Iterator[Trail]:
-        """Yields the ways on which a remote file returns to the first job of the trail for the second time."""
+        """Yields the circles on which a remote file returns to a job for the second time."""
         settings, passed = self._jobs[job], [name for kind, name in trail if kind == "job"]
         selection, user = Selection(settings, self._view.fs.namespace.fresh.names), settings.user
         self._hints[settings.patterns, ()] = None
         if not selection.selects(path) or (account := self._accounts(USER, user)) is None:
             return
         if passed.count(job) == 2 or len(passed) == 2 * MAX_JOBS_IN_CIRCLE:
-            yield from [trail] * (job == passed[0] and passed.count(job) == 2)
+            if passed.count(job) == 2:
+                yield trail[trail.index(("job", job)):]
             return
+        self._steps_left -= STEPS_PER_JOB
         profile = Profile(view_of(user, account, self._accounts), {}, {group: {} for group in account["groups"]})
         with self._profiles.replaced(user, profile):
             facts = self._registry.facts(user=user, path=path_text(selection.local_path(path))) | {"protocol": PULL}

@@ -64,6 +64,7 @@ class Scenario:
         self._settings = {"from": "out", "names": "*", "stable_for_s": choose.choice((0, 0, 1)), **choose.choice(AFTER)}
         self._known: dict[Offer, Knowledge] = {}
         self._quota_bytes = 0
+        self._rescued: list[str] = []
         self._has_times = times in (Times.EXACT, Times.ROUNDED)
         self._has_changed_keys = times == Times.NOW
 
@@ -200,6 +201,7 @@ class Scenario:
         self.story.append(f"POLL: {job['state']}: {run['text']}; opened "
                           f"{[one.name for one in self._known for _ in range(one.opens)]}, lost {lost}"
                           + "".join(f"\n    {one['path']}: {one['reason']}" for one in run["failures"]))
+        self._rescued = self._job.names_in_state("held")
         self._check_stored()
         self._note_doubts()
         for offer in missing:
@@ -235,8 +237,9 @@ class Scenario:
         # A disguised file is first compared, and a resumed one with a wrong size is read again from its start.
         needs_two_readings = known.is_disguised or (known.was_interrupted and listed_bytes != len(offer.content))
         known.was_interrupted |= offer.was_cut
-        if offer.fate != Fate.AVAILABLE and had_space and not offer.was_cut and not needs_two_readings:
-            assert known.is_stored, f"the only copy of {what} was read and discarded"
+        if offer.fate != Fate.AVAILABLE and not offer.was_cut and not needs_two_readings:
+            is_kept = known.is_stored or (not had_space and (offer.name in self._rescued or known.resembles_earlier))
+            assert is_kept, f"the only copy of {what} was read and discarded"
 
     def _check_reported(self, offer: Offer, job: Document, lost: list[str]) -> None:
         """A file that is not stored is still on the server and the job says so, or it is reported as lost."""
@@ -252,7 +255,7 @@ class Scenario:
         if known.is_disguised and (offer.was_cut if offer.fate == Fate.AVAILABLE else known.was_interrupted):
             return  # Only a complete reading shows that it is another file.
         assert job["state"] != "ok", f"{what} is not stored, but the job is ok"
-        if run["error"] or self._outbox.was_truncated:
+        if run["error"] or self._outbox.was_truncated or offer.name in self._rescued:
             return
         if offer in self._outbox.visible() or offer.opens:
             assert offer.name in [*lost, *map(name_of, run["failures"])], f"{what} is neither stored nor reported"
@@ -272,6 +275,7 @@ class Scenario:
         # With a wrong size, other content under the same metadata is reported: it may be generated for each download.
         left = [self._describe(offer) for offer in self._left_behind()
                 if self._habits.sizes == Sizes.EXACT or not self._known[offer].is_disguised]
+        assert not self._rescued, f"all faults have ended, but these are only rescued: {self._rescued}"
         assert not left, f"all faults have ended, but these are not delivered: {left}"
         stored = sorted((_stem(name), content) for name, content in self._job.download(folder).items())
         expected = sorted((_stem(offer.name), offer.content) for offer, known in self._known.items() if known.is_stored)
