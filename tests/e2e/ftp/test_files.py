@@ -190,7 +190,8 @@ def test_a_killed_worker_resets_what_it_relays(cluster):
 
 def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, ftp, tree):
     """An overwrite leaves the old file, whose size the clients must not take for their progress."""
-    names, old = ("curl", "lftp", "ftplib", "over-curl", "over-lftp"), {"over-curl": b"old", "over-lftp": BIG[::-1]}
+    names = ("curl", "lftp", "ftplib", "over-curl", "over-equal")
+    old = {"over-curl": b"old", "over-equal": BIG[::-1]}
     for name, content in old.items():
         ftp.put(f"STOR {name}", content)
     with ExitStack() as stack:
@@ -207,16 +208,18 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
         cluster.pin("n3")
     wait_for("a leader", lambda: ftp.codes("MKD after") == [257] or "after" in ftp.ask("STAT ."))
     assert {name: "size" in facts for name, facts in ftp.mlsd() if name in names} == dict.fromkeys(old, True)
-    ftp.sendcmd("CLNT FileZilla")
-    assert {name: "size" in facts for name, facts in ftp.mlsd() if name in names} == {n: n not in old for n in names}
+    with ftplib_client(cluster, "n3") as other:  # curl and `ftp` have no name, so only they count as the sender
+        other.sendcmd("CLNT FileZilla")
+        assert {name: "size" in facts for name, facts in other.mlsd() if name in names} == dict.fromkeys(names, True)
+        assert [other.size(name) for name in old] == [len(content) for content in old.values()]
     assert curl(cluster, "n3", "/over-curl") == b"old"
     ftp.sendcmd("TYPE I")
     assert ftp.put("STOR over-curl", BIG[3:], 3).startswith("554") and ftp.put("APPE over-curl", b"a").startswith("554")
     offset = ftp.size("ftplib")
     assert 0 < offset <= 1_500_000 and ftp.put("STOR ftplib", BIG[offset:], offset).startswith("226")
-    for name in ("curl", "over-curl"):
+    for name in ("curl", *old):
         curl(cluster, "n3", f"/{name}", "-C", "-", "-T", tree / "big")
-    lftp(cluster, "n3", tree, "put -c big -o lftp; put -c big -o over-lftp")
+    lftp(cluster, "n3", tree, "put -c big -o lftp")
     assert [(ftp.size(name), ftp.get(f"RETR {name}") == BIG) for name in names] == [(len(BIG), True)] * len(names)
     opens = [record for record in cluster.audit("--kind", "open", node="n2") if record["outcome"] == "ok, to write"]
     assert {"/curl", "/lftp", "/ftplib"} <= {record["path"] for record in opens if record["size"]}, "none began again"
