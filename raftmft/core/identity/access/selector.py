@@ -21,7 +21,7 @@ Path = tuple[bytes, ...]
 
 def checked_exclusions(patterns: Iterable[str]) -> list[str]:
     """Returns exclusions as they are stored: "./old/" becomes "/old", and duplicates are dropped. Raises ValueError."""
-    checked = {}
+    checked: dict[str, None] = {}
     for pattern in patterns:
         text = (pattern[1:] if pattern.startswith("./") else pattern).rstrip("/")
         if text.startswith("!"):
