@@ -37,7 +37,8 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 
 _BODY = fields_of(PullJob)
-JOB = {"name": str, **{name: type(value) for name, value in PullJob.defaults().items()}, "location": str, **STATUS}
+_SETTINGS = {name: [str] if value == [] else type(value) for name, value in PullJob.defaults().items()}
+JOB = {"name": str, **_SETTINGS, "location": str, **STATUS}
 
 
 async def known_job(machine: Machine, epoch: Epoch, name: str) -> Job:
