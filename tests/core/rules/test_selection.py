@@ -3,6 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
+from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
@@ -123,6 +124,22 @@ async def test_a_relative_path_starts_at_each_granted_subdirectory_for_every_sen
         mkdir(w, directory)
         w.upload(f"{directory}/b")
     assert (arrivals(w), w.arrived()) == (["/:f/p/bob/ready/a", "/:f/p/ann/ready/b", "/ann/ready/b"], 2)
+
+
+def test_a_change_of_one_user_updates_the_granted_subdirectories_without_reading_all_again(w):
+    grant, profiles = {"folder": "f", "at": "/own", "path": "/", "rights": "all"}, w.machine.profiles
+    w.do("grant group all", **grant, subdirectory="/p/{user}")
+    w.do("add group few", grants=[grant | {"at": "/few", "subdirectory": "/few/{user}/in"}])
+    for number in range(4):
+        w.do(f"add user u{number}", groups=["all"])
+    kept = profiles.division("f")
+    for change, fields in [("add user cy", {"groups": ["all", "few"]}), ("set user cy", {"groups": []}),
+                           ("grant user cy", grant | {"subdirectory": "/p/u0"}), ("remove user u0", {}),
+                           ("set user cy", {"grants": []})]:
+        w.do(change, **fields)
+        new = Division(profiles.catalog.rows(GRANTS_QUERY, "f"))
+        assert profiles.division("f") is kept
+        assert (kept.mount_points, kept.ancestors, kept.is_divided) == (new.mount_points, new.ancestors, True)
 
 
 def test_a_user_who_may_not_read_gets_no_tombstone_of_a_file_from_another_user(w):

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.command import SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.access.divisions import GRANTS_QUERY, USER_PLACEHOLDER, Division, subdirectory_of
+from raftmft.core.identity.access.divisions import GRANTS_QUERY, USER_PLACEHOLDER, USER_QUERY, Division, subdirectory_of
 from raftmft.core.identity.access.fields import GROUP, START_DIRECTORY, USER, Fields, moment_ms, path_of
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.access.views import Mount, Rule, View
@@ -103,7 +103,11 @@ class Profiles:
         """Returns how grants divide a folder, or a home if `folder` is "". Requires feature level 7."""
         if folder not in self._divisions:
             self._divisions[folder] = Division(self.catalog.rows(GRANTS_QUERY, folder))
-        return self._divisions[folder]
+        division = self._divisions[folder]
+        for user in division.changed_users:
+            division.replace(user, self.catalog.rows(USER_QUERY, folder, user))
+        division.changed_users.clear()
+        return division
 
     @contextmanager
     def replaced(self, user: str, profile: Profile) -> Iterator[None]:
@@ -152,7 +156,11 @@ class Profiles:
             self._rules = 0
         elif (profile := self._kept.pop(user, None)) is not None:
             self._rules -= len(profile.view.rules)
-        self._divisions.clear()
+        for folder, division in list(self._divisions.items()):
+            if user is None or len(division.changed_users) >= len(division.mount_points) // 2:  # a rebuild is as fast
+                del self._divisions[folder]
+            else:
+                division.changed_users.add(user)
         self._has_subdirectories = None
 
     def _read(self, user: str) -> Profile | None:
