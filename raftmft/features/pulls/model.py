@@ -26,7 +26,7 @@ from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag
 from raftmft.node.config.schedule import ScheduleText
-from raftmft.node.config.selection import Exclusions
+from raftmft.node.config.selection import Exclusions, mistaken_exclusions
 from raftmft.node.runtime import schedules
 from raftmft.text.schedules import FORMS
 
@@ -151,6 +151,8 @@ def changed(before: JobSettings | None, given: Fields, level: int, *, is_complet
         raise ValueError("--after move needs --move-to, the directory on the server that files are moved to")
     if spec["after"] != MOVE and spec["move_to"]:
         raise ValueError(f"--move-to needs --after move, but after is {spec['after']}; give both, or omit --move-to")
+    for text in mistaken_exclusions(spec["from"], spec["names"], spec["exclude"]):
+        raise ValueError(text)
     schedules.check_level(spec["schedule"], level, interval_level=PULL_JOBS)
     settings = JobSettings.of({_SETTING_OF.get(field, field): value for field, value in spec.items()})
     if before is not None and level >= RELEASE_0_5:

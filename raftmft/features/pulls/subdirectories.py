@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 
 from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.selector import Selector
-from raftmft.core.names import text_of
 from raftmft.core.pulls.jobs import KEEP, JobSettings, ancestors, below
 from raftmft.core.pulls.runs import MAX_WARNINGS
 from raftmft.features.pulls.directories import Directories
@@ -25,7 +24,7 @@ _LIKE_A_DIRECTORY = re.compile(r"!(\.[^.]*|[^.*?]+)")
 def of_names(settings: JobSettings) -> list[str]:
     """Returns a line for each negative pattern that looks like the name of a directory."""
     selector = Selector(exclude=settings.exclude)
-    return [_only_files(one) for one in settings.patterns.split(",")
+    return [_only_files(settings, one) for one in settings.patterns.split(",")
             if settings.recursive and _LIKE_A_DIRECTORY.fullmatch(one) and not selector.excludes((one[1:].encode(),))]
 
 
@@ -51,7 +50,7 @@ async def of_listing(name: str, settings: JobSettings, listing: Listing, directo
     negative, lines = [one for one in settings.patterns.split(",") if one.startswith("!")], set[str]()
     async for path in sliced(listing.directories):
         last = path.rpartition(b"/")[2]
-        lines.update(_only_files(one) for one in negative if not name_fits(one, last))
+        lines.update(_only_files(settings, one) for one in negative if not name_fits(one, last))
         if path in owners:
             lines.add(_entered(name, settings, path, f"the archive of the job {owners[path]}"))
         elif settings.after != KEEP and _NO_DELIVERIES.fullmatch(last):
@@ -59,13 +58,20 @@ async def of_listing(name: str, settings: JobSettings, listing: Listing, directo
     return sorted(lines)[:MAX_WARNINGS]
 
 
-def _only_files(pattern: str) -> str:
+def _only_files(settings: JobSettings, pattern: str) -> str:
     return (f"{pattern} in --names applies only to files, so the job still enters directories with such a name; to "
-            f"leave them out, use --exclude {shlex.quote(pattern[1:])}")
+            f"leave them out, {_advice(settings, pattern[1:])}")
 
 
 def _entered(name: str, settings: JobSettings, path: bytes, what: str) -> str:
     verb = "takes" if settings.after == KEEP else f"takes and {settings.after}s"
-    pattern = "/" + text_of(b"/".join(below(settings.source_path, path) or ()))
-    return (f"the job {name} {verb} the files in {shown(path)}, which is {what}; to leave it out, use --exclude "
-            f"{shlex.quote(pattern)}")
+    relative = b"/".join(below(settings.source_path, path) or ()).decode(errors="surrogateescape")
+    pattern = "/" + "".join(one if one.isprintable() and one not in "*[,\\" else "?" for one in relative)
+    return (f"the job {name} {verb} the files in {shown(path)}, which is {what}; to leave it out, "
+            f"{_advice(settings, pattern)}")
+
+
+def _advice(settings: JobSettings, pattern: str) -> str:
+    """The option replaces the list, so giving only the new pattern would lift the other exclusions."""
+    verb = "repeat the job's exclusions and add" if settings.exclude else "use"
+    return f"{verb} --exclude {shlex.quote(pattern)}"

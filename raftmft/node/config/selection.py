@@ -58,11 +58,24 @@ def contradictions(spec: Fields, folders: Sequence[str]) -> Iterator[tuple[str, 
         remedy = ("remove one of the two conditions" if path.startswith("/:") else
                   f"for a directory in that folder, write {clipped(path[1:])} without the leading slash")
         yield f"the path {clipped(path)} is not in {clipped(', '.join(folders))}, so no file can match; {remedy}", PATH
+    directory = path or (folders[0] if len(folders) == 1 else "")
+    yield from ((text, EXCLUDE) for text in mistaken_exclusions(directory, spec["names"], exclude))
+
+
+def mistaken_exclusions(directory: str, names: str, exclude: Sequence[str]) -> Iterator[str]:
+    """Yields a message for each exclusion that leaves out everything, or that repeats the selected directory."""
+    selected = "/" + directory.strip("/").removeprefix(":").lower()
     for one in exclude:
-        if one.startswith("/:") or (is_absolute and one.startswith(f"{path}/")):
-            yield f"the exclusion {one} must start at the selected directory, like /old", EXCLUDE
-        elif one.lower() in ("*", "**", "/*", "/**", spec["names"].lower()):
-            yield f"the exclusion {one} leaves out every file; remove it", EXCLUDE
+        parts = one.lstrip("/").split("/")
+        for depth in range(len(parts) - 1, 0, -1):
+            start = "/" + "/".join(parts[:depth]).lower()
+            if selected.endswith(start) or (one.startswith("/") and start.endswith(selected)):
+                yield (f"the exclusion {one} must start at the selected directory, so write /{'/'.join(parts[depth:])}"
+                       f"; for a subdirectory that is also named {parts[depth - 1]}, replace one letter of it with '?'")
+        if one.startswith("/:"):
+            yield f"the exclusion {one} must start at the selected directory, like /old"
+        elif one.lower() in ("*", "**", "/*", "/**", "**/*", names.lower()):
+            yield f"the exclusion {one} leaves out every file; remove it"
 
 
 def warnings(path: str, folders: Sequence[str], users: Sequence[str], namespace: Namespace) -> Iterator[str]:

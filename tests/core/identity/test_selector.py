@@ -22,7 +22,13 @@ def test_exclusions_are_stored_in_one_spelling():
     assert checked_exclusions(["./old/", "/old", "tmp/"]) == ["/old", "tmp"]
 
 
-@pytest.mark.parametrize("pattern", ["", "/", "!tmp", "a,b", "../a", "a//b", "a" * 256])
+@pytest.mark.parametrize("pattern", ["", "/", "!tmp", "a,b", "../a", "a//b", "a\\b", "a" * 256])
 def test_an_exclusion_that_would_not_work_as_intended_is_refused(pattern):
     with pytest.raises(ValueError, match="exclu"):
         checked_exclusions([pattern])
+
+
+@pytest.mark.parametrize("pattern", ["**/eu", "**/eu/**", "/**/eu/old", "eu/**/old", "**/eu/**/old"])
+def test_two_stars_also_match_no_directory(pattern):
+    assert Selector(exclude=[pattern]).excludes((b"eu", b"old", b"a"))
+    assert not Selector(exclude=[pattern]).excludes((b"neu", b"old", b"a"))

@@ -304,3 +304,14 @@ async def test_jobs_on_two_host_names_with_one_host_key_get_a_warning(cluster):
                          host_key="SHA256:" + "A" * 43)
         job = await cluster.do("POST", "/jobs", name=name, connection=name, user="ann", after="delete")
     assert "let both use one connection" in job["warnings"][0]
+
+
+@pytest.mark.slow
+async def test_an_exclusion_that_repeats_the_remote_directory_is_refused(cluster):
+    await cluster.apply_file(ACCOUNTS + MOVING)
+    for source in ("out", "./out/", "/home/out"):
+        for pattern in ("out/old", "/home/out/old"):
+            fields = {"from": source, "exclude": [pattern]}
+            assert "write /old;" in (await cluster.api.refused("PATCH", f"{V1}/jobs/in", fields))[1]
+    job = await cluster.do("PATCH", "/jobs/in", exclude=["out", "ou?/old", "eu/out/old"], names="!tmp")
+    assert job["warnings"][0].endswith("repeat the job's exclusions and add --exclude tmp")

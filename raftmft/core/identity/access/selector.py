@@ -28,6 +28,8 @@ def checked_exclusions(patterns: Iterable[str]) -> list[str]:
             raise ValueError(f"an exclusion has no '!': write {text[1:]!r} instead of {pattern!r}")
         if "," in text:
             raise ValueError(f"{pattern!r} contains a comma: give each exclusion separately, or match a comma with '?'")
+        if "\\" in text:
+            raise ValueError("an exclusion has no backslash: separate directories with '/', and match '[' with '[[]'")
         if {"", ".", ".."} & set(text.removeprefix("/").split("/")):
             raise ValueError(f"{pattern!r} excludes nothing: give a name such as 'tmp' or a path such as '/eu/old'")
         if len(text.encode()) > MAX_EXCLUSION_BYTES:
@@ -49,6 +51,9 @@ class Selector:
         self.directory, self._match_case = directory, match_case
         self._names = compiled(names) if names else None
         patterns = [self._text(one.encode("utf-8", "surrogateescape")).rstrip("/") for one in exclude]
+        if not match_case:  # as in other tools, "**/" also stands for no directory
+            patterns += [f"/{one}".replace("/**/", "/", count) for one in patterns
+                         for count in (1, -1)[:f"/{one}".count("/**/")]]
         self._excluded_names = [one for one in patterns if "/" not in one]
         self._excluded_paths = [one.lstrip("/") for one in patterns if "/" in one]
 
