@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 from raftmft.core.command import Attrs
 from raftmft.core.manifest import MAX_FILE_SIZE
@@ -15,8 +16,9 @@ from raftmft.files.handles import OrdinaryHandle, ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
+from raftmft.files.write.resume_guard import SAVED_OVERWRITE
 from raftmft.files.write.upload import Upload
-from raftmft.wire.worker.names import SetAttrs
+from raftmft.wire.worker.names import OLD_VERSION, SetAttrs
 from raftmft.wire.worker.uploads import BeginUpload, Begun
 
 
@@ -28,6 +30,10 @@ class AttrSetter:
 
     async def at_path(self, path: Path, attrs: FileAttrs) -> None:
         """Sets the attributes of what a path leads to."""
+        is_progress = self._user.told_progress and self._user.reported_sizes.get(path) in (
+            (attrs.size, OLD_VERSION), (attrs.size, SAVED_OVERWRITE))
+        if is_progress and attrs.mode is not None and attrs.mtime is not None:
+            attrs = replace(attrs, size=None)  # a client that sends back all attributes must not cut the old version
         own = await self._lookup.own_at(path)
         if own is not None:
             await self._of_upload(own, attrs)

@@ -87,7 +87,8 @@ class SenderView:
         size, kind = entry.size, caveat.kind if caveat else ""
         if caveat is not None and kind == OLD_VERSION:
             self._reported[path] = HIDDEN
-            size, kind = self._disclose(entry, caveat.progress), SAVED_OVERWRITE
+            size = self._disclose(entry, caveat.progress)
+            kind = SAVED_OVERWRITE if size else OLD_VERSION
         elif caveat is not None and (kind == PARTIAL or (kind == TAKEN and is_size_query)):
             if caveat.progress is None or (kind == TAKEN and query is Query.SIZE_BEFORE_TRANSFER):
                 raise FileError(Reason.NOT_FOUND)

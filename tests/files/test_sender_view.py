@@ -197,6 +197,22 @@ def test_a_login_never_has_both_the_progress_and_the_content_of_the_old_version(
     run(test)
 
 
+@pytest.mark.parametrize("quota_bytes, progress", [(3400, 0), (3500, 1499)])
+def test_openssh_resumes_from_any_progress_which_neither_shortens_a_read_nor_cuts_the_file(run, quota_bytes, progress):
+    async def test(world):
+        world.arrange("set user ann", quota_bytes=quota_bytes)
+        await interrupt(world, **SENDER)
+        async with world.session(**SENDER) as files:
+            assert await stated(files) == progress
+            with pytest.raises(FILE_ERRORS, match="was told the progress"):
+                await files.open_read(PATH)
+            await world.sftp_of(files).setstat("in/a", await files.stat(PATH, query=s.Query.SIZE))
+            assert await world.content(PATH) == OLD
+            await s.reput(files, PATH, NEW)
+            assert await world.sftp_of(files).read_all("in/a") == NEW
+    run(test)
+
+
 async def stated(files, path=PATH):
     with suppress(CannotResume):
         return (await files.stat(path, query=s.Query.SIZE)).size

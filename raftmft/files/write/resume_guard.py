@@ -42,7 +42,7 @@ class Reported(NamedTuple):
 
 
 HIDDEN = Reported(0, OLD_VERSION)
-"""A size query that has failed, which a client may take for the size 0."""
+"""A size query that has returned the progress 0, or has failed, which a client may take for the same."""
 SAVED_OVERWRITE = "saved overwrite"
 """The kind of a size that is the real progress of an overwrite."""
 
@@ -125,7 +125,7 @@ class ResumeGuard:
 
     @property
     def expects_empty(self) -> bool:
-        """Whether the client got an error in place of the size of the old version."""
+        """Whether the client got an error or 0 in place of the size of the old version."""
         return not self.is_emptied and (self.has_withheld_size or self.reported == HIDDEN)
 
     def synced(self) -> None:

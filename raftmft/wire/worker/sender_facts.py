@@ -56,11 +56,12 @@ class SenderFacts:
         elif overwrite.writer:
             is_sender = asking == self._clients.of(overwrite.writer)
         else:  # Version 0.4.0 has recorded no sender. Only clients that would otherwise lose their upload count as it.
-            is_sender = resumes if partial else is_listing or _skips_equal_size(asking)
+            is_sender = resumes or (not partial and (is_listing or _skips_equal_size(asking)))
         if not is_sender:
             return guarded
-        if resumes and partial and partial.size > 1 and overwrite.upload in (0, partial.begun):
-            return Caveat(OLD_VERSION, partial.size - 1, overwrite.writer)
+        if resumes:
+            saved = partial.size if partial and overwrite.upload in (0, partial.begun) else 0
+            return Caveat(OLD_VERSION, max(saved - 1, 0), overwrite.writer)
         if is_listing or asking.protocol == FTPS or Guess.RESUMES_BY_STAT.applies_to(asking.software):
             return Caveat(OLD_VERSION, None, overwrite.writer)
         return guarded
