@@ -39,5 +39,5 @@ export const DOCUMENTS = {
         field("overwrite_users", "--overwrite {}", { ...list, sentAs: "overwrite" }),
         field("restore_deleted", "--restore-deleted", flag), field("adopt", "--adopt", flag))],
     trial: { dry_run: true }, reword: importReport,
-    result: ["outcome", "differences", "import_conflicts", "remarks", "changes", "skipped"] }),
+    result: ["outcome", "warnings", "differences", "import_conflicts", "remarks", "changes", "skipped"] }),
 };

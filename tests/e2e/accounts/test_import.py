@@ -94,7 +94,9 @@ def test_a_sync_ends_the_access_that_the_old_server_has_ended(lone: Cluster, tmp
     head = f"user,enabled,start directory,key\nsame,yes,/in,{public}\n"
     imported(lone, write(table, head + "".join(f"{name},yes,,{public}\n" for name in ("off", "rekeyed", "gone"))))
     write(table, f"{head}off,no,,{public}\nrekeyed,yes,,{make_ssh_key()[1]}\n")
-    assert b"4 differences found, which --sync applies" in lone.run("user", "import", str(table)).stdout
+    done = lone.run("user", "import", str(table))
+    assert b"4 differences found, which --sync applies" in done.stdout
+    assert done.stderr.endswith(b"warning: gone can still log in although removed from the source; add --sync\n")
     done = lone.run("user", "import", str(table), "--sync")
     assert b"differs: user gone: removed from the source" in done.stderr and b"4 differences applied" in done.stdout
     assert b"directory: /in" in lone.sftp(lone.names[0], "pwd\n", user="same", key=str(key)).stdout

@@ -10,7 +10,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeCommand
 from raftmft.cli.common.inputs import is_interactive
-from raftmft.cli.common.output import exit_if_json
+from raftmft.cli.common.output import exit_if_json, print_warnings
 from raftmft.text.display import counted
 
 _FILE = click.Path(exists=True, dir_okay=False)
@@ -91,6 +91,7 @@ def import_users(client: Client, output: str, file: str, dry_run: bool, ignore: 
     click.echo(f"{counted(added, 'user')} {'would be added' if dry_run else 'added'}"
                + (f", {disabled} of them disabled" if disabled else "")
                + (f"; {present} already present" if present else ""))
+    print_warnings(done["warnings"])
 
 
 def _lines(done: dict[str, Any], state: str) -> list[str]:
@@ -105,5 +106,6 @@ def _confirm(yes: bool, preview: dict[str, Any]) -> None:
     for line in [*preview["remarks"], *_lines(preview, "kept"), *pending] if is_asked else pending:
         click.echo(line, err=True)
     if is_asked:
+        print_warnings(preview["warnings"])
         click.confirm(f"Apply {counted(len(pending), 'difference')} from the source {preview['source']}, and add "
                       f"{counted(len(preview['added']), 'user')}?", abort=True, err=True)

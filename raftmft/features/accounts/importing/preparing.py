@@ -79,7 +79,7 @@ def hold_for_folders(account: Account, foreign: set[str]) -> None:
 def report(found: Findings, new: list[Account], done: Fields, *, dry_run: bool) -> Fields:
     """Returns the lists in `done`, the `added` users, the `disabled` ones among them, and the `remarks`."""
     return {"dry_run": dry_run, "changes": done["changes"], "skipped": done["skipped"],
-            "differences": done.get("differences", []),
+            "differences": done.get("differences", []), "warnings": done.get("warnings", []),
             "added": [account.name for account in new],
             "disabled": [account.name for account in new if not account.fields.get("enabled", True)],
             "remarks": list(dict.fromkeys([*(line for account in new for line in account.remarks), *found.remarks]))}

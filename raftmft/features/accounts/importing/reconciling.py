@@ -25,6 +25,13 @@ REMOVED, DELETED, NO_RECORD = "removed from the source", "it was deleted in the 
 _FOUND_IN = {"key-options": "keys", "password-ageing": "password_hash"}
 """Restrictions that show only if a field is read."""
 _QUOTAS = {"quota_bytes", "max_files"}
+_PARTIAL = "the file may be partial; if it has all users, add --complete"
+_ACCESS = {"": ("although removed from the source", "disable USER"),
+           "enabled": ("although disabled or restricted in the source", "disable USER"),
+           "expires": ("after the source's expiry date", "set USER --expires DATE"),
+           "keys": ("with a key that was not found in the source", "key remove USER FINGERPRINT"),
+           "password_hash": ("with a password that was not found in the source", "set USER --password-stdin")}
+"""By field: how a user logs in whom the source would refuse, and the command that ends this."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +62,8 @@ class Reconciliation:
         self._catalog, self._found, self._choices = catalog, found, choices
         self._records = {kind: records_of(catalog, kind) for kind in (FOLDER, GROUP, USER)}
         self._source = choices.source or source_of(found.file, found.document()["users"], self._records[USER])
-        self._done: Fields = {"changes": [], "skipped": [], "differences": []}
+        self._done: Fields = {"changes": [], "skipped": [], "differences": [], "warnings": []}
+        self._still_admitted: dict[tuple[str, str], set[str]] = {}
         self._deleted: set[tuple[str, str]] = set()
         self._new: list[Account] = []
         self.steps: list[Change] = []
@@ -90,6 +98,8 @@ class Reconciliation:
                 if catalog.has(kind, name):
                     self._report(kind, name, "", "removed", "is not in the file", f"an import never removes a {kind}")
         self._remark_on_protocols(default_protocols)
+        self._done["warnings"] += [f"{some_of(names)} can still log in {how}; {step}"
+                                   for (how, step), names in self._still_admitted.items()]
         self._remark_on_others()
         return report(found, self._new, self._done, dry_run=self._dry_run) | {
             "sync": self._choices.sync, "source": self._source}
@@ -135,8 +145,7 @@ class Reconciliation:
         if account:
             fresh = replace(fresh, reasons=account.reasons, salt=account.salt)
         if (present := self._catalog.show(kind, name)) is not None:
-            if self._existing(kind, name, present, wanted, unread, fresh) and account:
-                self._found.remarks += account.remarks
+            self._existing(kind, name, present, wanted, unread, fresh)
         elif self._stays_deleted(kind, name):
             self._deleted.add((kind, name))
             self._report(kind, name, "", "added", "is not added without --restore-deleted", DELETED)
@@ -152,8 +161,8 @@ class Reconciliation:
             self._new += [account] if account else []
 
     def _existing(self, kind: str, name: str, present: Fields, wanted: Fields, unread: Collection[str],
-                  fresh: Record) -> bool:
-        """Plans an object that both sides have. Returns whether the source has anything new."""
+                  fresh: Record) -> None:
+        """Plans an object that both sides have."""
         ours, stored = items_of(present), self._records[kind].get(name)
         overwrites = kind == USER and name in self._choices.overwrite
         obstacle = ""
@@ -190,7 +199,27 @@ class Reconciliation:
             self._write(kind, name, record, parts)
         if not parts:
             self._done["skipped"].append(f"{kind} {name} already exists, and is left unchanged")
-        return any(one.conflict != merging.IN_CLUSTER for one in found)
+        if kind == USER:
+            self._review(self._found.users[name], found, is_enabled=(present | parts.get("set", {}))["enabled"])
+
+    def _review(self, account: Account, found: list[Difference], *, is_enabled: bool) -> None:
+        """Reports an existing user's remarks if the source has anything new, and the access that the user keeps."""
+        if any(one.conflict != merging.IN_CLUSTER for one in found):
+            self._found.remarks += [line for line in account.remarks
+                                    if not (is_enabled and "imported as disabled" in line)]
+        for one in found if is_enabled else ():
+            field, is_new = merging.field_of(one.item), one.conflict != merging.IN_CLUSTER
+            if {"enabled": one.wanted is False and (is_new or "disabled" in account.reasons),
+                    "expires": is_new and one.wanted and (not one.present or one.wanted < one.present),
+                    "keys": not one.wanted, "password_hash": is_new and one.present}.get(field):
+                self._warn_of_access(account.name, field, one.conflict)
+
+    def _warn_of_access(self, name: str, field: str, conflict: str) -> None:
+        if conflict or not self._choices.sync:
+            how, command = _ACCESS[field]
+            step = {"": "add --sync", _PARTIAL: "if the file has all users, repeat with --sync --complete"}.get(
+                conflict, f"unless that is intended, run raftmft user {command}")
+            self._still_admitted.setdefault((how, step), set()).add(name)
 
     def _missing_user(self, name: str, record: Record, is_doubted: bool) -> None:
         present = self._catalog.show(USER, name)
@@ -205,8 +234,10 @@ class Reconciliation:
         elif "enabled" in record.base or present["directory"]:
             conflict = merging.IN_BOTH
         else:
-            conflict = "the file may be partial; if it has all users, add --complete" if is_doubted else ""
+            conflict = _PARTIAL if is_doubted else ""
         self._report(USER, name, "", "removed", REMOVED + ", but enabled in the cluster" * present["enabled"], conflict)
+        if present["enabled"]:
+            self._warn_of_access(name, "", conflict)
         if self._choices.sync and not conflict:
             record = replace(record, base=record.base | base_of({"enabled": False}), reasons=[REMOVED])
             self._write(USER, name, record, self._setting(USER, name, present, {"enabled": False}))
@@ -275,7 +306,15 @@ class Reconciliation:
     def _remark_on_others(self) -> None:
         """Reports the users that this import cannot keep in step with the source."""
         found, records, remarks = self._found, self._records[USER], self._found.remarks
-        if others := {record.source for record in records.values()} - {self._source}:
+        warnings, others = self._done["warnings"], {record.source for record in records.values()} - {self._source}
+        related = others & {record.source for name, record in records.items() if name in found.users}
+        is_first = not self._own(USER)
+        likely = related or (others if self._choices.sync and is_first else set())
+        if likely and (is_first or not self._choices.source):
+            warnings.append(f"the file is taken as the source {self._source}, so users and keys that were removed from "
+                            f"{some_of(likely)} can still log in; if it is a version of that source, repeat with "
+                            f"--sync --complete --source {shlex.quote(min(likely)) if len(likely) == 1 else 'NAME'}")
+        elif others:
             remarks.append(f"the file is taken as the source {self._source}; if it is a version of another one "
                            f"({some_of(others)}), name that with --source")
         unrecorded = set(self._catalog.names(USER)) - records.keys()
@@ -289,5 +328,5 @@ class Reconciliation:
                 remarks.append(f"there is {NO_RECORD} of {some_of(listed)}, so --sync leaves them unchanged; if they "
                                "came from this source, import it once with --adopt")
             if rest := unrecorded - found.users.keys():
-                remarks.append(f"the file lacks {counted(len(rest), 'user')} with {NO_RECORD} ({some_of(rest)}); "
-                               "disable those that were removed from the source")
+                warnings.append(f"the file lacks {counted(len(rest), 'user')} with {NO_RECORD} ({some_of(rest)}); "
+                                "disable those that were removed from the source")

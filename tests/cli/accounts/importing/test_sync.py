@@ -121,9 +121,23 @@ def test_a_user_who_was_enabled_by_hand_is_reported_when_the_source_disables_it(
     held = user(filters={"two_factor_protocols": ["SSH"]})
     site.sync(held, user("b"))
     site.edit("acme", enabled=True)
-    assert site.sync(held, user("b")) == {"acme enabled": IN_CLUSTER}
+    assert site.sync(held, user("b")) == {"acme enabled": IN_CLUSTER} and not site.report["warnings"]
     assert site.sync(held | {"status": 0}, user("b")) == {"acme enabled": IN_BOTH}
-    assert site.sync(user("b")) == {"acme": IN_BOTH}
+    assert "acme can still log in" in site.report["warnings"][0] and "imported as disabled" not in str(site.report)
+    assert site.sync(user("b")) == {"acme": IN_BOTH} and "raftmft user disable" in site.report["warnings"][0]
+
+
+def test_warnings_lead_a_small_site_with_a_renamed_file_to_a_complete_sync(site: Site, tmp_path: Path) -> None:
+    site.sync(user(public_keys=[KEY]), user("b", password=HASH), user("c"))
+    final = dump(tmp_path / "final", user(public_keys=[OTHER_KEY]), user("b", expiration_date=10**12))
+    site.imports(final, sync=True)
+    *access, source = site.report["warnings"]
+    assert len(access) == 3 and source.endswith("--sync --complete --source dump")
+    site.imports(final, sync=True, source="dump")
+    (warning,) = site.report["warnings"]
+    assert warning.startswith("c can still log in") and warning.endswith("--complete")
+    site.imports(final, sync=True, source="dump", complete=True)
+    assert not site.report["warnings"] and not site.shown("c")["enabled"]
 
 
 def test_what_was_deleted_stays_deleted_and_a_new_user_of_that_name_is_left_alone(site: Site) -> None:
@@ -203,7 +217,7 @@ def test_users_from_an_older_node_are_compared_and_can_be_adopted(site: Site, tm
     site.is_old = False
     site.ok(c.UserRemove("deleted"))
     now = user(password=SECRET, status=0)
-    assert site.sync(now) == {"acme enabled": NO_RECORD} and "(gone)" in str(site.report["remarks"])
+    assert site.sync(now) == {"acme enabled": NO_RECORD} and "(gone)" in str(site.report["warnings"])
     assert site.imports(original, adopt=True) == {"deleted": DELETED}
     assert site.sync(now, complete=True) == {"acme enabled": "applied", "gone": "applied"}
 
