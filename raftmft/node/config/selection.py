@@ -58,7 +58,8 @@ def contradictions(spec: Fields, folders: Sequence[str]) -> Iterator[tuple[str, 
         remedy = ("remove one of the two conditions" if path.startswith("/:") else
                   f"for a directory in that folder, write {clipped(path[1:])} without the leading slash")
         yield f"the path {clipped(path)} is not in {clipped(', '.join(folders))}, so no file can match; {remedy}", PATH
-    directory = path or (folders[0] if len(folders) == 1 else "")
+    trees = folders or [f"/{user}" for user in spec.get("users", [spec.get("user", "")])]
+    directory = path or (trees[0] if len(trees) == 1 else "")
     yield from ((text, EXCLUDE) for text in mistaken_exclusions(directory, spec["names"], exclude))
 
 
@@ -69,7 +70,7 @@ def mistaken_exclusions(directory: str, names: str, exclude: Sequence[str]) -> I
         parts = one.lstrip("/").split("/")
         for depth in range(len(parts) - 1, 0, -1):
             start = "/" + "/".join(parts[:depth]).lower()
-            if selected.endswith(start) or (one.startswith("/") and start.endswith(selected)):
+            if selected.endswith(start) or (one.startswith("/") and directory[:1] != "/" and start.endswith(selected)):
                 yield (f"the exclusion {one} must start at the selected directory, so write /{'/'.join(parts[depth:])}"
                        f"; for a subdirectory that is also named {parts[depth - 1]}, replace one letter of it with '?'")
         if one.startswith("/:"):

@@ -207,6 +207,8 @@ async def test_a_selection_that_cannot_match_is_refused_or_gets_a_warning(w):
             ({"folders": ["f"], "path": "/:g/a"}, "is not in /:f"), ({"path": "/:h/a"}, "no folder"),
             ({"names": "ready/*"}, "--path"), ({"path": "/:f/*/a"}, "no wildcards"), ({"path": "/"}, "give a dir"),
             ({"on": ["login"], "path": "a"}, "does not apply"), ({"exclude": ["*"]}, "every file"),
+            ({"users": ["ann"], "exclude": ["/ann/tmp"]}, "write /tmp;"),
+            ({"path": "ready", "exclude": ["ready/old"]}, "write /old;"),
             ({"exclude": ["/:f/tmp"]}, "must start at the selected")):
         status, line = await w.rules_api.refused("POST", RULES, rule | fields)
         assert status == 400 and text in line, fields
