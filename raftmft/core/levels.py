@@ -130,8 +130,8 @@ LEVELS: tuple[Level, ...] = (
     _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
     _collect(RELEASE_0_4, "confined symbolic links, restorable deletions after downloads, mail, invitations"),
-    _collect(RELEASE_0_5, "a minimum length for chosen passwords, recovery from wrong clocks and forks, and faster "
-                          "logins and uploads"),
+    _collect(RELEASE_0_5, "a minimum length for chosen passwords, recovery from wrong clocks and forks, faster "
+                          "logins and uploads, selection by path, and reconciling imports"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
