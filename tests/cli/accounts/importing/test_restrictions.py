@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from raftmft.cli.accounts.importing.sending import send
-from raftmft.core.identity.access.profiles import name_fits
+from raftmft.core.identity.access.patterns import name_fits
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.support.accounts.import_samples import HASH, SECRET, found_in, mistake_in, said
