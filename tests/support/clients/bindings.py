@@ -104,23 +104,22 @@ class Libssh(Binding):
 
     @contextmanager
     def _session(self, door: Door, password: str = "") -> Iterator[Any]:
-        with socket.create_connection((door.host, door.port), LIMIT_S) as connection:
-            session = ssh.session.Session()
-            session.options_set(options.USER, door.user)
-            session.options_set(options.HOST, door.host)
-            session.options_set_port(door.port)
-            session.set_socket(connection)
-            session.connect()
-            proof = base64.b64decode(session.get_server_publickey().export_pubkey_base64())
-            check(proof, door)
-            if password:
-                session.userauth_password(door.user, password)
-            else:
-                session.userauth_publickey(ssh.key.import_privkey_file(str(door.key)))
-            sftp = session.sftp_new()
-            sftp.init()
-            yield sftp
-            session.disconnect()
+        # libssh gets no socket of Python's: it would close it again later, when another thread has that descriptor.
+        session = ssh.session.Session()
+        session.options_set(options.USER, door.user)
+        session.options_set(options.HOST, door.host)
+        session.options_set_port(door.port)
+        session.connect()
+        proof = base64.b64decode(session.get_server_publickey().export_pubkey_base64())
+        check(proof, door)
+        if password:
+            session.userauth_password(door.user, password)
+        else:
+            session.userauth_publickey(ssh.key.import_privkey_file(str(door.key)))
+        sftp = session.sftp_new()
+        sftp.init()
+        yield sftp
+        session.disconnect()
 
     def _write(self, door: Door, data: bytes, remote: str, flags: int, at: Callable[[Any], int]) -> None:
         with self._session(door) as sftp, sftp.open(remote, flags | os.O_WRONLY, MODE) as file:
