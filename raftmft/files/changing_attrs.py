@@ -72,7 +72,9 @@ class AttrSetter:
 
     async def _of_upload(self, upload: Upload, attrs: FileAttrs) -> None:
         """The attributes are published with the upload. If it has not changed its file, they apply immediately."""
-        if attrs.size is not None and attrs.size != upload.size:
+        if attrs.size == upload.size:
+            upload.awaits_size = False
+        elif attrs.size is not None:
             await upload.truncate(attrs.size)
         values = attrs.settable()
         if values and not upload.is_changed and not upload.is_removed:

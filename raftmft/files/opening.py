@@ -94,6 +94,8 @@ class Opener:
                 append=how.append, mode=mode))
             upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
             await self._view.guard(upload, begun, how, reported)
+        if upload.guard and reported and retried_at is not None:
+            upload.guard.may_be_scp = reported.kind != PARTIAL and not (how.append or how.read)
         handle = WriteHandle(upload, readable=how.read or not how.write, writable=how.write, is_owner=True)
         handle.written = 0 if upload.is_changed else -1
         handle.retried_at = retried_at

@@ -213,6 +213,42 @@ def test_openssh_resumes_from_any_progress_which_neither_shortens_a_read_nor_cut
     run(test)
 
 
+@pytest.mark.parametrize("quota_bytes", [3400, 9000], ids=["nothing saved", "saved"])
+def test_scp_replaces_the_file_after_it_was_told_the_progress_but_a_change_in_place_does_not(run, quota_bytes):
+    async def write(world, data):
+        await stated(files := await world.connect(**SENDER))
+        sftp = world.sftp_of(files)
+        await sftp.write(handle := await sftp.open_file("in/a", FXF_WRITE), 0, data)
+        return files, sftp, handle
+
+    async def test(world):
+        world.arrange("set user ann", quota_bytes=quota_bytes)
+        await interrupt(world, **SENDER)
+        await world.cut((await write(world, b"x" * 500))[0])
+        assert await stated(await world.connect(**SENDER)) in (0, 1499)
+        files, sftp, handle = await write(world, b"x" * 500)
+        with pytest.raises(Status, match="upload the whole file again"):
+            await sftp.close_handle(handle)
+        await world.leave(files)
+        assert await world.content(PATH) == OLD
+        await interrupt(world, **SENDER)
+        files, sftp, handle = await write(world, b"y" * 500)
+        await sftp.fsetstat(handle, FileAttrs(size=500))
+        await sftp.close_handle(handle)
+        assert (await world.content(PATH), await stated(files), unfinished(world)) == (b"y" * 500, 500, [])
+    run(test)
+
+
+def test_a_discard_lets_other_users_append_at_the_stated_size(run):
+    async def test(world):
+        share(world)
+        await interrupt(world, SHARED, **SENDER)
+        await discard(world)
+        await s.reput(await world.connect(user="bob"), SHARED, OLD + b"line")
+        assert await world.content(SHARED) == OLD + b"line"
+    run(test)
+
+
 async def stated(files, path=PATH):
     with suppress(CannotResume):
         return (await files.stat(path, query=s.Query.SIZE)).size

@@ -166,9 +166,9 @@ class Attempts:
                        f"sessions s WHERE s.id = ?3 AND a.uid = ?4), replacer) WHERE {at}", values)
 
     def discarded(self, uid: int, parent: int, name: bytes, upload: int) -> None:
-        """Ends the view of an attempt. Its guard stays, because the sender does not know of this."""
-        self._state.db.execute("UPDATE attempts SET hides_size = 0, session = 0 WHERE parent = ? AND name = ? "
-                               "AND uid = ? AND id = ?", (parent, name, uid, upload))
+        """Ends the view of an attempt. Only its user stays guarded, whose client does not know of this."""
+        self._state.db.execute("UPDATE attempts SET hides_size = 0, session = 0, since_ms = 0 WHERE parent = ? "
+                               "AND name = ? AND uid = ? AND id = ?", (parent, name, uid, upload))
 
     def sweep(self) -> bool:
         """Deletes or renews up to EXPIRE_AT_ONCE guards. Returns True if there may be more."""

@@ -53,6 +53,8 @@ class Intent(Enum):
     AS_OPENED = auto()
     START_OVER = auto()
     """It discards the content that it was opened with."""
+    START_OVER_IF_SIZED = auto()
+    """The same, but it is published only once the client has set its size, as scp does in place of TRUNC."""
     APPEND_TO_PARTIAL = auto()
     """It continues a partial upload at the reported size, and ignores the client's offsets."""
 
@@ -120,6 +122,8 @@ class ResumeGuard:
     has_withheld_size: bool = False
     resumes_overwrite: bool = False
     """Whether the upload was opened with the partial upload of an overwrite."""
+    may_be_scp: bool = False
+    """Whether OpenSSH was told the progress, and has opened the file only to write, without APPEND."""
     is_emptied: bool = False
     """Whether the client has truncated the upload to 0, so that no old bytes are left to continue."""
 
@@ -145,6 +149,9 @@ class ResumeGuard:
 
     async def first_write(self, offset: int, data: memoryview, size: int, *, is_published: bool) -> Intent:
         """Returns what the client means. `size` is that of the upload. Raises CannotResume."""
+        if self.may_be_scp and not (offset or self.is_emptied or self._repeats(data)):
+            await self._replaces(NO_BYTES)
+            return Intent.START_OVER_IF_SIZED
         if self.resumes_overwrite and not self.is_emptied:
             if self.reported is None or not self.reported.size == offset <= size:
                 raise CannotResume(UNFINISHED)
@@ -171,6 +178,12 @@ class ResumeGuard:
         if self.reported is not None and self.reported.kind in (PARTIAL, TAKEN):
             self._check_reported(self.reported.size, size, is_published)
 
+    def _repeats(self, data: memoryview) -> bool:
+        """Returns whether the data certainly begins like the user's unfinished overwrite."""
+        known = self.overwrite.fingerprint if self.overwrite and not self.overwrite.is_foreign else b""
+        length = int.from_bytes(known[:2], "big")
+        return length >= LEAST_CONCLUSIVE_BYTES and fingerprint_of(data[:length]) == known
+
     def _is_restart(self, overwrite: Overwrite, offset: int, data: memoryview) -> bool:
         """Returns whether a write repeats the unfinished overwrite. Raises CannotResume if it may continue it."""
         length = int.from_bytes(overwrite.fingerprint[:2], "big")
@@ -178,7 +191,7 @@ class ResumeGuard:
         if not offset:
             if not (self.is_append or self.expects_empty):
                 return False
-            if is_repeated and length >= LEAST_CONCLUSIVE_BYTES and not overwrite.is_foreign:
+            if self._repeats(data):
                 return True
             may_repeat = is_repeated if length else overwrite.hides_size or self.expects_empty
             if self.is_append and not (may_repeat or self.reported or self.has_listed):

@@ -39,7 +39,7 @@ from raftmft.files.write.buffers import Budget, Prefix, Slot
 from raftmft.files.write.checkpoint import Checkpoints, CheckpointTimings
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.reservation import Reservation
-from raftmft.files.write.resume_guard import DELIVERED, Intent, OverwriteRecord, ResumeGuard
+from raftmft.files.write.resume_guard import DELIVERED, UNFINISHED, Intent, OverwriteRecord, ResumeGuard
 from raftmft.files.write.saves import Saves, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
@@ -75,6 +75,8 @@ class Upload:
         """The end of the furthest write that was refused because the upload had failed."""
         self.guard: ResumeGuard | None = None
         """Checks the first write, and is None afterward."""
+        self.awaits_size = False
+        """See Intent.START_OVER_IF_SIZED."""
         self._record: OverwriteRecord | None = None
         self.is_ended = False
         """Whether the last writing handle is closed."""
@@ -197,7 +199,10 @@ class Upload:
         except CannotResume as error:
             self.saves.poison(error)
             raise
-        if intent is Intent.START_OVER:
+        if intent is Intent.START_OVER_IF_SIZED:
+            self.awaits_size = True
+            await self.checkpoints.stop()  # these bytes must not become the progress of the interrupted upload
+        if intent is Intent.START_OVER or self.awaits_size:
             await self.truncate(0)
             self.appends = self._is_append = False
             self._digest = StreamDigest(is_possible=True)
@@ -390,6 +395,8 @@ class Upload:
         On return, every chunk is durable on its write quorum, and the node has committed the manifest. With
         `goes_on`, the upload stays open and continues from the new version.
         """
+        if self.awaits_size:
+            raise CannotResume(UNFINISHED)
         if goes_on and self.guard is not None:
             self.guard.check_unwritten(self.size, is_published=bool(self.file))
             self.guard.synced()
