@@ -45,7 +45,7 @@ def run(tmp_path, monkeypatch):
     return running
 
 
-async def attempt(world, rng, sender, path, data, *, is_cut, is_only_client):
+async def attempt(world, rng, sender, path, data, *, is_cut, can_resume):
     """Returns whether the client reports success."""
     send, protocol, software = sender
     files = await world.connect(protocol, software, node=rng.randrange(2))
@@ -60,7 +60,7 @@ async def attempt(world, rng, sender, path, data, *, is_cut, is_only_client):
         await world.cut(files, how)
         return False
     except FILE_ERRORS:
-        assert sender not in STARTERS and not (is_only_client and sender in ALWAYS_SUCCEED)
+        assert sender not in STARTERS and not (can_resume and sender in ALWAYS_SUCCEED)
         await world.leave(files)
         return False
     await world.leave(files)
@@ -82,8 +82,10 @@ async def deliver(world, seed, has_rule):
         senders[:4] = [(s.put if resumer[1] == "sftp" else s.ftp_store, *resumer[1:]), *[resumer] * 3]
     cuts = rng.randint(0, 3)
     for number, sender in enumerate(senders):
-        is_only_client = len({earlier[1:] for earlier in senders[:number + 1]}) == 1
-        if await attempt(world, rng, sender, path, new, is_cut=number < cuts, is_only_client=is_only_client):
+        clients = {earlier[1:] for earlier in senders[:number]}
+        # Any client resumes a new name, unless another one may have replaced its own partial upload.
+        can_resume = clients <= {sender[1:]} or not (old or sender[1:] in clients)
+        if await attempt(world, rng, sender, path, new, is_cut=number < cuts, can_resume=can_resume):
             break
         assert (await world.content(path), await world.take()) == (old, []), sender
     await world.notice()

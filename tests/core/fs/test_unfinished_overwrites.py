@@ -104,7 +104,8 @@ def answers(w, name, after_ms=0):
     facts = SenderFacts(w.machine.namespace, w.machine.uploads, w.machine.tombstones)
     caveats = [facts.of_entry("ann", session, path(name), w.stat(name), w.now_ms + after_ms)
                for session in (ftp_login(w), ssh_login(w, "OpenSSH_9.2"), ssh_login(w, "paramiko"))]
-    return [{GUARDED: "true", OLD_VERSION: caveat.progress or "error"}[caveat.kind] for caveat in caveats]
+    return [{GUARDED: "true", OLD_VERSION: "error" if caveat.progress is None else caveat.progress}[caveat.kind]
+            for caveat in caveats]
 
 
 @pytest.mark.parametrize("level", [13, 14])
@@ -116,7 +117,7 @@ def test_a_record_without_a_sender_affects_only_the_clients_that_need_it_and_onl
     if level == 14:
         w.rise()
         assert len(w.machine.unfinished.of_session(w.login(), 0, 10)) == 2
-    assert (answers(w, "a"), answers(w, "b")) == (["error", "true", "true"], ["true", 4, "true"])
+    assert (answers(w, "a"), answers(w, "b")) == (["error", 0, "true"], ["true", 4, "true"])
     assert answers(w, "a", GUARD_MS) == answers(w, "b", GUARD_MS) == ["true"] * 3
     resume = c.BeginUpload(ssh_login(w, "OpenSSH_9.2"), path("b"), create=False, truncate=True, exclusive=True)
     assert w.ok(resume)["size"] == 5

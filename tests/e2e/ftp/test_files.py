@@ -204,6 +204,12 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
             sender.stdin.write(BIG[:1_500_000])
             sender.stdin.flush()
         wait_for("the checkpoints", lambda: [213, 213, 213, 554, 554] == ftp.codes(*(f"SIZE {name}" for name in names)))
+        lftp_version = subprocess.check_output(["lftp", "--version"], text=True).split()[3]
+        for name, software in ("over-lftp", f"lftp/{lftp_version}"), ("over-filezilla", "FileZilla"):
+            ftp.put(f"STOR {name}", BIG[::-1])
+            stack.callback((named := ftplib_client(cluster, "n1")).close)
+            named.sendcmd(f"CLNT {software}")
+            stack.enter_context(named.transfercmd(f"STOR {name}"))
         cluster.kill("n1")
         cluster.pin("n3")
     wait_for("a leader", lambda: ftp.codes("MKD after") == [257] or "after" in ftp.ask("STAT ."))
@@ -211,6 +217,7 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
     with ftplib_client(cluster, "n3") as other:  # curl and `ftp` have no name, so only they count as the sender
         other.sendcmd("CLNT FileZilla")
         assert {name: "size" in facts for name, facts in other.mlsd() if name in names} == dict.fromkeys(names, True)
+        assert "size" not in dict(other.mlsd())["over-filezilla"]
         assert [other.size(name) for name in old] == [len(content) for content in old.values()]
     assert curl(cluster, "n3", "/over-curl") == b"old"
     ftp.sendcmd("TYPE I")
@@ -219,7 +226,8 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
     assert 0 < offset <= 1_500_000 and ftp.put("STOR ftplib", BIG[offset:], offset).startswith("226")
     for name in ("curl", *old):
         curl(cluster, "n3", f"/{name}", "-C", "-", "-T", tree / "big")
-    lftp(cluster, "n3", tree, "put -c big -o lftp")
+    lftp(cluster, "n3", tree, "put -c big -o lftp; put -c big -o over-lftp")
+    assert ftp.get("RETR over-lftp") == BIG
     assert [(ftp.size(name), ftp.get(f"RETR {name}") == BIG) for name in names] == [(len(BIG), True)] * len(names)
     opens = [record for record in cluster.audit("--kind", "open", node="n2") if record["outcome"] == "ok, to write"]
     assert {"/curl", "/lftp", "/ftplib"} <= {record["path"] for record in opens if record["size"]}, "none began again"
