@@ -79,8 +79,8 @@ def partials_are_listed(patch: pytest.MonkeyPatch) -> None:
 
 def no_base_version_check(patch: pytest.MonkeyPatch) -> None:
     write_over = Publisher._write_over
-    patch.setattr(Publisher, "_write_over", lambda self, command, who, upload, *rest: write_over(
-        self, command, who, upload._replace(truncate=1), *rest))
+    patch.setattr(Publisher, "_write_over", lambda self, command, version, who, upload, *rest: write_over(
+        self, command, version, who, upload._replace(truncate=1), *rest))
 
 
 def a_take_over_revokes_nobody(patch: pytest.MonkeyPatch) -> None:
