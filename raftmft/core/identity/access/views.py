@@ -65,6 +65,7 @@ class View:
                 if rule.rights:
                     self.open_ways.add(path[:length])
         self.depth = max(map(len, self.rules))
+        self._is_top_unique = not any(at and mount.root == self.mounts[()].root for at, mount in self.mounts.items())
 
     def rule(self, path: Sequence[bytes]) -> Rule:
         """Returns the rule that applies to a path whose symbolic links are already resolved."""
@@ -75,8 +76,10 @@ class View:
 
     def paths(self, root: int, names: Path) -> list[Path]:
         """Returns all paths in the view at which the user sees the entry `names` of the tree with this root."""
-        if not self.depth and not self.mounts[()].below:  # the only mount shows its whole tree
-            return [names] if self.mounts[()].root == root else []
+        top, first = self.mounts[()], names[:1]
+        if top.root == root and self._is_top_unique and not (
+                top.below or first in self.mounts or first in self.above_mounts):
+            return [names]  # the usual case: the whole tree is mounted once, and no other mount covers the entry
         paths = [(mount, at + names[len(mount.below):]) for at, mount in self.mounts.items()
                  if mount.root == root and names[: len(mount.below)] == mount.below]
         return sorted(path for mount, path in paths if self.rule(path).mount == mount)
