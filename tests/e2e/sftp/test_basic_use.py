@@ -8,6 +8,7 @@ import random
 import subprocess
 import time
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 import asyncssh
@@ -138,10 +139,15 @@ def test_an_overwrite_whose_client_falls_silent_is_resumed_through_another_node(
                          for name in shared_cluster.names[:2]]
         await writer.put("silent", b"old")
         await writer.write(await writer.open_file("silent", PUT), 0, b"ne")
-        while (await other.stat("silent")).size != 3:  # a busy machine may delay the writer's reply
-            pass
+        size = None
+        while size is None:
+            with suppress(Status):  # a busy machine may delay the writer's reply
+                size = (await other.stat("silent")).size
+        assert size == 3
         writer.connection._transport.pause_reading()
-        assert (await other.stat("silent")).size == 0 and await other.read_all("silent") == b"old"
+        with pytest.raises(Status, match="upload the whole file again"):
+            await other.stat("silent")
+        assert await other.read_all("silent") == b"old"
         await other.put("silent", b"new")
         assert (await other.stat("silent")).size == 3
         for sftp in writer, other:
