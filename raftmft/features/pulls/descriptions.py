@@ -116,7 +116,8 @@ def _result_text(run: Run) -> str:
         return run.error + (f"; before that, it took {_taken_text(run)}" if run.taken else "")
     counts = {"removed from the server": run.removed, "not ready yet": report.waiting, "skipped": report.skipped,
               "unchanged": report.unchanged, "ignored": report.ignored, "failed": report.failed, "lost": report.lost}
-    first = f"took {_taken_text(run)}" if run.taken else "took no files" if report.listed else "found no files"
+    has_found = report.listed or report.failed or report.lost
+    first = f"took {_taken_text(run)}" if run.taken else "took no files" if has_found else "found no files"
     return ", ".join([first, *(f"{count} {what}" for what, count in counts.items() if count)])
 
 

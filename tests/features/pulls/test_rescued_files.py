@@ -92,7 +92,8 @@ def test_a_rescued_file_does_not_hide_a_successor_that_looks_the_same(jobs, tmp_
         job.set_quota(1)
         for content in b"Monday", b"Tuesday":
             outbox.put("day", content)
-            assert job.poll()["state"] == "incomplete"
+            shown = job.poll()
+            assert shown["state"] == "incomplete" and shown["last_run"]["text"].startswith("took no files")
         job.set_quota(0)
         assert job.poll()["state"] == "ok"
         assert job.download(tmp_path / "all") == {"day": b"Monday", "day (2)": b"Tuesday"}
