@@ -138,3 +138,27 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
         "display_name": "Zoë Example", "groups": ["suppliers"], "links": "share,request"}.items()
     cluster.run("user", "set", "zoe@example.org", "--password-stdin", input=b"sesame")
     assert Session(cluster, auth=("zoe@example.org", "sesame")).get("/api/me").json()["email"] == "Zoe@example.org"
+
+
+@ONE_NODE
+def test_a_repeated_import_warns_of_a_removed_user_and_a_sync_disables_it(page):
+    def import_users(names: str, expected: str, *, sync: bool = False) -> None:
+        dialog = begin(page, "Import users", {"Apply the differences from earlier imports": sync})
+        rows = "".join(f"{name};/in\n" for name in names.split())
+        dialog.get_by_label("File").set_input_files(
+            {"name": "plants.csv", "mimeType": "text/csv", "buffer": f"user;start_directory\n{rows}".encode()})
+        expect(dialog.locator("[name=import_file]")).not_to_have_value("")
+        dialog.get_by_role("button", name="Preview changes").click()
+        expect(dialog).to_contain_text(expected)
+        dialog.get_by_role("button", name="Import users").click()
+        expect(dialog.locator("form")).to_have_count(0)
+        dialog.get_by_role("button", name="Close").click()
+
+    visit(page, "users")
+    import_users("north south west", "3 users to add")
+    import_users("north south", "west can still log in although removed from the source")
+    expect(row(page, "west")).not_to_contain_text("disabled")
+    import_users("north south", "1 difference to apply", sync=True)
+    expect(row(page, "west")).to_contain_text("disabled")
+    visit(page, "user?name=north")
+    expect(page.get_by_role("main")).to_contain_text("Sessions start in /in.")
