@@ -54,6 +54,8 @@ FEW_JOBS, FEW_CHANGES = 100, 20
 MAX_STEPS, MAX_STEPS_PER_CHANGE, STEPS_PER_JOB = 30_000, 20, 15
 """Limits how often a sample is compared with a rule or job."""
 MAX_SAMPLES, MAX_RELATED_JOBS, MAX_JOBS_IN_CIRCLE, MAX_WARNINGS = 64, 500, 3, 5
+INCOMPLETE = ("there are too many related jobs and rules to check all of them for endless loops; make sure that no "
+              "rule pushes files into a directory from which a job takes them")
 _KINDS = {RuleSet: "rule", ConnectionSet: "connection", PullJobSet: "job", PullJobRemove: "job"}
 _HOME = "home"
 Trail = tuple[tuple[str, str], ...]
@@ -74,6 +76,7 @@ class _Search:
     def __init__(self, view: StateView, changes: dict[tuple[str, str], Any], accounts: Lookup) -> None:
         self._view, self._changes, self._accounts = view, changes, accounts
         self._profiles, self._steps_left = view.fs.namespace.profiles, MAX_STEPS + MAX_STEPS_PER_CHANGE * len(changes)
+        self._is_cut = False
         self._registry = RuleRegistry(view.context.state, view.context.settings, self._profiles, view.context.audit)
         self._connection, self._jobs = cache(self._read_connection), dict[str, JobSettings]()
         self._jobs_at: dict[tuple[Account, bytes], list[str]] = defaultdict(list)
@@ -88,7 +91,7 @@ class _Search:
         reported, has_other_changes = set[tuple[str, str]](), any(kind != "job" for kind, _ in self._changes)
         for name in sorted(self._jobs, key=lambda name: ("job", name) not in self._changes):
             if self._changes.keys() <= reported or not (has_other_changes or ("job", name) in self._changes):
-                return
+                break
             if ("job", name) not in reported and (trail := self._circle_of(name)) and trail[0] not in reported:
                 reported.update(trail)
                 way = " -> ".join(f"{kind} {one}" for kind, one in dict.fromkeys(trail) if kind in ("job", "rule"))
@@ -96,6 +99,8 @@ class _Search:
                 yield (f"files can circulate in an endless loop{condition}, because a push returns them to where they "
                        f"are taken: {way} -> job {trail[0][1]}; push to another directory, or separate the files with "
                        "--names or --exclude")
+        if self._is_cut:
+            yield INCOMPLETE
 
     def _load(self) -> None:
         pulls = self._view.pulls
@@ -149,6 +154,7 @@ class _Search:
     def _limited(self, items: Iterable[Any]) -> Iterator[Any]:
         for item in items:
             if self._steps_left <= 0:
+                self._is_cut = True
                 return
             self._steps_left -= 1
             yield item

@@ -86,3 +86,14 @@ async def test_a_circle_through_two_servers_is_reported_once(cluster):
         **ACCOUNTS, "jobs": {"a": JOB, "b": JOB | {"connection": "other", "to": "/b"}},
         "rules": {"there": push(connection="other", folders=["inbox"]), "back": push(path="/ann/b")}})))
     assert "job a -> rule there -> job b -> rule back -> job a" in line
+
+
+async def test_a_check_that_reaches_its_limit_says_that_it_is_incomplete(cluster, monkeypatch):
+    async def warnings():
+        text = json.dumps({**ACCOUNTS, "jobs": {"in": JOB}, "rules": {"back": push()}})
+        return (await cluster.apply_file(text, dry_run=True))["warnings"]
+
+    assert circulation.INCOMPLETE not in await warnings()
+    monkeypatch.setattr(circulation, "MAX_STEPS", 1)
+    monkeypatch.setattr(circulation, "MAX_STEPS_PER_CHANGE", 0)
+    assert circulation.INCOMPLETE in await warnings()
