@@ -151,7 +151,7 @@ class Trial:
         self._turn += 1
         door = replace(doors(self._cluster, self._local.parent)[0], user=self._user, host=host,
                        port=ports[self._turn % len(ports)], known_hosts=site.folder / "known_hosts")
-        job = Job(client.protocol, door, self._local, self._remote, site.folder, resume, self._cell.is_cut)
+        job = Job(client.protocol, door, self._local, self._remote, site.folder, resume)
         has_succeeded, output = client.upload(job)
         report = f"{'resume' if resume else 'upload'} {'succeeded' if has_succeeded else 'failed'}"
         self.outputs.append(f"--- {self._user}: {report}\n{output}")

@@ -148,7 +148,7 @@ class Trial:
         self._turn += 1
         door = replace(doors(self._cluster, self._local.parent)[0], user=self._user, host=host,
                        port=ports[self._turn % len(ports)], known_hosts=site.folder / "known_hosts")
-        job = Job(client.protocol, door, self._local, self._remote, site.folder, resume, has_cut=True)
+        job = Job(client.protocol, door, self._local, self._remote, site.folder, resume)
         has_succeeded, output = execute(client.command, job)
         self.outputs.append(f"--- {self._user}: {client.name} {'succeeded' if has_succeeded else 'failed'}\n{output}")
         site.wait_for_logout(self._user)

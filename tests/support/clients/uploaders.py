@@ -41,7 +41,6 @@ class Job:
     remote: str
     shared: Path
     resume: bool
-    has_cut: bool
 
     @property
     def server(self) -> str:
@@ -125,14 +124,14 @@ def _wget(job: Job) -> list[object]:
 
 
 def lftp(job: Job, line: str = "") -> list[object]:
-    # lftp abandons a challenged request at a random point. The cut must hit the request that the server accepts.
-    skip_challenge = [f"set http:authorization {job.door.user}:{job.door.password}"] if job.has_cut else []
+    # As in docs/partners/file-api.md, the challenge must precede the PUT. If lftp has read its file to the end before a
+    # challenge, it may half-close its second connection before it has rewound the file.
+    url = f"{job.server}/files/" if job.protocol == HTTPS else job.server
     return ["lftp", "--norc", "-c", "; ".join([
-        *skip_challenge,
         "debug 9", f"set ssl:ca-file {job.ca}", "set net:reconnect-interval-base 1", "set net:max-retries 4",
         "set net:timeout 30",  # it sometimes misses the end of its ssh process, and would wait for five minutes
         f"set sftp:connect-program 'ssh -a -x {' '.join(job.door.ssh_options())}'",
-        f"open -u {job.door.user},{job.door.password} {job.server}",
+        f"open -u {job.door.user},{job.door.password} {url}",
         line or f"put {'-c' if job.resume else ''} {job.local} -o {job.path}"])]
 
 
