@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import sys
 import tempfile
+import threading
 from pathlib import Path
 from typing import ClassVar
 
@@ -15,6 +16,7 @@ VENV = Path(sys.prefix)
 JSCH = Path("/usr/share/java/jsch.jar")
 SHORT_RUN = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 """Options of the JVM that make it start faster."""
+_compiler_lock = threading.Lock()
 
 
 class Library(Client):
@@ -91,7 +93,8 @@ class Jsch(Library):
 
     def words(self) -> tuple[str, ...]:
         """With the class compiled once."""
-        return "java", *SHORT_RUN, "-cp", f"{JSCH}:{_compiled().name}", "JschClient"
+        with _compiler_lock:  # the cache keeps one of two concurrent results, and the other directory would be deleted
+            return "java", *SHORT_RUN, "-cp", f"{JSCH}:{_compiled().name}", "JschClient"
 
 
 @functools.cache
