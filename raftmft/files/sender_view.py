@@ -12,6 +12,7 @@ kinds of entries whose size could mislead (wire/worker/sender_facts.py):
 
 Readers depend on LSTAT, FSTAT, listings and HTTP's HEAD, so those describe the published file. A client that takes its
 offset from them is refused when it writes (write/resume_guard.py), for which the login remembers what it was told.
+The exception is lftp's HEAD (`WholeFiles.check_size_query`).
 
 A program may read no more than the size that it was told. A login therefore never has both the progress and a handle
 for reading that version: whichever it asks for second is refused.

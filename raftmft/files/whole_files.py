@@ -16,15 +16,16 @@ from raftmft.core.fs.search import Matches
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.outcome import Code
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
-from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.errors import CannotResume, FileError, Reason, Refused
 from raftmft.files.handles import ReadFile
 from raftmft.files.lookup import Slash
 from raftmft.files.paths import BadPath, Path, path_bytes
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import Stored, WholeUpload
+from raftmft.files.write.resume_guard import UNFINISHED
 from raftmft.wire.worker import whole_files as messages
 from raftmft.wire.worker.failures import DOWNLOAD
-from raftmft.wire.worker.names import Entry, ListDirectory, RemoveDirectory, Row
+from raftmft.wire.worker.names import OLD_VERSION, Entry, ListDirectory, RemoveDirectory, Row
 from raftmft.wire.worker.whole_files import Described
 
 PAGE_NAMES = 1000
@@ -68,6 +69,15 @@ class WholeFiles:
             if is_download:
                 await self._failures.report(DOWNLOAD, path, refusal)
             raise
+
+    async def check_size_query(self, path: Path) -> None:
+        """Raises CannotResume if the client would take a file's size for the progress of its unfinished overwrite.
+
+        An overwrite that is still open counts too, because an HTTP client cannot be probed.
+        """
+        caveat = (await self._lookup.look(path)).caveat
+        if caveat is not None and caveat.kind == OLD_VERSION:
+            raise CannotResume(UNFINISHED)
 
     async def pages(self, directory: Described, after: bytes = b"", most: int | None = None,
                     ) -> AsyncIterator[tuple[list[Row], bool]]:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from enum import Enum
 
+from raftmft.core.fs.attempts import HEAD_RESUMER
+
 
 class Guess(Enum):
     """The module that acts on it, the sign that the server sees, what it then does, why, and any pattern of names."""
@@ -22,6 +24,10 @@ class Guess(Enum):
         "STAT fails for the interrupted sender of an overwrite, unless it gives the progress.",
         "They would resume at the old size. Others, such as rclone, need STAT to upload the file again.",
         "^$|OpenSSH|dropbear|libssh|JSCH|paramiko|phpseclib")
+    RESUMES_BY_HEAD = (
+        "protocols/https/files/downloads.py", "lftp over HTTPS",
+        "HEAD fails for the interrupted sender of an overwrite, which shares no session with other clients.",
+        "It retries by itself, and would report success if the old file is at least as large.", f"^{HEAD_RESUMER}")
     SKIPS_EQUAL_SIZE = (
         "wire/worker/sender_facts.py", "curl, libssh, JSch, and every FTP client",
         "A partial upload lacks its last byte, and a later session does not find a file that a rule has taken.",

@@ -24,6 +24,8 @@ from raftmft.core.state import State
 GUARD_MS = 7 * EXPIRE_AFTER_MS
 MAX_SENDERS = 16
 """How many interrupted attempts are kept for one user and name."""
+HEAD_RESUMER = "lftp/"
+"""The start of the User-Agent of the only HTTPS client that has a size query (wire/client_guesses.py)."""
 _SOFTWARE = "s.protocol || ' ' || s.client"
 _SENDER = f"rtrim(s.address, '0123456789') || {_SOFTWARE}"
 _IS_SENDER = f"(a.uid = s.uid AND a.sender = {_SENDER})"
@@ -38,10 +40,11 @@ them, the `replacer`, has uploaded the whole file, and from then on only the oth
 _COLUMNS = "attempts (parent, name, uid, sender, software, id, since_ms, until_ms"
 WITHOUT_BYTES = (
     "SELECT 'attempt' AS kind, id, uid, parent, name, 0 AS file, 0 AS size, since_ms, 0 AS upload, '' AS source FROM "
-    f"attempts a WHERE hides_size AND NOT {_WRITER} AND software NOT GLOB '{HTTPS} *' AND {_IN_PLACE} "
+    f"attempts a WHERE hides_size AND NOT {_WRITER} AND {_IN_PLACE} "
+    f"AND (software NOT GLOB '{HTTPS} *' OR software LIKE '{HTTPS} {HEAD_RESUMER}%') "
     f"AND since_ms > (SELECT time_ms FROM clock) - {EXPIRE_AFTER_MS} AND NOT EXISTS (SELECT 1 FROM partials p "
     "WHERE p.uid = a.uid AND p.parent = a.parent AND p.name = a.name AND p.begun = a.id)")
-"""The query of unfinished.py for the views that have no partial upload. An HTTPS client has no size query."""
+"""The query of unfinished.py for the views that have no partial upload."""
 
 
 class Attempts:

@@ -62,7 +62,8 @@ class SenderFacts:
         if resumes:
             saved = partial.size if partial and overwrite.upload in (0, partial.begun) else 0
             return Caveat(OLD_VERSION, max(saved - 1, 0), overwrite.writer)
-        if is_listing or asking.protocol == FTPS or Guess.RESUMES_BY_STAT.applies_to(asking.software):
+        if (is_listing or asking.protocol == FTPS or Guess.RESUMES_BY_STAT.applies_to(asking.software)
+                or Guess.RESUMES_BY_HEAD.applies_to(asking.software)):
             return Caveat(OLD_VERSION, None, overwrite.writer)
         return guarded
 

@@ -295,3 +295,31 @@ def test_no_request_is_answered_otherwise_than_the_openapi_document_says(cluster
     one.put("/files/report.csv", data=b"a,b\n")
     statuses = fuzz(cluster)
     assert statuses[200] and statuses[201] and statuses[400], statuses
+
+
+@pytest.mark.parametrize("ending", ["upload", "discard"])
+def test_head_fails_only_for_the_lftp_whose_overwrite_was_cut(cluster, one, two, ending):
+    def answers(agent):
+        heads = [session.head(path, headers={"User-Agent": agent}) for session in (one, two)]
+        return {head.headers["content-length"] if head.ok else head.status_code for head in heads}
+
+    def unfinished():
+        rows = json.loads(cluster.run("file", "unfinished", "/demo", "-o", "json").stdout)
+        return [row["id"] for row in rows if row["path"].endswith(name) and row["state"] == "interrupted"]
+
+    name, lftp = f"lftp-{ending}", "lftp/4.9.2"
+    one.put(path := f"/files/{name}", data=b"old")
+    assert answers(lftp) == {"3"}
+    with start_request(cluster, f"PUT {path}", f"User-Agent: {lftp}", "Content-Length: 3") as connection:
+        connection.sendall(b"n")
+        wait_for("the error before the server has noticed a cut", lambda: answers(lftp) == {409})
+    wait_for("the end of the upload", lambda: f"/{name}" in str(cluster.audit("--kind", "upload_failed")))
+    (attempt,) = wait_for("the interrupted overwrite", unfinished)
+    assert (answers(lftp), answers("curl/8")) == ({409}, {"3"})
+    assert two.get(path, headers={"User-Agent": lftp}).content == b"old"
+
+    if ending == "upload":
+        two.put(path, data=b"new", headers={"User-Agent": lftp}).raise_for_status()
+    else:
+        cluster.run("file", "discard", str(attempt))
+    assert answers(lftp) == {"3"}

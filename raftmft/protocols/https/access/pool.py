@@ -25,6 +25,7 @@ from raftmft.files.session import FileSession
 from raftmft.files.user_session import IsolatedSession, UserSession
 from raftmft.protocols.host import Client, Host, Pooled
 from raftmft.protocols.https.access.credentials import Credential
+from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.https_logins import UNAVAILABLE, ConfirmLogin, HttpsLogin, LogInByCredential
 
 GRACE_S = 2.0
@@ -126,7 +127,8 @@ class SessionPool:
         Raises Refused if the credential is not accepted, and RaftmftError if the cluster cannot decide.
         """
         client_host = client.address.rpartition(":")[0]
-        identity = repr((credential.kind, credential.user, credential.secret, client_host))
+        has_sender_view = Guess.RESUMES_BY_HEAD.applies_to(client.software)  # it depends on the session's software
+        identity = repr((credential.kind, credential.user, credential.secret, client_host, has_sender_view))
         key = hashlib.blake2b(identity.encode(), key=self._hash_key, digest_size=32).digest()
         for _ in range(MAX_ATTEMPTS):
             if (session := self._sessions.pop(key, None)) is not None:

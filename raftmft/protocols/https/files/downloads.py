@@ -19,6 +19,7 @@ from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.files import conditions, listings
 from raftmft.protocols.https.files.formats import attachment_headers, flag
 from raftmft.protocols.https.http.messages import ConnectionLost, HttpError, Request, Response
+from raftmft.wire.client_guesses import Guess
 
 _MAY_SEND_NOTHING = conditions.CONDITIONAL_HEADERS | {"range"}
 _BLAKE3 = re.compile("[0-9a-f]{64}")
@@ -42,6 +43,8 @@ async def get(request: Request, scope: Scope) -> Response | None:
         if conditions.is_not_modified(headers, entry.version, entry.mtime):
             return _not_modified(entry.version)
         if is_head:
+            if Guess.RESUMES_BY_HEAD.applies_to(request.client.software):
+                await whole.check_size_query(found.path)
             reply = await request.respond(200, _headers(path, entry.version, entry.mtime, found.digest), entry.size)
             await reply.finish()
             return None

@@ -24,6 +24,7 @@ from raftmft.protocols.https.files import changes, conditions
 from raftmft.protocols.https.files.formats import LATEST_TIME_S, flag, number
 from raftmft.protocols.https.http.heads import checked_path
 from raftmft.protocols.https.http.messages import BodyCut, HttpError, Request, Response
+from raftmft.wire.client_guesses import Guess
 
 
 async def put(request: Request, scope: Scope, *, is_visitor: bool = False) -> Response:
@@ -95,8 +96,9 @@ class _Incoming:
         if self._makes_parents:
             await WholeFiles(files).make_directories(path.rpartition(b"/")[0])
         expects_reply = "expect" in self._request.headers
+        is_recorded_first = expects_reply or Guess.RESUMES_BY_HEAD.applies_to(self._request.client.software)
         # access/pool.py has confirmed the session of this request behind a barrier, or has committed its login.
-        how = REPLACE._replace(follows_barrier=True, is_unacknowledged=not expects_reply)
+        how = REPLACE._replace(follows_barrier=True, is_unacknowledged=not is_recorded_first)
         with changes.if_unmet(lambda: self._unmet()):
             async with WholeUpload(files, path, self._least_bytes, self._condition, is_checked_first=expects_reply,
                                    how=how) as upload:
