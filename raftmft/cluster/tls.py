@@ -397,7 +397,10 @@ class TlsStream:
 
     def _bad_input(self, error: ssl.SSLError) -> Exception:
         self._broken = True
-        return trio.BrokenResourceError(f"bad TLS from the peer: {_reason(error)}")
+        reason = _reason(error)
+        if "alert" in reason and ("certificate" in reason or "unknown ca" in reason):
+            return trio.BrokenResourceError(f"the peer refused this host's certificate: {reason}")
+        return trio.BrokenResourceError(f"bad TLS from the peer: {reason}")
 
     def _failed(self, error: OSError) -> Exception:
         if self._closed:

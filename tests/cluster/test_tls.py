@@ -242,3 +242,19 @@ async def test_a_silent_peer_times_out(selves):
         await server.handshake(0.05)
     server.close()
     one.close()
+
+
+async def test_a_client_with_an_unknown_ca_learns_that_its_certificate_was_refused(selves, tmp_path):
+    stranger, _ = make_self(tmp_path / "x", "x", certificates.make_authority("other"))
+    stranger.client.verify_mode = ssl.CERT_NONE
+    one, other = tcp_pair()
+    client = TlsStream(one, stranger.client, server_side=False)
+    server = TlsStream(other, selves[1][0].server, server_side=True)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(client.handshake, NEVER_S)
+        with pytest.raises(trio.BrokenResourceError):
+            await server.handshake(NEVER_S)
+    with pytest.raises(trio.BrokenResourceError, match="refused this host's certificate: .*unknown ca"):
+        await client.receive_into(memoryview(bytearray(1)))
+    client.close()
+    server.close()
