@@ -54,6 +54,18 @@ _rule_options = combined(
                  help="Match only clients from these networks; 'none' removes the condition."),
     click.option("--protocols", metavar="PROTOCOLS",
                  help="Match only clients that use these protocols, such as https; 'none' removes the condition."),
+    click.option("--batch-marker", metavar="PATTERN",
+                 help="Collect each directory's files into one event until a file with such a name arrives, such as "
+                      "'*.done'; 'none' turns this off."),
+    click.option("--batch-schedule", metavar="WHEN",
+                 help="Collect each directory's files into one event until these times, written as for --schedule; "
+                      "'none' turns this off."),
+    click.option("--order", type=click.Choice(["session", "sender"]),
+                 help="Whose events run one at a time, in the order of their arrival: those of one session, or all of "
+                      "one sender, across sessions and members.  [default: session]"),
+    click.option("--results", type=click.Choice(["visible", "private"]),
+                 help="Whether a result without to= is stored beside its source, or is private to its event: hidden "
+                      "from users and other rules, and deleted when the event ends.  [default: visible]"),
     click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
                  help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]"),
     click.option("--parallel", type=click.IntRange(1, 64), metavar="N",

@@ -70,6 +70,9 @@ class Event(NamedTuple):
     blocked: int = 0
     delay_ms: int = 0
     progress: str = ""
+    item: int = 0
+    lane: str = ""
+    destination: str = ""
 
     @property
     def content(self) -> Manifest:

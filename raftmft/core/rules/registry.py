@@ -57,6 +57,11 @@ def without(rule: Rule, *conditions: str) -> Rule:
     return rule._replace(spec=rule.spec | dict.fromkeys(conditions))
 
 
+def arrival_of(facts: Facts) -> int:
+    """Returns the Raft index of the operation that brought an event's file into the cluster."""
+    return int(facts.get("arrival") or facts.get("sequence") or facts["index"])
+
+
 def sent_names_of(facts: Facts) -> list[bytes]:
     """Returns the sent names in the facts."""
     return [bytes_of(name) for name in facts.get(SENT_AS, ())]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
@@ -80,6 +80,12 @@ _LEVEL_13 = (
         done = done - old.done, missed = missed - old.missed, loops = loops - old.loops; END""",
 )
 
+_LEVEL_14 = (
+    "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE events ADD COLUMN lane TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE events ADD COLUMN destination TEXT NOT NULL DEFAULT ''",
+)
+
 LAYOUTS = {
     AUTOMATION: Layout(_LEVEL_5, [
         Table("rules", "name", 11), Table("rule_specs", "version", 12), Table("rule_marks", "rule, subject", 13),
@@ -88,4 +94,5 @@ LAYOUTS = {
                         [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
     SAFE_TRASH: Layout(_LEVEL_7),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
+    RELEASE_0_5: Layout(_LEVEL_14),
 }

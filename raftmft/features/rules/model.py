@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Annotated, ClassVar, NamedTuple
+from typing import Annotated, ClassVar, Literal, NamedTuple
 
 from pydantic import AfterValidator, Field
 
@@ -96,6 +96,17 @@ class Rule(Resource):
                        Form(option="--do {}"), REQUIRED] = Field(
         [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
     schedule: Annotated[ScheduleText, ADVANCED] = Field("", description=f"for the trigger schedule: {FORMS}")
+    batch_marker: Annotated[values.Patterns, ADVANCED] = Field(
+        "", description="collect each directory's files into one event until a file with such a name arrives, like "
+        "*.done")
+    batch_schedule: Annotated[ScheduleText, ADVANCED] = Field(
+        "", description=f"collect each directory's files into one event until these times: {FORMS}")
+    order: Annotated[Literal["session", "sender"], values.from_text(str.lower)] = Field(
+        "session", description="whose events run in the order of their arrival: those of one session, or all of one "
+        "sender; default: session")
+    results: Annotated[Literal["visible", "private"], values.from_text(str.lower)] = Field(
+        "visible", description="whether a result without to= is stored beside its source, or is private to its event "
+        "and deleted when that ends; default: visible")
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
         100, description="the maximum number of attempts for an action; default: 100")
     parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE, ADVANCED] = Field(

@@ -21,6 +21,7 @@ from raftmft.core.levels import (
     FULL_BACKUPS,
     PULL_JOBS,
     RELEASE_0_4,
+    RELEASE_0_5,
     WEB_ACCESS,
     not_yet,
 )
@@ -39,7 +40,8 @@ from raftmft.node.runtime import schedules
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults()
-OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable", "path", "exclude")}
+_LEVEL_14_FIELDS = ("order", "results", "batch_marker", "batch_schedule")
+OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable", "path", "exclude", *_LEVEL_14_FIELDS)}
 """These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
@@ -100,6 +102,9 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
         raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
     if level < RELEASE_0_4 and spec["restorable"] != OPTIONAL["restorable"]:
         raise ValueError(f"the setting restorable: {not_yet(RELEASE_0_4, level)}")
+    for name in _LEVEL_14_FIELDS:
+        if level < RELEASE_0_5 and spec[name] != OPTIONAL[name]:
+            raise Invalid(f"the setting {name}: {not_yet(RELEASE_0_5, level)}", name)
     selection.check_level(spec, level)
     try:
         schedules.check_level(spec["schedule"], level)

@@ -8,8 +8,12 @@ class Failed(Exception):
 
     An action is retried unless the failure is `final`. The next attempt waits for at least `retry_after_s` seconds,
     but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
+
+    `unavailable` means that the destination as a whole has failed, so that no other request would succeed either.
     """
 
-    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "") -> None:
+    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "",
+                 unavailable: bool = False) -> None:
         super().__init__(text)
         self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
+        self.unavailable = unavailable
