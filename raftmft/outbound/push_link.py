@@ -8,7 +8,7 @@ The node first sends the order: a Task, and how to reach the server. The process
     checkpoint TEXT is a note that the node also tries to save now
     save TEXT       is answered once the progress is committed; otherwise the node kills the process
     done TEXT       is the last note: the file is delivered
-    end TEXT FINAL  is the last message. TEXT is the error or "", and FINAL says that another attempt cannot help.
+    end TEXT FAULT  is the last message. TEXT is the error or "", and FAULT says what has failed.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from blake3 import blake3
 
 from raftmft.child.link import Link
 from raftmft.core.names import text_of
+from raftmft.outbound.remote.base import FileError, LoginRefused
 from raftmft.text.display import clipped
 
 SKIP_BYTES = 4 << 20
@@ -35,12 +36,29 @@ MAX_PATH_CHARACTERS = 60
 EMPTY_DIGEST = blake3().hexdigest()
 
 
+class Fault(StrEnum):
+    """What an error means for further attempts, and for other files."""
+
+    FILE = "file"
+    FINAL = "final"  # another attempt at this file cannot help
+    SERVER = "server"  # no other file would be delivered either
+    LOGIN = "login"  # the same, because the server has rejected the credentials
+
+
 class PushError(Exception):
     """One line for the administrator. A `final` error is not retried."""
 
     def __init__(self, text: str, *, final: bool = False) -> None:
         super().__init__(text)
         self.final = final
+
+
+class ServerError(PushError):
+    """The server cannot be used at all."""
+
+
+class CredentialsRefused(ServerError):
+    """An SFTP server has rejected the credentials."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -98,9 +116,18 @@ def reason_of(error: Exception) -> str:
     return clipped(text).encode(errors="backslashreplace").decode()
 
 
+def fault_of(error: Exception) -> Fault:
+    """Classifies an error. Those of sockets and of SSH concern the server."""
+    if isinstance(error, CredentialsRefused | LoginRefused):
+        return Fault.LOGIN
+    if isinstance(error, PushError) and not isinstance(error, ServerError):
+        return Fault.FINAL if error.final else Fault.FILE
+    return Fault.FILE if isinstance(error, FileError | ValueError) else Fault.SERVER
+
+
 def report_end(node: Link, error: Exception | None = None) -> None:
     """Sends the last message."""
-    node.send("end", reason_of(error) if error else "", isinstance(error, PushError) and error.final)
+    node.send("end", reason_of(error) if error else "", fault_of(error) if error else "")
 
 
 def shown(path: bytes) -> str:

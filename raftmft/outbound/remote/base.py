@@ -43,6 +43,10 @@ class RemoteError(RaftmftError):
         self.step, self.presented = step, presented
 
 
+class LoginRefused(RemoteError):
+    """The server has rejected the credentials."""
+
+
 class FileError(RemoteError):
     """The server refused an operation on one file. The connection remains usable."""
 

@@ -25,7 +25,7 @@ from raftmft.outbound.ftps import parsing
 from raftmft.outbound.ftps.data import DataConnection
 from raftmft.outbound.proxy import ProxyError
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import FileError, LoginRefused, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.timed_socket import TimedSocket
 from raftmft.text.display import clipped
@@ -315,8 +315,9 @@ class Control:
             self._send("PASS " + password.encode(errors="surrogateescape").decode("latin-1"))
             reply = self.final_reply()
         if not reply.is_ok:
-            raise self.failure(f"the server refused the login of {user} ({self.shown(reply)}); check the user and the "
-                               "password")
+            raise (RemoteError if reply.is_temporary else LoginRefused)(
+                self.step, f"the server refused the login of {user} ({self.shown(reply)}); check the user and the "
+                           "password")
 
     def _prepare(self) -> None:
         self.ask("PBSZ", b"0")

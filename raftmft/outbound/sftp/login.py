@@ -15,7 +15,7 @@ from typing import Any
 import asyncssh
 
 from raftmft.outbound import dialer
-from raftmft.outbound.push_link import PushError
+from raftmft.outbound.push_link import CredentialsRefused, ServerError
 from raftmft.outbound.sftp import algorithms, tolerance
 from raftmft.outbound.sftp.algorithms import DSA, SHA1_RSA, Algorithms
 from raftmft.outbound.sftp.link import Login
@@ -39,7 +39,7 @@ PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh
                          "push through a connection that has --legacy-algorithms")
 
 
-class UnknownHostKey(PushError):
+class UnknownHostKey(ServerError):
     """The server's host key, which has this `fingerprint`, is not pinned."""
 
     def __init__(self, fingerprint: str, advice: str) -> None:
@@ -47,7 +47,7 @@ class UnknownHostKey(PushError):
         self.fingerprint = fingerprint
 
 
-class UnusableKey(PushError):
+class UnusableKey(ServerError):
     """The private key or a pinned public key cannot be loaded."""
 
 
@@ -110,7 +110,7 @@ def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.
 
 async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callable[[Login], socket.socket] = _dial,
                  on_verified: OnVerified | None = None, is_fast: bool = False) -> asyncssh.SSHClientConnection:
-    """Connects to a server that has a pinned host key. Raises PushError, asyncssh.Error or OSError.
+    """Connects to a server that has a pinned host key. Raises ServerError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
     `on_verified` is called between the check of the host key and the login. `is_fast` prefers cheap ciphers.
@@ -136,11 +136,11 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
                 x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S,
                 utf8_decode_errors=tolerance.DECODE_ERRORS, **options)
         except asyncssh.PermissionDenied:
-            raise PushError(f"the server refused the login of {login.user}; check user, key and password"
-                            f"{_hint_for_key(key, allowed, names)}") from None
+            raise CredentialsRefused(f"the server refused the login of {login.user}; check user, key and password"
+                                     f"{_hint_for_key(key, allowed, names)}") from None
         except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
             if not shown and (mismatch := _mismatch(client.offer(), allowed, names)):
-                raise PushError(mismatch) from None
+                raise ServerError(mismatch) from None
             if not shown or shown[-1].get_fingerprint() in login.pins:
                 raise
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 import asyncssh
 
 from raftmft.child.link import Link
-from raftmft.outbound.push_link import Journal, PushError, Source, report_end, shown
+from raftmft.outbound.push_link import Journal, PushError, ServerError, Source, report_end, shown
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import PUSH_NAMES, OptionNames, log_in
@@ -28,7 +28,7 @@ async def _push(node: Link, order: Order, names: OptionNames) -> None:
             try:
                 await work(Delivery(await start_sftp(connection), order, source, journal))
             except (*DISCONNECTED, asyncssh.ConnectionLost, ConnectionError):
-                raise PushError("the connection was lost; the next attempt resumes the push") from None
+                raise ServerError("the connection was lost; the next attempt resumes the push") from None
             except asyncssh.SFTPError as error:
                 raise PushError(f"{shown(bytes.fromhex(order.target))}: {error.reason}") from None
             journal.finish()

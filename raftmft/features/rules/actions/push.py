@@ -23,6 +23,7 @@ from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, I
 from raftmft.node.egress import allowed_addresses, credential_programs, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
+from raftmft.outbound.push_link import Fault
 from raftmft.outbound.remote.endpoint import DIRECTORY, S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
@@ -94,8 +95,8 @@ class _Link:
         self._latest = job.progress
         self._saved: str | None = job.progress
 
-    async def serve(self, child: children.Child) -> tuple[str, bool]:
-        """Returns the process's error or "", and whether that is final.
+    async def serve(self, child: children.Child) -> tuple[str, str]:
+        """Returns the process's error or "", and its Fault.
 
         Raises RaftmftError if progress that must be saved was not, and whatever reading the content raises.
         """
@@ -103,8 +104,8 @@ class _Link:
             async with aclosing(self._job.content()) as content:
                 while (request := await child.receive()) != ["rewind"]:
                     match request:
-                        case ["end", error, is_final]:
-                            return error, is_final
+                        case ["end", error, fault]:
+                            return error, fault
                         case ["read"]:
                             await child.send(await _next_piece(content))
                         case ["save", progress]:
@@ -181,27 +182,32 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
 
 async def _perform(options: Options, job: Job) -> str:
     link = _Link(job)
-    endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
     try:
+        endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
         order = _connection_order(options, job, endpoint) if endpoint else await _order(options, job)
+    except Failed as failure:
+        failure.unavailable = not failure.final  # the server has no allowed address, or the mount is missing
+        raise
+    try:
         async with await _start(endpoint) as child:
             child.answers = credential_programs.answers(job.settings)
             await child.send(order)
-            reason, is_final = await link.serve(child)
+            reason, fault = await link.serve(child)
     except children.ChildFailed as error:
-        reason, is_final = str(error), False
+        reason, fault = str(error), Fault.FILE
     except BaseException:
         await link.save_for_next_attempt()
         raise
     if link.is_delivered:
         return f"stored as {_stored_as(remote_path(options['to'], job.facts), endpoint)}"
-    if is_final:
+    if fault == Fault.FINAL:
         await link.save("")  # so that `event retry` sends the file again
     else:
         await link.save_for_next_attempt()
-    if endpoint:
-        raise Failed(f"connection {options['connection']}: {safe_text(reason, endpoint)}", final=is_final)
-    raise Failed(f"{options['server']}: {reason}", final=is_final)
+    text = (f"connection {options['connection']}: {safe_text(reason, endpoint)}" if endpoint else
+            f"{options['server']}: {reason}")
+    raise Failed(text, final=fault == Fault.FINAL, unavailable=fault == Fault.SERVER,
+                 login_refused=fault == Fault.LOGIN)
 
 
 def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
