@@ -68,8 +68,8 @@ def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
         for name in _SECRET_FIELDS if isinstance(fields, dict) else ():
             if (reference := in_field(fields.get(name))) is not None:
                 yield name, reference
-    for rule in _entries(document, "rules"):
-        actions = rule.get("actions") if isinstance(rule, dict) else None
+    for actions in (rule.get(key) for rule in _entries(document, "rules") if isinstance(rule, dict)
+                    for key in ("actions", "on_failure")):
         for line in actions if isinstance(actions, list) else [actions]:
             for option, _, value in (word.partition("=") for word in _words(line)):
                 if not is_escaped(value) and (reference := in_option(value)) is not None:

@@ -40,6 +40,9 @@ _rule_options = combined(
                       "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt, "
                       "encrypt, unzip and zip. Repeat the option to run several in order. @FILE is replaced by the "
                       "content of a file, and @env:NAME by an environment variable."),
+    click.option("--on-failure", multiple=True, metavar="ACTION",
+                 help="An action that runs when an event has failed and is no longer retried, such as 'move "
+                      "to=/:errors/' or 'mail to=ops@example.org'. Can be repeated; 'none' removes them all."),
     click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}."),
     *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
                    help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")
@@ -128,7 +131,8 @@ def show(client: Client, output: str, name: str) -> None:
     value = client.get(_route(name))
     exit_if_json(output, value)
     print_terms({**value, "disabled": not value["enabled"]},
-                ("actions", "steps", "version", "inputs", "warnings", "problems", "enabled"))
+                ("actions", "steps", "on_failure", "failure_steps", "version", "inputs",
+                 "warnings", "problems", "enabled"))
     _print_steps(value)
     print_problems("rule", "is broken", value)
     _warn(value)
@@ -214,7 +218,8 @@ def subject(facts: dict[str, Any]) -> str:
 def _contact(client: Client, output: str, name: str, only_step: int | None) -> None:
     plans = {kind["name"]: kind["test"] for kind in client.get("/api/v1/rule-schema")["kinds"]}
     value, results = client.get(_route(name)), []
-    if not (steps := [step for step in value["steps"] if only_step in (None, step["stored"])]):
+    every = [*value["steps"], *value.get("failure_steps", ())]
+    if not (steps := [step for step in every if only_step in (None, step["stored"])]):
         raise click.UsageError(f"the rule has no action {only_step}; see raftmft rule show.")
     for step in steps:
         plan = plans[step["kind"]]
@@ -244,6 +249,8 @@ def _warn(value: dict[str, Any]) -> None:
 def _print_steps(value: dict[str, Any]) -> None:
     for number, (line, file) in enumerate(zip_longest(value["actions"], value.get("inputs", ())), 1):
         click.echo(f"{number}. {one_line(line)}" + (f"\n   gets {file}" if file else ""))
+    for number, line in enumerate(value.get("on_failure", ()), len(value["actions"]) + 1):
+        click.echo(f"{number}. on failure: {one_line(line)}")
 
 
 def _route(name: str) -> str:
@@ -254,8 +261,9 @@ def _body(fields: dict[str, Any]) -> dict[str, Any]:
     if "" in (fields["names"], fields["networks"], fields.get("protocols"), fields.get("path")):
         raise click.UsageError("a condition is empty; write none to remove it.")
     secrets: dict[str, str] = {}
-    actions = tuple(_resolved(line, secrets) for line in fields["actions"])
-    return given({**fields, "actions": actions, "secrets": secrets or None}, needed=True)
+    actions = {key: tuple(_resolved(line, secrets) for line in fields.get(key, ()))
+               for key in ("actions", "on_failure")}
+    return given({**fields, **actions, "secrets": secrets or None}, needed=True)
 
 
 def _resolved(line: str, secrets: dict[str, str]) -> str:
@@ -266,7 +274,7 @@ def _resolved(line: str, secrets: dict[str, str]) -> str:
     try:
         pairs = [word.partition("=") for word in shlex.split(line)]
     except ValueError:
-        raise click.UsageError("a quote in --do is not closed.") from None
+        raise click.UsageError("a quote in --do or --on-failure is not closed.") from None
     words = []
     for name, sign, value in pairs:
         if (reference := in_option(value)) is not None:

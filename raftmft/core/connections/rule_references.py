@@ -10,6 +10,7 @@ from typing import Any
 
 from raftmft.core.connections.store import ConnectionStore, Reference
 from raftmft.core.lookups import Key, key_of
+from raftmft.core.rules.store import all_actions
 
 RULE, WAITING_EVENTS = "rule", "waiting events of rule"
 _OPTION = "connection="
@@ -26,7 +27,7 @@ def connection_of(action: Any) -> str:
 
 def connections_of(spec: Mapping[str, Any]) -> list[str]:
     """Returns the names of the connections through which a rule pushes, sorted."""
-    return sorted(set(map(connection_of, spec["actions"])) - {""})
+    return sorted(set(map(connection_of, all_actions(spec))) - {""})
 
 
 def keys_of(spec: str) -> list[Key]:

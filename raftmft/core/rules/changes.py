@@ -17,6 +17,7 @@ from itertools import zip_longest
 from typing import Any
 
 from raftmft.core.identity.access.fields import MAX_TEXT
+from raftmft.core.rules.store import all_actions
 from raftmft.text.display import one_line
 
 Spec = Mapping[str, Any]
@@ -43,16 +44,21 @@ def audit_records(name: str, before: Spec | None, after: Spec | None) -> list[st
 
 def _content(spec: Spec) -> list[str]:
     fields = [f"{field}={_value(spec[field])}" for field in _fields(spec) if spec[field] or field == "enabled"]
-    return [*fields, *(f"action {step}: {_action(action)}" for step, action in enumerate(spec["actions"], 1))]
+    return [*fields, *(f"action {step}: {text}" for step, (text, _) in enumerate(_actions(spec), 1))]
+
+
+def _actions(spec: Spec) -> list[tuple[str, Any]]:
+    return [("on failure: " * (at >= len(spec["actions"])) + _action(action), action)
+            for at, action in enumerate(all_actions(spec))]
 
 
 def _differences(before: Spec, after: Spec) -> list[str]:
     found = [f"{field}: {_value(before.get(field))} -> {_value(after.get(field))}" for field in _fields(before, after)
              if (before.get(field) or None) != (after.get(field) or None)]
-    for step, (old, new) in enumerate(zip_longest(before["actions"], after["actions"]), 1):
+    for step, (old, new) in enumerate(zip_longest(_actions(before), _actions(after), fillvalue=("none", None)), 1):
         if old == new:
             continue
-        old_text, new_text = _action(old), _action(new)
+        old_text, new_text = old[0], new[0]
         found.append(f"action {step}: {old_text} -> {new_text}" if old_text != new_text else
                      f"action {step}: {new_text} (only a secret or hidden value was replaced)")
     return found
@@ -60,7 +66,8 @@ def _differences(before: Spec, after: Spec) -> list[str]:
 
 def _fields(*specs: Spec) -> list[str]:
     """Returns the names of all fields except the actions, with the triggers first."""
-    return sorted({field for spec in specs for field in spec} - {"actions"}, key=lambda field: (field != "on", field))
+    return sorted({field for spec in specs for field in spec} - {"actions", "on_failure"},
+                  key=lambda field: (field != "on", field))
 
 
 def _value(value: Any) -> str:

@@ -17,7 +17,7 @@ from raftmft.core.paging import names_in, paged
 from raftmft.core.rules.selection import selection_of
 
 MAX_CACHED_RULES = 2048
-SCHEDULE = "schedule"
+SCHEDULE, ACTION_FAILED = "schedule", "action-failed"
 MAIL = ":mail"
 """The built-in rule whose events are the cluster's own messages (mail/outbox.py). No other rule can have a colon."""
 _REPLACEMENT = "\ufffd".encode()
@@ -84,6 +84,17 @@ class RuleStore(Mapping[str, Rule]):
 
     def _rows(self, query: str, *values: Any) -> list[Any]:
         return self._catalog.rows(query, *values) if self._catalog.level >= AUTOMATION else []
+
+
+def all_actions(spec: Mapping[str, Any]) -> list[Any]:
+    """Returns a rule's actions and then its failure actions. They are numbered in this order."""
+    on_failure = spec.get("on_failure")
+    return [*spec.get("actions", ()), *(on_failure if isinstance(on_failure, list) else ())]
+
+
+def failure_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a rule whose actions are the failure actions of this one."""
+    return {**spec, "actions": spec.get("on_failure", []), "on_failure": []}
 
 
 def triggers_of(spec: Mapping[str, Any]) -> list[Any]:

@@ -28,8 +28,8 @@ from raftmft.core.rules.commands import Happened, RuleRewind
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.selection import Selection, is_scoped
+from raftmft.core.rules.store import ACTION_FAILED, triggers_of
 from raftmft.core.rules.store import SCHEDULE as SCHEDULE
-from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, LINK, RENAME, UploadEvents, is_level_5_finish
 from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
@@ -43,7 +43,8 @@ _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rena
               kinds.SHARE_LINK: LINK_USED}
 INSPECT = "inspect"
 """This trigger creates no events; see core/inspection."""
-TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE, SCHEDULE)
+TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE,
+            ACTION_FAILED, SCHEDULE)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
 REWOUND = "schedule rewound"

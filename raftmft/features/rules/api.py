@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any
 
@@ -17,6 +17,7 @@ from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
+from raftmft.core.rules.store import all_actions
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.base import FeatureKinds, change_warnings
@@ -44,11 +45,12 @@ from raftmft.text.display import clipped
 
 _STEP = 'like {"kind": "move", "options": {"to": "/:done/"}}; with "stored" and "secrets" it keeps stored secrets'
 STEPS = Field("steps", "objects", f"instead of actions: the actions in structured form, each {_STEP}")
+FAILURE_STEPS = Field("failure_steps", "objects", "instead of on_failure: like steps, and numbered after them")
 VERSION = Field("version", "whole", "refuse the change unless the rule still has this version", low=1)
-BODY = (*fields_of(model.Rule), SECRETS, STEPS)
+BODY = (*fields_of(model.Rule), SECRETS, STEPS, FAILURE_STEPS)
 RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
         "inputs": [str], "warnings": [str], "problems": [str], "next_run": (str, None),
-        "steps": [steps.SHAPE], "version": int, **dict.fromkeys(COUNTS, int)}
+        "steps": [steps.SHAPE], "failure_steps": [steps.SHAPE], "version": int, **dict.fromkeys(COUNTS, int)}
 _SET = {"warnings": [str]}
 _CHECKED = {"errors": [{"step": int, "field": str, "text": str}], "warnings": [str], "next_run": (str, None),
             "command": str}
@@ -86,7 +88,7 @@ class RulesApi:
             Operation("POST", f"{V1}/rule-check", "Check a new rule, or a change of a rule, without saving it",
                       self._check, _CHECKED, body=(
                           Field("name", "text", "the rule's name"), Field("new", "flag", "whether the rule is new"),
-                          *fields_of(model.Rule, ("actions",)), STEPS)),
+                          *fields_of(model.Rule, tuple(specs.ACTION_LISTS)), STEPS, FAILURE_STEPS)),
             Operation("POST", f"{V1}/action-test", "Test one action by contacting its receiver from this member",
                       self._contact, _TESTED, body=(
                           Field("step", "object", f"the action, {_STEP}", required=True),
@@ -124,10 +126,10 @@ class RulesApi:
 
     async def _changed(self, rule: Rule, body: dict[str, Any]) -> specs.Spec:
         level = self._machine.settings.level
-        if "steps" not in body:
+        if body.keys().isdisjoint(specs.ACTION_LISTS.values()):
             return await specs.changed(rule.spec, body, self._vault, level)
-        if "actions" in body or "secrets" in body:
-            raise ValueError("give steps without actions and secrets")
+        if body.keys() & {*specs.ACTION_LISTS, "secrets"}:
+            raise ValueError("give steps without actions and secrets, and failure_steps instead of on_failure")
         draft = await drafts.checked(rule.spec, body, self._vault, level)
         if draft.spec is None:
             raise draft.errors[0]
@@ -145,9 +147,9 @@ class RulesApi:
         if quarantine != "none" and not self._machine.catalog.has(FOLDER, composed(quarantine)):
             yield Invalid(f"quarantine of rule {clipped(rule, 64)}: {missing(FOLDER, quarantine)}", "quarantine")
 
-    def _missing_connections(self, given: Sequence[dict[str, Any]]) -> Iterator[Invalid]:
+    def _missing_connections(self, given: dict[int, specs.Spec]) -> Iterator[Invalid]:
         """The state machine refuses such a rule, too, but does not name the field."""
-        for number, step in enumerate(given, 1):
+        for number, step in given.items():
             name = step["options"].get("connection") if isinstance(step.get("options"), dict) else None
             if name and isinstance(name, str) and self._machine.connections.get(name) is None:
                 yield Invalid(connections.missing(name), "connection", number)
@@ -166,7 +168,8 @@ class RulesApi:
                                      "name"))
         before, sealer = rule.spec if rule and not is_new else {}, drafts.DryRunSealer(self._vault)
         draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
-        errors += self._missing_connections(call.body.get("steps", ()))
+        for numbered in drafts.numbered_steps(before, call.body).values():
+            errors += self._missing_connections(numbered)
         schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")
         due = schedule and schedules.run_after(schedule, now_ms())
         warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
@@ -181,7 +184,7 @@ class RulesApi:
         assert self._tester is not None and self._settings is not None
         await self._epoch.barrier()
         name = composed(call.body.get("rule", ""))
-        stored = rule.spec["actions"] if (rule := self._machine.rules.all.get(name)) else []
+        stored = all_actions(rule.spec) if (rule := self._machine.rules.all.get(name)) else []
         try:
             result = await self._tester.test(call.body["step"], name, stored, call.actor,
                                              inspects=call.body.get("inspect", False))
@@ -247,10 +250,10 @@ class RulesApi:
     def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
         due = rule.spec["schedule"] and rule.spec["enabled"] and schedules.run_after(rule.spec["schedule"], now_ms())
         return {"name": rule.name, **rule.spec, **(specs.OPTIONAL | rule.spec),
-                "actions": [action["line"] for action in rule.spec["actions"]],
+                **specs.lines_of(rule.spec),
                 "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
                 "problems": checker.diagnose(rule.spec).problems,
-                "next_run": iso_or_none(due), "steps": steps.shown(rule.spec), "version": rule.version,
+                "next_run": iso_or_none(due), **steps.shown(rule.spec), "version": rule.version,
                 **self._machine.rules.counts(rule.name)}
 
 

@@ -10,6 +10,7 @@ import trio
 
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.store import all_actions
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.features.connections import document as connections
 from raftmft.features.rules import references, specs
@@ -45,11 +46,11 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     fields = Rule.complete(given)
     present = plan.stored.rules.get(name)
     before = present.spec if present else {}
-    wanted = [_resolved(plan, Action.parse(line)) for line in fields["actions"]]
+    wanted = {key: [_resolved(plan, Action.parse(line)) for line in fields[key]] for key in specs.ACTION_LISTS}
     # Only a new rule may lack secrets, so that a working one never stops.
     spec = trio.from_thread.run(lambda: specs.assembled(before, fields, wanted, plan.keyring.vault, plan.stored.level,
                                                         may_lack_secrets=not before))
-    for step, (one, action) in enumerate(zip(wanted, spec["actions"], strict=True), 1):
+    for step, (one, action) in enumerate(zip(all_actions(wanted), all_actions(spec), strict=True), 1):
         if specs.lacks_secrets(action):
             is_inspection = INSPECT in spec["on"]
             effect = "no file passes this inspection" if is_inspection else "its events wait"
@@ -100,28 +101,29 @@ def _inspects(spec: specs.Spec) -> bool:
 
 
 def _shown(spec: specs.Spec) -> Fields:
-    return specs.OPTIONAL | spec | {"actions": [action["line"] for action in spec["actions"]]}
+    return specs.OPTIONAL | spec | specs.lines_of(spec)
 
 
 def export_rules(export: Export) -> Fields:
     """Returns the section."""
     defaults = Rule.defaults()
-    return {name: without_defaults(rule.spec, defaults) | {"actions": _action_lines(name, rule.spec)}
+    return {name: without_defaults(rule.spec, defaults) | _action_lines(name, rule.spec)
             for name, rule in export.stored.rules.items()}
 
 
 def secrets_of_rules(export: Export) -> Iterator[str]:
     """Yields a line if any rule has a secret, which the export lacks."""
     rules = [name for name, rule in export.stored.rules.items()
-             if any(Action.parse(action["line"]).secrets for action in rule.spec["actions"])]
+             if any(Action.parse(action["line"]).secrets for action in all_actions(rule.spec))]
     if rules:
         yield f"secrets of rules ({some_of(rules)}): for another cluster, provide the files in {SECRETS}/rules/"
 
 
-def _action_lines(rule: str, spec: Fields) -> list[str]:
-    lines = []
-    for step, action in enumerate((Action.parse(stored["line"]) for stored in spec["actions"]), 1):
+def _action_lines(rule: str, spec: Fields) -> dict[str, list[str]]:
+    lines: dict[str, list[str]] = {}
+    for step, action in enumerate((Action.parse(stored["line"]) for stored in all_actions(spec)), 1):
         escaped = {option: f"@{value}" for option, value in action.given.items() if value.startswith("@")}
         secrets = {option: f"@{SECRETS}/rules/{rule}.{step}.{option}" for option in action.secrets}
-        lines.append(action.changed(escaped | secrets).line)
+        key = "actions" if step <= len(spec["actions"]) else "on_failure"
+        lines.setdefault(key, []).append(action.changed(escaped | secrets).line)
     return lines

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from raftmft.core.rules.store import all_actions
 from raftmft.features.rules import specs, steps
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.model import Rule
@@ -23,7 +24,7 @@ class Draft:
     """What is valid of a request, and its errors. `spec` is the whole rule, or None if there are errors."""
 
     fields: Spec = field(default_factory=dict)
-    actions: list[Wanted] | None = None
+    actions: dict[str, list[Wanted]] = field(default_factory=dict)
     errors: list[Invalid] = field(default_factory=list)
     spec: Spec | None = None
 
@@ -48,15 +49,15 @@ class DryRunSealer:
 async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: int) -> Draft:
     """Checks each field and step of a request by itself, and then the rule that they would make of `before`."""
     draft = Draft()
-    for name in (name for name in given if name != "steps"):
+    for name in (name for name in given if name not in specs.ACTION_LISTS.values()):
         try:
             draft.fields[name] = Rule.read({name: given[name]})[name]
         except ValueError as error:
             draft.errors.append(Invalid(str(error), name))
-    if "steps" in given:
-        draft.actions = list(_valid_steps(given["steps"], before.get("actions", ()), draft.errors))
+    draft.actions = {name: list(_valid_steps(numbered, all_actions(before), draft.errors))
+                     for name, numbered in numbered_steps(before, given).items()}
     if not draft.errors:
-        lines = {} if draft.actions is None else {"actions": [one.action.line for one in draft.actions]}
+        lines = {name: [one.action.line for one in listed] for name, listed in draft.actions.items()}
         try:
             draft.spec = await specs.assembled(before, draft.fields | lines, draft.actions, vault, level)
         except ValueError as error:
@@ -64,8 +65,14 @@ async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: 
     return draft
 
 
-def _valid_steps(given: Sequence[Mapping[str, Any]], stored: Sequence[Spec], errors: list[Invalid]) -> Iterator[Wanted]:
-    for number, step in enumerate(given, 1):
+def numbered_steps(before: Spec, given: Mapping[str, Any]) -> dict[str, dict[int, Spec]]:
+    """Returns the steps of each list of actions that a request has, by their numbers in the resulting rule."""
+    first = {"actions": 1, "on_failure": 1 + len(given.get("steps", before.get("actions", ())))}
+    return {name: dict(enumerate(given[key], first[name])) for name, key in specs.ACTION_LISTS.items() if key in given}
+
+
+def _valid_steps(given: Mapping[int, Spec], stored: Sequence[Spec], errors: list[Invalid]) -> Iterator[Wanted]:
+    for number, step in given.items():
         try:
             wanted = steps.wanted(step, stored)
             if wanted.stored is None:
@@ -84,7 +91,11 @@ def command_of(name: str, draft: Draft, *, is_new: bool) -> str:
         elif key in _LISTS:
             words += [word for one in value or ["none"] for word in (_LISTS[key], one)]
         else:
-            words += [_VALUES.get(key, f"--{key}"), "none" if value == "" and key != "note" else str(value)]
-    for wanted in draft.actions or ():
-        words += ["--do", steps.command_line(wanted.action)]
+            words += [_VALUES.get(key, f"--{key.replace('_', '-')}"),
+                      "none" if value == "" and key != "note" else str(value)]
+    for key, option in (("actions", "--do"), ("on_failure", "--on-failure")):
+        for wanted in draft.actions.get(key, ()):
+            words += [option, steps.command_line(wanted.action)]
+    if draft.actions.get("on_failure") == [] and not is_new:
+        words += ["--on-failure", "none"]
     return shlex.join(words)

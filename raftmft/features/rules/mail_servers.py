@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import LINK_MAIL_KEY
-from raftmft.core.rules.store import RuleStore
+from raftmft.core.rules.store import RuleStore, all_actions
 from raftmft.features.rules import specs
 from raftmft.features.rules.model import Action
 from raftmft.node.config.view import StateView
@@ -23,4 +23,4 @@ def rules_using_cluster_server(view: StateView) -> list[str]:
     store = RuleStore(view.catalog)
     return sorted({rule.name for start in ('"mail ', '"report ') for rule in store.containing(start)
                    if rule.spec["enabled"] and any(Action.parse(one["line"]).uses_cluster_mail
-                                                   for one in rule.spec["actions"])})
+                                                   for one in all_actions(rule.spec))})

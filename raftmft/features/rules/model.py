@@ -95,6 +95,9 @@ class Rule(Resource):
     actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
                        Form(option="--do {}"), REQUIRED] = Field(
         [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
+    on_failure: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
+                          Form(option="--on-failure {}"), ADVANCED] = Field(
+        [], description="the actions that run when an event has failed, each like: move to=/:errors/")
     schedule: Annotated[ScheduleText, ADVANCED] = Field("", description=f"for the trigger schedule: {FORMS}")
     batch_marker: Annotated[values.Patterns, ADVANCED] = Field(
         "", description="collect each directory's files into one event until a file with such a name arrives, like "
@@ -237,6 +240,9 @@ def _check_inspection(spec: Fields, names: set[str]) -> None:
     elif len(spec["on"]) > 1 or names - INSPECTORS.keys():
         raise ValueError(f"a rule with --on inspect can have no other trigger, and only the actions "
                          f"{', '.join(INSPECTORS)}; use two rules")
+    elif spec.get("on_failure"):
+        raise Invalid("a rule with --on inspect has no failure actions; use --quarantine, or a rule with --on "
+                      "upload-failed", "on_failure")
     elif spec["quarantine"] in spec["folders"] or owner_of(spec["path"]) == (FOLDER, spec["quarantine"]):
         raise Invalid("the quarantine is one of the folders that the rule inspects; use a separate folder",
                       "quarantine")

@@ -18,6 +18,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.server import stored_server
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.registry import without
+from raftmft.core.rules.store import all_actions
 from raftmft.core.rules.triggers import INSPECT, UPLOAD
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.rules import references, specs
@@ -71,7 +72,7 @@ class RuleChecker:
                      for step, (action, options) in enumerate(references.actions_of(spec), 1)
                      for reason in self._forbidden(action, options)]
         forbidden += [f"action {step} fails: {specs.NO_SECRETS}"
-                      for step, action in enumerate(spec["actions"], 1) if specs.lacks_secrets(action)]
+                      for step, action in enumerate(all_actions(spec), 1) if specs.lacks_secrets(action)]
         lines = [*forbidden, *(references.problem_text(spec, one, self._exists) for one in missing[:MAX_PROBLEMS])]
         if (omitted := len(forbidden) + len(missing) - MAX_PROBLEMS) > 0:
             lines[MAX_PROBLEMS:] = [f"and {omitted} more"]
@@ -121,7 +122,7 @@ class RuleChecker:
 
 def _takes_files(spec: Spec) -> bool:
     return any(action in ("move", "rename", "delete") and options.get("file") != "result"
-               for action, options in references.actions_of(spec))
+               for action, options in references.actions_of(spec)[:len(spec["actions"])])
 
 
 def _servers(options: Mapping[str, str]) -> Iterator[tuple[str, int]]:

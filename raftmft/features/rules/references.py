@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from raftmft.core.identity.access.fields import FOLDER, GROUP, USER, owner_of
+from raftmft.core.rules.store import all_actions
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.text.display import clipped
 
@@ -57,8 +58,8 @@ def references(spec: Spec) -> list[Reference]:
 
 
 def actions_of(spec: Spec) -> list[tuple[str, dict[str, str]]]:
-    """Returns each action's name and the options in its line, where secrets are hidden."""
-    lines = [_words(action["line"]) for action in spec["actions"]]
+    """Returns the name and the options of each action and failure action. Secrets are hidden."""
+    lines = [_words(action["line"]) for action in all_actions(spec)]
     return [(name, dict(word.split("=", 1) for word in words)) for name, *words in lines]
 
 

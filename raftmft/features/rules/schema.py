@@ -30,6 +30,7 @@ TRIGGER_HELP = {
     "file-missed": "An expected file misses its deadline.",
     "file-late": "An expected file arrives after its deadline.",
     "upload-failed": "An upload is refused or interrupted.",
+    "action-failed": "An event of any rule has failed and is no longer retried.",
     "link-used": "A visitor begins a download through a share link, or has uploaded through a request link.",
 }
 PLACEHOLDER_HELP = {
@@ -53,6 +54,11 @@ PLACEHOLDER_HELP = {
     "detail": "A one-line description, for events without a file",
     "protocol": "The protocol of the client: sftp, https or ftps, or pull for a pull job",
     "sent_name": "The name that the sender used, before the server added a number to it",
+    "error": "After a failure: its reason",
+    "failed_rule": "After a failure: the name of the rule whose event has failed",
+    "failed_event": "After a failure: the ID of the failed event, for raftmft event retry",
+    "failed_step": "After a failure: the number of the action that has failed",
+    "failed_action": "After a failure: the kind of the action that has failed, such as push",
 }
 _OPTION = {"name": str, "label": str, "help": str, "control": str, "required": bool, "default": str, "secret": bool,
            "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool,

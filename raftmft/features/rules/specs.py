@@ -26,10 +26,11 @@ from raftmft.core.levels import (
     not_yet,
 )
 from raftmft.core.protocols import level_of_protocols
+from raftmft.core.rules.store import ACTION_FAILED, all_actions, failure_spec
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs
-from raftmft.features.rules.actions.base import Invalid, Kind
+from raftmft.features.rules.actions.base import FAILURE_PLACEHOLDERS, Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
 from raftmft.node.config import selection
@@ -40,15 +41,18 @@ from raftmft.node.runtime import schedules
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults()
-_LEVEL_14_FIELDS = ("order", "results", "batch_marker", "batch_schedule")
+_LEVEL_14_FIELDS = ("order", "results", "batch_marker", "batch_schedule", "on_failure")
 OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable", "path", "exclude", *_LEVEL_14_FIELDS)}
 """These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
+ACTION_LISTS = {"actions": "steps", "on_failure": "failure_steps"}
+"""The fields that list actions, with the API's names for their structured form."""
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
 _LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES, FILE_MISSED: EXPECTED_FILES,
                      FILE_LATE: EXPECTED_FILES,
-                     LINK_USED: WEB_ACCESS}
+                     LINK_USED: WEB_ACCESS, ACTION_FAILED: RELEASE_0_5}
+_FAILURE_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join(FAILURE_PLACEHOLDERS) + r")\s*\}\}")
 _SENT_NAME_PLACEHOLDER = re.compile(r"\{\{\s*sent_name\s*\}\}")
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
@@ -73,26 +77,27 @@ async def changed(before: Spec, given: Spec, vault: Sealer, level: int) -> Spec:
     `secrets`.
     """
     fields = Rule.read({name: value for name, value in given.items() if name != "secrets"})
-    wanted = None
-    if "actions" in fields:
-        wanted = [_from_request(line, given.get("secrets", {})) for line in fields["actions"]]
+    wanted = {name: [_from_request(line, given.get("secrets", {})) for line in fields[name]]
+              for name in ACTION_LISTS if name in fields}
     return await assembled(before, fields, wanted, vault, level)
 
 
-async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None, vault: Sealer, level: int, *,
+async def assembled(before: Spec, fields: Spec, wanted: Mapping[str, Sequence[Wanted]], vault: Sealer, level: int, *,
                     may_lack_secrets: bool = False) -> Spec:
-    """Returns the rule `before` with these canonical fields and, unless None, these actions. Raises ValueError."""
+    """Returns the rule `before` with these canonical fields and these ACTION_LISTS. Raises ValueError."""
     spec = {**DEFAULTS, **before, **fields}
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
     if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
         raise Invalid(f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'",
                       "steps")
-    if wanted is not None:
-        unused = list(before.get("actions", ()))
-        spec["actions"] = [one.stored or await _stored(one, _take_same(one.action, unused, before.get("actions", ())),
-                                                       vault, may_lack_secrets) for one in wanted]
-    actions = [Action.parse(action["line"]) for action in spec["actions"]]
+    if len(spec["on_failure"]) > MAX_ACTIONS:
+        raise Invalid(f"a rule can have at most {MAX_ACTIONS} failure actions", "on_failure")
+    for name, listed in wanted.items():
+        unused = list(before.get(name, ()))
+        spec[name] = [one.stored or await _stored(one, _take_same(one.action, unused, all_actions(before)),
+                                                  vault, may_lack_secrets) for one in listed]
+    actions = [Action.parse(action["line"]) for action in all_actions(spec)]
     for action in actions:
         check_level(action, level)
     for trigger, needed in _LEVEL_OF_TRIGGER.items():
@@ -115,9 +120,23 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
         if spec[name] == default:
             del spec[name]
     inputs_of(spec)
+    _check_failure_inputs(spec)
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
         raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")
     return spec
+
+
+def _check_failure_inputs(spec: Spec) -> None:
+    try:
+        inputs_of(failure_spec(spec))
+    except Invalid as error:
+        raise Invalid(f"{error} (failure actions do not get the results of the other actions)", error.field,
+                      len(spec["actions"]) + error.step) from None
+
+
+def lines_of(spec: Spec) -> dict[str, list[str]]:
+    """Returns the ACTION_LISTS of a rule as they are shown."""
+    return {name: [action["line"] for action in spec.get(name, ())] for name in ACTION_LISTS}
 
 
 def check_level(action: Action, level: int) -> None:
@@ -128,6 +147,8 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
     if level < RELEASE_0_4 and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
         raise ValueError(f"the placeholder sent_name: {not_yet(RELEASE_0_4, level)}")
+    if level < RELEASE_0_5 and (found := _FAILURE_PLACEHOLDER.search(action.line)):
+        raise ValueError(f"the placeholder {found[1]}: {not_yet(RELEASE_0_5, level)}")
     if level < RELEASE_0_4 and action.uses_cluster_mail:
         raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(RELEASE_0_4, level)}",
                       "server")
@@ -162,11 +183,11 @@ def inputs_of(spec: Spec) -> list[int]:
 def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
     """Lines about what is valid but probably not meant. None while this member cannot open the rule's secrets."""
     try:
-        actions = [opened(action, vault) for action in spec["actions"]]
+        actions = [opened(action, vault) for action in all_actions(spec)]
     except RaftmftError:
         return []
     return [*(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
-            *inputs.warnings([(name, options) for name, _, options in actions])]
+            *inputs.warnings([(name, options) for name, _, options in actions[:len(spec["actions"])]])]
 
 
 def _from_request(line: str, values: Values) -> Wanted:

@@ -3,6 +3,7 @@
 A *step* is {"kind": name, "options": {option: text}}. Its values are always literal: neither @FILE nor HIDDEN has a
 meaning. A response omits secret options and names them in "secrets". To keep them, a request names them there too, with
 the number of the stored action (from 1) in "stored". As with lines, that works only if the action is unchanged.
+Failure actions are numbered after the other actions.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from raftmft.core.rules.store import all_actions
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.model import KINDS, Action
 from raftmft.features.rules.specs import HIDDEN, Spec, Wanted, lacks_secrets
@@ -20,13 +22,14 @@ SHAPE = {"kind": str, "options": None, "secrets": [str], "stored": int, "lacks_s
 _LEADING_WORD = re.compile(r"(?:\w+: )?(?:the |give )?(\w+)")
 
 
-def shown(spec: Spec) -> list[dict[str, Any]]:
+def shown(spec: Spec) -> dict[str, list[dict[str, Any]]]:
     """Returns the steps of a stored rule. A request that contains them unchanged keeps the actions as they are."""
-    actions = [Action.parse(stored["line"]) for stored in spec["actions"]]
-    return [{"kind": action.name,
-             "options": {option: value for option, value in action.given.items() if option not in action.secrets},
-             "secrets": list(action.secrets), "stored": number, "lacks_secrets": lacks_secrets(stored)}
-            for number, (action, stored) in enumerate(zip(actions, spec["actions"], strict=True), 1)]
+    actions = [Action.parse(stored["line"]) for stored in all_actions(spec)]
+    every = [{"kind": action.name,
+              "options": {option: value for option, value in action.given.items() if option not in action.secrets},
+              "secrets": list(action.secrets), "stored": number, "lacks_secrets": lacks_secrets(stored)}
+             for number, (action, stored) in enumerate(zip(actions, all_actions(spec), strict=True), 1)]
+    return {"steps": every[:len(spec["actions"])], "failure_steps": every[len(spec["actions"]):]}
 
 
 def wanted(step: Mapping[str, Any], stored_actions: Sequence[Spec]) -> Wanted:

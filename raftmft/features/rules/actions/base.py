@@ -19,8 +19,9 @@ from raftmft.text.display import clipped
 
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
+FAILURE_PLACEHOLDERS = ("error", "failed_rule", "failed_event", "failed_step", "failed_action")
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
-                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name")
+                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_PLACEHOLDERS)
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""

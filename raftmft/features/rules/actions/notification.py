@@ -17,6 +17,7 @@ _SENTENCES = {
     "login": "{user} has logged in.",
     "login-refused": "A login was refused.",
     "upload-failed": "An upload has failed.",
+    "action-failed": "The rule {failed_rule} has failed.",
     "link-used": "A link of {user} was used.",
     "quota": "A quota is nearly used up: {detail}.",
     "expiry": "Something expires soon: {detail}.",
