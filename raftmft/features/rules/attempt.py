@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -89,6 +89,7 @@ class Attempt:
         self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
         self.input_step = specs.inputs_of(spec)[self._step - 1]
         self.label, self.answer = self._name, ""
+        self.on_connected: Callable[[], None] = lambda: None
         self._limit = trio.CancelScope()
         self._size_label = f"size of result {event.version}.{self._step}: "
         saved_size = event.progress.removeprefix(f"{self._name} {self._size_label}")
@@ -133,7 +134,7 @@ class Attempt:
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
                     self._set_answer, self._services.transfers,
                     partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
-                            settings=self._services.settings), self._services.mailer))
+                            settings=self._services.settings), self._services.mailer, connected=self.on_connected))
                 self._set_answer(answer or "")
             elif self._name == "unzip":
                 await self._unpack(file, facts)
@@ -144,7 +145,7 @@ class Attempt:
                 await self._commit(self._action(self._name))
             return
         raise Failed(f"{self._name} did not finish within {self._options['timeout']}; find the cause, or increase "
-                     "timeout=")
+                     "timeout=", unavailable=True)
 
     async def _unpack(self, archive: Event, facts: Facts) -> None:
         services = self._services

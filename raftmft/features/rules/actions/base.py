@@ -77,6 +77,9 @@ class Job:
     nothing is saved.
 
     `endpoint(name)` returns a connection as it is now, with its secrets and checked addresses, or raises Failed.
+
+    An action calls `connected()` once it has reached its destination and logged in. Any later failure may be due to
+    this event alone.
     """
 
     key: str
@@ -91,6 +94,7 @@ class Job:
     transfers: Transfers | None = None
     endpoint: Callable[[str], Awaitable[Endpoint]] = _no_endpoint
     mailer: Mailer | None = None
+    connected: Callable[[], None] = lambda: None
 
 
 @dataclass(frozen=True, slots=True)
