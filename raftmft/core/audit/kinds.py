@@ -94,6 +94,17 @@ class ActionStep(NamedTuple):
         return (f"event {self.event} of index {self.cause}, step {self.step} of {self.steps}, "
                 f"attempt {self.attempt}: {self.action}")
 
+    @staticmethod
+    def entry_text(number: int, entries: int) -> str:
+        """Returns the end of `action` for an attempt at one file of an archive."""
+        return f" (file {number} of {entries})"
+
+    @property
+    def is_last(self) -> bool:
+        """Whether neither another step nor another file of the same archive follows."""
+        entry = re.search(r" \(file (\d+) of (\d+)\)$", self.action)
+        return self.step >= self.steps and (entry is None or entry[1] == entry[2])
+
     @classmethod
     def parse(cls, target: str) -> ActionStep | None:
         """Reverses `text`. Returns None for a target in another format."""

@@ -227,7 +227,9 @@ class FileBrowser:
                                     "USING (tree) WHERE version = ?1", (key, _NO_TREE)).fetchone()
             return Label(tree[1:], f"{path} (kept version {key})", key, kind.name)
         if kind in (content_registry.EVENT, content_registry.RESULT):
-            rule, facts = db.execute("SELECT rule, facts FROM events WHERE id = ?", (key,)).fetchone()
+            if (row := db.execute("SELECT rule, facts FROM events WHERE id = ?", (key,)).fetchone()) is None:
+                return Label(_NO_TREE, f"/{key}", position, "file of an event that has just been dropped")
+            rule, facts = row
             tree, _, path = json.loads(facts).get("file", "").removeprefix("/").partition("/")
             event = f"event {key} of rule {rule}"
             return Label(tree, f"/{path}", position, event if kind is content_registry.EVENT else f"result of {event}")

@@ -42,7 +42,8 @@ class Source:
     """SQL fragments that select rows with a manifest.
 
     The rows are those of `table`, aliased as `t`, that match `where`. `via` is an optional table that is joined to find
-    them. `key` identifies a row, and `owner` is the home or folder to which the content is attributed.
+    them. `key` identifies a row, and `owner` is the home or folder to which the content is attributed. Backups
+    have only the content of the rows that match `backed_up`.
     """
 
     table: str
@@ -52,6 +53,7 @@ class Source:
     where: str = "1"
     via: str = ""
     depth: str = "t.depth"
+    backed_up: str = "1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +100,7 @@ _KEPT = (
     Source("kept", "t.at", "t.version", "t.tree", SYNTHETIC_VERSION))
 _EVENTS = Source("events", "t.file_version", "t.id", "t.tree", "t.size > 0 AND t.state != 'done'")
 _RESULTS = Source("event_results", RESULT_POSITION, "t.event", "t.tree", "t.size > 0")
+_LISTED = Source("event_files", "t.file_version", "t.event", "t.tree", "t.size > 0", backed_up="NOT t.is_private")
 _TOMBSTONES = Source("tombstones", "t.version", "t.file", "t.tree", "t.size > 0")
 _PACKS = Source("audit_packs", "t.version", "t.version", "0", depth="0")
 
@@ -115,7 +118,7 @@ SOURCE = ReferenceKind("source", (_SOURCES, _REPLACED),
 VERSION = ReferenceKind("version", _KEPT, _DROP_KEPT, "t.file != 0")
 TRASH = ReferenceKind("trash", _KEPT, _DROP_KEPT, "t.file = 0")
 EVENT = ReferenceKind("event", (_EVENTS,), _DROP_EVENT)
-RESULT = ReferenceKind("result", (_RESULTS,), _DROP_EVENT)
+RESULT = ReferenceKind("result", (_RESULTS, _LISTED), _DROP_EVENT)
 TOMBSTONE = ReferenceKind("tombstone", (_TOMBSTONES,), "it disappears within a minute")
 AUDIT_PACK = ReferenceKind("audit-pack", (_PACKS,), "these records can only be read from a backup or an export")
 
@@ -144,8 +147,10 @@ def ordered_contents(reader: sqlite3.Connection, after: int, tables: frozenset[s
     """Returns (position, index in KINDS, size, depth, ids) of references above `after`, sorted by position.
 
     They are those that depend on nothing but their own row in one of `tables`, or with `invert`, all others.
+    Content that does not belong in a backup is omitted.
     """
-    selects = _selects(_restricted(tables, invert), _tables(reader), "{position}, {kind}", "{position} > +?1")
+    selects = _selects(_restricted(tables, invert), _tables(reader), "{position}, {kind}",
+                       "{position} > +?1 AND {backed_up}")
     return reader.execute(f"{' UNION ALL '.join(selects)} ORDER BY 1", (after,))
 
 
@@ -157,8 +162,9 @@ def _restricted(tables: frozenset[str], invert: bool) -> tuple[ReferenceKind, ..
 
 
 def total_bytes(reader: sqlite3.Connection) -> int:
-    """Returns the size of all content that a walk visits. It reads every reference."""
-    sizes = f"SELECT DISTINCT position, size FROM ({_select(reader, '{position} AS position', 't.size > 0')})"
+    """Returns the size of all content that a backup has. It reads every reference."""
+    rows = _select(reader, "{position} AS position", "t.size > 0 AND {backed_up}")
+    sizes = f"SELECT DISTINCT position, size FROM ({rows})"
     return int(reader.execute(f"SELECT total(size) FROM ({sizes})").fetchone()[0])
 
 
@@ -251,5 +257,6 @@ def _selects(kinds: tuple[ReferenceKind, ...], tables: frozenset[str], columns: 
         # Given two lower bounds, SQLite starts at the first one, so `condition` precedes the source's own.
         select = (f"SELECT {columns}, t.size, {source.depth}, t.ids FROM {rows} "
                   f"WHERE {condition} AND {source.where} AND {{kind}} IS NOT NULL")
-        selects.append(select.format(kind=f"{case} END", position=source.position, key=source.key, owner=source.owner))
+        selects.append(select.format(kind=f"{case} END", position=source.position, key=source.key, owner=source.owner,
+                                     backed_up=source.backed_up))
     return tuple(selects)

@@ -109,6 +109,8 @@ def all_changes(reader: sqlite3.Connection) -> Iterator[list[Change]]:
 
 def _scan(db: sqlite3.Connection, cursor: Cursor) -> tuple[list[Change], Cursor]:
     table, key, owner, position, _, condition, depth = (part.replace("@", "t") for part in LOGGED[cursor.source])
+    if not db.execute("SELECT 1 FROM sqlite_master WHERE name = ?", (table,)).fetchone():  # it is of a later level
+        return [], Cursor(cursor.seq, cursor.chain, cursor.source + 1)
     last = db.execute(f"SELECT {key} FROM {table} WHERE {key} > ? ORDER BY {key} LIMIT 1 OFFSET ?",
                       (cursor.key, PAGE - 1)).fetchone()
     changes = _changes(db, f"1, {owner}, {position}, {key} * ({cursor.source} = 0), size, {depth}",

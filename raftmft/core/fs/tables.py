@@ -236,7 +236,7 @@ class Logged(NamedTuple):
     depth: str = "@.depth"
 
 
-LOGGED = (
+_LOGGED_AT_13 = (
     Logged("inodes", "id", "@.uid", "@.version", "uid, depth", "@.ids != x''"),
     Logged("partials", "version", "@.uid", "@.version", "uid, depth"),
     Logged("resumable", "id", "@.uid", "@.version", "uid, depth, version", "@.size > 0 AND @.version > 0"),
@@ -249,6 +249,8 @@ LOGGED = (
     Logged("ftp_replaced", "id", "@.tree", "@.version", "tree, depth"),
 )
 """These are part of the layout of feature level 13. A later table must get its triggers at its own level."""
+EVENT_FILES = Logged("event_files", "file_version", "@.tree", "@.file_version", "tree, depth")
+LOGGED = (*_LOGGED_AT_13, EVENT_FILES)
 
 
 def echo_of(numbers: str, ids: str) -> str:
@@ -256,7 +258,9 @@ def echo_of(numbers: str, ids: str) -> str:
     return f"printf('%d %d %d %d %d %d %d %s', {numbers}, hex({ids}))"
 
 
-def _log_triggers(source: int, logged: Logged) -> Iterator[str]:
+def log_triggers(logged: Logged) -> Iterator[str]:
+    """Yields the statements that create a table's triggers for the log of references."""
+    source = LOGGED.index(logged)
     values = f"@.{logged.key}, {logged.owner}, @.size, {logged.depth}"
     compared = f"({values}, @.ids, {logged.condition})"
     has_changed = f" AND {compared.replace('@', 'old')} != {compared.replace('@', 'new')}"
@@ -281,7 +285,7 @@ _REFERENCE_LOG = (
     "WHERE version > 0",
     f"CREATE TRIGGER reference_log_grown AFTER INSERT ON reference_log WHEN new.seq % {_TRIM_EVERY} = 0 "
     f"BEGIN DELETE FROM reference_log WHERE seq < new.seq - {REFERENCE_LOG_ROWS}; END",
-    *(trigger for source, logged in enumerate(LOGGED) for trigger in _log_triggers(source, logged)),
+    *(trigger for logged in _LOGGED_AT_13 for trigger in log_triggers(logged)),
 )
 
 _REFERENCE_LOG_SIZES = (

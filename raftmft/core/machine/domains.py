@@ -196,6 +196,7 @@ class Domains:
         self.backups.abandon_jobs()
         self._acme.abandon_job()
         self._pulls.jobs.restored()
+        self.events.files.discard_all()
 
     def _sweep_domains(self) -> bool:
         """Removes a bounded number of expired rows, and returns True if there may be more."""

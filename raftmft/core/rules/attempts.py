@@ -26,9 +26,9 @@ class Attempts:
         """Applies EventAttempt."""
         event = self._events.in_turn(command.event, command.turn)
         state = SUCCEEDED if not command.error else RETRYING if command.delay_ms else GAVE_UP
-        file = self._events.with_result(event, command.result) if command.result else None
+        file = self._events.with_result(event, command.result)
         self.record(file or event, command.action, ActionResult(state, command.answer))
-        return self._events.step(EventStep(event.id, event.turn, command.error, command.delay_ms))
+        return self._events.step(EventStep(event.id, event.turn, command.error, command.delay_ms), command.result)
 
     def record(self, event: Event, action: str, result: ActionResult) -> None:
         """Records an attempt at the event's current step. The event's file is the one that the step works on."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, RELEASE_0_4, Command, command
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, RELEASE_0_4, RELEASE_0_5, Command, command
 
 
 @command(130, AUTOMATION)
@@ -98,3 +98,10 @@ class RuleRewind(Command):
 
     rule: str
     due_ms: int
+
+
+@command(911, RELEASE_0_5)
+class EventFilesSweep(Command):
+    """Cleans up more of the files that an event no longer needs (file_lists.py). Value: {}."""
+
+    event: int

@@ -20,7 +20,8 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import EventProgress, EventRetry, EventsTake, EventStep
+from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
+from raftmft.core.rules.file_lists import ALL_LISTS, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.order import SessionOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.store import MAIL, MAIL_RULE
@@ -101,7 +102,9 @@ class Events:
         self.on_retry: Callable[[Event, EventRetry, str], None] = lambda event, command, state: None
         self.on_mail: Callable[[Event, str, str], None] = lambda event, state, error: None
         self._order = SessionOrder(state, self.stirred)
+        self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
+            EventFilesSweep: self.files.sweep,
             EventStep: self.step, EventsTake: self.take, EventRetry: self.retry, EventProgress: self.save_progress}
 
     @property
@@ -144,7 +147,12 @@ class Events:
         return self._order.failed_before(event.session, event.rule, event.sequence, event.id) if is_marker else 0
 
     def with_result(self, event: Event, step: int) -> Event | None:
-        """Returns the event with the result of a step (counted from 1) as its file, or None if that step has none."""
+        """Returns the event with the result of a step (counted from 1) as its file, or None if that step has none.
+
+        Step 0 is the event's own file. If the step has a list, the file is the one that the current turn works on.
+        """
+        if (listed := self.files.current(event, step)) or not step:
+            return listed or event
         row = self._state.db.execute("SELECT facts, file, file_version, size, depth, ids FROM event_results "
                                      "WHERE event = ? AND step = ?", (event.id, step)).fetchone()
         return None if row is None else event._replace(
@@ -300,7 +308,11 @@ class Events:
     def set_file(self, event: Event, step: int) -> None:
         """Stores the file and facts of `event` as the result of a step or, if `step` is 0, as the event's own."""
         values = (_encode(event.facts), event.file, event.file_version)
-        if step:
+        if step > event.step and self.files.has_any(event):
+            self.files.append(event, step)
+        elif self.files.first(event, step):
+            self.files.put(event, step)
+        elif step:
             self._state.db.execute("DELETE FROM event_results WHERE event = ? AND step = ?", (event.id, step))
             self._state.db.execute("INSERT INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
                                    (event.id, step, *values, event.tree, event.size, event.depth, event.ids))
@@ -323,8 +335,8 @@ class Events:
             raise Refuse(Code.STALE_COMMAND, "the event has gone on meanwhile")
         return event
 
-    def step(self, command: EventStep) -> dict[str, Any]:
-        """Applies EventStep."""
+    def step(self, command: EventStep, result: int = 0) -> dict[str, Any]:
+        """Applies EventStep. The action has worked on the result of step `result`, or with 0 on the source."""
         event = self.in_turn(command.event, command.turn)
         if command.error:
             delay_ms = min(command.delay_ms, MAX_REQUESTED_DELAY_MS if self._is_ordered else MAX_DELAY_MS)
@@ -333,6 +345,8 @@ class Events:
                        **({"delay_ms": delay_ms} if self._is_ordered else {}))
             if not command.delay_ms:
                 self._audit.admin(clipped(f"event {event.id} of rule {event.rule} is given up: {command.error}"))
+        elif item := self.files.next_item(event, result):
+            self._turn(event, WAITING, item=item, progress="", attempts=0, due_ms=0, error="")
         elif event.step + 1 < len(self._registry.spec_of(event.version)["actions"]):
             self._turn(event, WAITING, step=event.step + 1, attempts=0, due_ms=0, error="")
         else:
@@ -361,10 +375,12 @@ class Events:
                 continue
             rule, step = self._registry.of_events(event.rule), event.step
             assert rule is not None, "a rule with unfinished events cannot be removed"
-            old, new = ([action["line"] for action in spec["actions"]]
-                        for spec in (self._registry.spec_of(event.version), rule.spec))
+            old, new = map(comparable_lines, (self._registry.spec_of(event.version), rule.spec))
             while old[:step] != new[:step]:
                 step -= 1
+            if self.files.has_any(event) and not self.files.can_continue(event, rule.spec):
+                self.files.clean(event.id, step)
+                self._state.db.execute("UPDATE events SET item = 0 WHERE id = ?", (event.id,))
             state = WAITING if step < len(new) else DONE
             self.on_retry(event, command, state)
             self._turn(event, state, version=rule.version, step=step, attempts=0, due_ms=0)
@@ -388,10 +404,11 @@ class Events:
         """Deletes an event without running its remaining actions."""
         self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
         self._count(event.rule, **{event.state: -1})
-        self._forget_results(event, 0)
+        self._forget_results(event, ALL_LISTS)
         self._order.update(event.session, event.rule)
 
     def _forget_results(self, event: Event, after_step: int) -> None:
+        self.files.clean(event.id, after_step)
         if self._is_ordered:
             self._state.db.execute("DELETE FROM event_results WHERE event = ? AND step > ?", (event.id, after_step))
 
@@ -399,8 +416,12 @@ class Events:
         step = columns.get("step", event.step)
         if step != event.step and event.progress:
             columns["progress"] = ""
+        if step != event.step and event.item:
+            columns["item"] = 0
         if state == DONE or step < event.step:
-            self._forget_results(event, 0 if state == DONE else step)
+            self._forget_results(event, ALL_LISTS if state == DONE else step)
+        elif state == FAILED:
+            self.files.clean(event.id, NO_LIST)
         self._state.db.execute(f"UPDATE events SET turn = turn + 1, state = ?, {'=?, '.join(columns)}=? WHERE id = ?",
                                (state, *columns.values(), event.id))
         if state != event.state:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
+from raftmft.core.fs.tables import EVENT_FILES, log_triggers
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
@@ -80,7 +81,23 @@ _LEVEL_13 = (
         done = done - old.done, missed = missed - old.missed, loops = loops - old.loops; END""",
 )
 
+PRIVATE_CONTENT = "is_private AND size > 0"
+_FILE_LISTS = (
+    # See file_lists.py. Each row protects its content. The `file_version` of a private result is the Raft index at
+    # which it was stored, or 0 while it is discarded.
+    """CREATE TABLE event_files (
+        event INTEGER NOT NULL, step INTEGER NOT NULL, position INTEGER NOT NULL, facts TEXT NOT NULL,
+        file INTEGER NOT NULL, file_version INTEGER NOT NULL, tree INTEGER NOT NULL, size INTEGER NOT NULL,
+        depth INTEGER NOT NULL, ids BLOB NOT NULL, is_private INTEGER NOT NULL DEFAULT 0,
+        PRIMARY KEY (event, step, position)) WITHOUT ROWID""",
+    "CREATE INDEX event_files_by_content ON event_files (file_version)",
+    f"CREATE INDEX event_files_private ON event_files (event, step, position) WHERE {PRIVATE_CONTENT}",
+    *log_triggers(EVENT_FILES),
+    "CREATE TABLE event_leftovers (event INTEGER PRIMARY KEY, after_step INTEGER NOT NULL)",
+)
+
 _LEVEL_14 = (
+    *_FILE_LISTS,
     "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN lane TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE events ADD COLUMN destination TEXT NOT NULL DEFAULT ''",
@@ -94,5 +111,7 @@ LAYOUTS = {
                         [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
     SAFE_TRASH: Layout(_LEVEL_7),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
-    RELEASE_0_5: Layout(_LEVEL_14),
+    RELEASE_0_5: Layout(_LEVEL_14, [
+        Table("event_files", "event, step, position"), Table("event_leftovers", "event"),
+    ]),
 }

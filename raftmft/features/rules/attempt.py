@@ -3,33 +3,47 @@
 from __future__ import annotations
 
 import math
+import posixpath
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 import trio
 
+from raftmft.core.audit.kinds import ActionStep
 from raftmft.core.command import Verdict
 from raftmft.core.levels import EVENT_ORDER, EXPECTED_FILES, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.files import NO_FILE, source_of
 from raftmft.core.rules.actions.targets import OVERWRITE
-from raftmft.core.rules.commands import EventProgress
+from raftmft.core.rules.commands import EventFilesSweep, EventProgress
 from raftmft.core.rules.events import Event
+from raftmft.core.rules.file_lists import (
+    BASE,
+    ENTRY,
+    FOR_EACH_FILE,
+    FORMER_NAMES,
+    MADE_FROM,
+    MARKER,
+    SUBDIRECTORY,
+    is_discarded,
+)
 from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import results, specs
-from raftmft.features.rules.actions.base import Facts, Job
+from raftmft.features.rules.actions.base import Facts, File, Job
 from raftmft.features.rules.actions.files import exists_of, target_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result
 from raftmft.features.rules.inspection import InspectionRunner, Read
-from raftmft.features.rules.unpacking import Unpacker
+from raftmft.features.rules.private_results import PrivateResults, PrivateUnpacker
+from raftmft.features.rules.unpacking import Unpacker, anonymous, check_rights
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.egress.answers import sanitized
@@ -73,21 +87,28 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
     input_step = specs.inputs_of(rule.spec)[step]
     has_results = input_step and machine.settings.level >= EVENT_ORDER
     result = machine.events.with_result(event, input_step) if has_results else None
-    return (result or event).content
+    return (event if result is None or is_discarded(result) else result).content
 
 
 class Attempt:
-    """Performs the event's next action, or with `redo` an earlier conversion (counted from 1) again.
+    """Performs the event's next action, or with `redo` an earlier conversion (counted from 1) again. If its result
+    was private, `discarded` is the one to rebuild.
 
     `label` and `answer` describe the attempt for the audit log, as far as it has got. `input_step` is the step whose
     result it works on, or 0.
     """
 
-    def __init__(self, services: Services, event: Event, redo: int = 0) -> None:
+    def __init__(self, services: Services, event: Event, redo: int = 0, discarded: Event | None = None) -> None:
         self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
         spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
         self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
         self.input_step = specs.inputs_of(spec)[self._step - 1]
+        self._discarded, self._is_private = discarded, bool(discarded) or self._step in specs.private_steps(spec)
+        self._may_lack_input = any(spec["actions"][step - 1]["line"].startswith("unzip")
+                                   for step in specs.private_steps(spec) if step <= self.input_step)
+        if discarded:
+            self.input_step, item = discarded.facts[MADE_FROM]
+            self._event = event._replace(step=redo - 1, item=item, progress="")
         self.label, self.answer = self._name, ""
         self.on_connected: Callable[[], None] = lambda: None
         self._limit = trio.CancelScope()
@@ -97,9 +118,20 @@ class Attempt:
 
     async def run(self) -> None:
         """Raises Failed or RaftmftError. An action on files ends the event's turn itself."""
-        if (self._kind.needs_file or has_result(self._name, self._options)) and not self._event.file:
+        event, lists = self._event, self._machine.events.files
+        converts = self._name == "unzip" or has_result(self._name, self._options)
+        if (self._kind.needs_file or converts) and not event.file and not lists.has_any(event):
             raise Failed(NO_FILE, final=True)
-        file = await self._input()
+        while lists.leftover(event.id) == event.id:
+            await self._services.epoch.value(EventFilesSweep(event.id))
+        if self._may_lack_input and self._machine.events.with_result(event, self.input_step) is None:
+            self.answer = "skipped, because the archive has no files"
+            return
+        file = await self._usable(await self._input())
+        if converts and file.facts.get(MARKER):
+            self.answer = "the marker is passed on unchanged"
+            await self._commit(self._action("pass"))
+            return
         try:
             await self._perform(file)
         except results.Measured as measured:
@@ -114,23 +146,27 @@ class Attempt:
         self.answer = self.sanitized(text)
 
     async def _perform(self, file: Event) -> None:
-        facts = placeholder_values(self._machine, file.rule, file.facts)
+        facts = self._facts(file)
+        if self._is_private:  # the result is named as if it were stored beside its input
+            facts |= {BASE: "", SUBDIRECTORY: ""}
         # Nothing waits between this and the action's look-up of its connection, so both see the same server.
         self._options = dict(endpoints.for_action(self._options, self._machine))
         with suppress(Failed):  # the action itself reports an invalid destination
             self.label = sanitized(f"{self._name} {self._kind.destination(self._options, facts)}".strip())
-
-        async def content() -> AsyncGenerator[bytes, None]:
-            async with aclosing(self._services.contents.read(file.content)) as pieces:
-                async for piece in pieces:
-                    yield piece
-
+        if self._is_private:
+            self.label = f"{self._name} to a private result"
+        if ENTRY in file.facts and self._name in FOR_EACH_FILE:
+            self.label += ActionStep.entry_text(*file.facts[ENTRY])
+            await self._check_rights(file, facts)
+        key = f"{file.facts['key']}-{self._step}" + f"-{file.item}" * bool(file.item)
+        content = partial(self._content, file)
+        is_listed = self._machine.events.files.first(self._event, self.input_step) is not None
         self._limit.deadline = trio.current_time() + duration_of(self._options["timeout"])
         with self._limit:
             if self._kind.perform is not None:
                 owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
                 answer = await self._kind.perform(self._options, Job(
-                    f"{file.facts['key']}-{self._step}", facts, self._machine, self._services.settings, content,
+                    key, facts, self._machine, self._services.settings, content,
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
                     self._set_answer, self._services.transfers,
                     partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
@@ -153,12 +189,55 @@ class Attempt:
                              exists=exists_of(self._options), result=self.input_step, action=self.label)
         unpacker = Unpacker(self._machine, services.epoch, services.contents, services.volume, self._verdict, archive,
                             command)
+        if self._is_private:
+            unpacker = PrivateUnpacker(self._private(archive), self._machine, services.epoch, services.contents,
+                                       services.volume, self._verdict, archive, command)
         self._set_answer(await unpacker.run(self._options, facts))
+
+    def _facts(self, file: Event) -> dict[str, Any]:
+        listed = {name: file.facts[name] for name in (BASE, SUBDIRECTORY, MARKER) if name in file.facts}
+        return placeholder_values(self._machine, file.rule, file.facts) | listed
+
+    async def _content(self, file: Event) -> AsyncGenerator[bytes, None]:
+        async with aclosing(self._services.contents.read(file.content)) as pieces:
+            async for piece in pieces:
+                yield piece
+
+    async def _listed(self) -> AsyncGenerator[File, None]:
+        start, events = 0, self._machine.events
+        while (file := events.files.first(self._event, self.input_step, start)) and not file.facts.get(MARKER):
+            file = await self._usable(file)
+            yield {SUBDIRECTORY: "", **self._facts(file)}, partial(self._content, file)
+            start = file.item + 1
+            await trio.lowlevel.checkpoint()
+
+    async def _usable(self, file: Event) -> Event:
+        """Returns an input file with its content, and with the name that it had when this step first ran."""
+        if is_discarded(file) and self._name != "delete":
+            await Attempt(self._services, self._event, self.input_step, file).run()
+            file = self._machine.events.files.first(self._event, self.input_step, file.item) or file
+            if is_discarded(file):
+                raise Failed(f"the result of step {self.input_step} could not be rebuilt; drop the event, and send the "
+                             "file again", final=True)
+        names = [name for step, name in file.facts.get(FORMER_NAMES, ()) if step > self._step]
+        return file._replace(facts=file.facts | {"name": names[0]}) if names and self._discarded else file
+
+    async def _check_rights(self, entry: Event, facts: Facts) -> None:
+        """Applies the check of `unzip` to a step that publishes a file of a privately unpacked archive."""
+        if (to := self._options.get("to")) and not self._is_private and self._name not in ("push", "unzip"):
+            with suppress(Refuse):  # the action itself reports an unknown folder
+                await check_rights(self._machine, entry, posixpath.dirname(target_of(to, anonymous(facts))),
+                                   [target_of(to, facts)])
+
+    def _private(self, file: Event) -> PrivateResults:
+        command = EventResult(file.id, file.turn, self._step, 0, self.input_step, file.item, action=self.label)
+        return PrivateResults(self._machine, self._services.epoch, self._verdict, file, command, self._options,
+                              self._discarded)
 
     async def _input(self) -> Event:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
         if not self.input_step:
-            return self._event
+            return self._machine.events.with_result(self._event, 0) or self._event
         if (level := self._machine.settings.level) < EVENT_ORDER:
             raise Failed(f"{self._name} needs the result of step {self.input_step}; {not_yet(EVENT_ORDER, level)}")
         if self._machine.events.with_result(self._event, self.input_step) is None:  # that step ran below level 6
@@ -168,18 +247,22 @@ class Attempt:
         return result
 
     async def _save_progress(self, text: str) -> None:
-        if self._machine.settings.level >= EVENT_ORDER:
+        if self._machine.settings.level >= EVENT_ORDER and not self._discarded:  # it is a later step's progress
             await self._services.epoch.value(EventProgress(self._event.id, self._event.turn, f"{self._name} {text}"))
 
     async def _write(self, file: Event, path: str, pieces: AsyncIterator[bytes]) -> None:
-        action = self._action("write", path)
+        action, private = self._action("write", path), self._private(file) if self._is_private else None
         if self._redo:
             action = replace(action, verb="restore", result=self._redo)
 
         async def commit(manifest: Manifest, digest: str, placement: int) -> None:
-            await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
+            if private:
+                await private.commit(private.single(path, self.answer), manifest, digest, placement)
+            else:
+                await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
 
-        limits = results.quota_limits(self._machine, path, action.exists, is_published=not self._redo)
+        limits = (private.limits(path) if private
+                  else results.quota_limits(self._machine, path, action.exists, is_published=not self._redo))
         limits += results.disk_limits(self._services.volume)
         check_sender = partial(results.check_sender, self._machine, source_of(file, self._name), path)
         guard = results.ResultGuard(path, limits, file.size, self._result_bytes, check_sender)
@@ -213,7 +296,7 @@ class Attempt:
         while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing
             pass
 
-    async def _verdict(self, action: EventAction, read: Read | None = None) -> Verdict:
+    async def _verdict(self, action: EventAction | EventResult, read: Read | None = None) -> Verdict:
         """The verdict of the inspectors of the action's target. They have time limits of their own."""
         try:
             case = self._machine.file_actions.case_of(action)

@@ -23,7 +23,7 @@ def attempts_of(audit: AuditLog, event: Event) -> list[dict[str, Any]]:
     recent = max(cause, audit.last_index - MAX_SEARCHED_ENTRIES)
     ranges = [(recent, END), (cause, min(cause + MAX_SEARCHED_ENTRIES, recent + 1))]
     records = (record for after, before in ranges for record in audit.records(AuditQuery(
-        f"rule:{event.rule}", ACTION, contains=f"event {event.id} of index {cause},", after=after, before=before),
+        f"rule:{event.rule}", ACTION, contains=f"event {event.id} of index ", after=after, before=before),
         backward=True))
     attempts = []
     for record in islice(records, MAX_ATTEMPTS):

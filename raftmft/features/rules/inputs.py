@@ -4,13 +4,18 @@ A step that converts a file into one other file has a result. By default, action
 take the latest one. The exceptions are decrypt, which takes the source, and encrypt, which skips the results of encrypt
 so that a rule can encrypt for several recipients. All other actions take the source. `file=` overrides that.
 
-The entries that unzip writes are not results. Each is an upload for other rules, with an event of its own.
+The entries that unzip publishes are not results. Each is an upload for other rules, with an event of its own.
+
+A *private* result is lost unless a step takes it, so more actions do: those in TAKES_PRIVATE_RESULT_OF, and a move if
+no other step takes it. The entries of a private unzip are results.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Collection, Sequence
 
+from raftmft.core.rules.file_lists import FOR_EACH_FILE
 from raftmft.features.rules.actions.base import Invalid, Options
 
 SOURCE, RESULT = "source", "result"
@@ -19,6 +24,11 @@ RESULT_NEEDS = {"command": "to"}
 """The conversions that have a result only if an option is given."""
 TAKES_RESULT_OF = {**dict.fromkeys(("push", "command", "zip", "unzip"), CONVERSIONS),
                    "encrypt": ("decrypt", "zip", "command")}
+PRODUCERS = (*CONVERSIONS, "unzip")
+TAKES_PRIVATE_RESULT_OF = {**{name: (*producers, "unzip") for name, producers in TAKES_RESULT_OF.items()},
+                           "decrypt": ("unzip", "command", "decrypt"), "copy": PRODUCERS}
+TAKES_UNUSED_RESULT = ("move", "rename")
+_OWN_NAME = re.compile(r"/$|\{\{\s*(name|stem|sent_name|path|file|digest)\b")
 Step = tuple[str, Options]
 
 
@@ -27,20 +37,44 @@ def has_result(name: str, options: Options) -> bool:
     return name in CONVERSIONS and (name not in RESULT_NEEDS or bool(options.get(RESULT_NEEDS[name])))
 
 
-def input_steps(steps: Sequence[Step]) -> list[int]:
-    """For each step, the step (counted from 1) whose result it gets, or 0 for the source. Raises ValueError."""
+def input_steps(steps: Sequence[Step], private: Collection[int] = ()) -> list[int]:
+    """For each step, the step (counted from 1) whose result it gets, or 0 for the source. Raises ValueError.
+
+    `private` has the steps whose results are private.
+    """
     found = []
     for at, (name, options) in enumerate(steps):
         choice = options["file"]
         if choice not in ("", SOURCE, RESULT):
             raise Invalid(f"{name}: file must be {SOURCE} or {RESULT}", "file", at + 1)
         producers = {SOURCE: (), RESULT: CONVERSIONS}.get(choice, TAKES_RESULT_OF.get(name, ()))
-        found.append(max((number for number, earlier in enumerate(steps[:at], 1)
-                          if earlier[0] in producers and has_result(*earlier)), default=0))
+        private_producers = {SOURCE: (), RESULT: PRODUCERS}.get(choice, TAKES_PRIVATE_RESULT_OF.get(name, ()))
+        taken = [number for number, earlier in enumerate(steps[:at], 1) if (
+            earlier[0] in private_producers if number in private else earlier[0] in producers and has_result(*earlier))]
+        if name == "copy" and taken:  # after `decrypt, encrypt to=`, it must not get the clear text
+            taken += [number for number, earlier in enumerate(steps[:at], 1) if has_result(*earlier)]
+        found.append(max(taken, default=0))
         if choice == RESULT and not found[-1]:
             raise Invalid(f"{name}: file={RESULT} needs an earlier step that writes one file: encrypt, decrypt, zip or "
                           "command to=", "file", at + 1)
+    for at, (name, options) in enumerate(steps):
+        latest = max((number for number in private if number <= at), default=0)
+        if name in TAKES_UNUSED_RESULT and not options["file"] and latest not in _used(steps, found):
+            found[at] = latest
     return found
+
+
+def _used(steps: Sequence[Step], inputs: Sequence[int]) -> set[int]:
+    """The steps whose result another step delivers or converts."""
+    return {source for (name, _), source in zip(steps, inputs, strict=True)
+            if name in (*TAKES_PRIVATE_RESULT_OF, *TAKES_UNUSED_RESULT)}
+
+
+def is_unpacked(steps: Sequence[Step], inputs: Sequence[int], step: int) -> bool:
+    """Whether a step has one result for each file of an archive."""
+    while step and steps[step - 1][0] not in ("zip", "unzip"):
+        step = inputs[step - 1]
+    return bool(step) and steps[step - 1][0] == "unzip"
 
 
 def input_text(step: int) -> str:
@@ -48,12 +82,19 @@ def input_text(step: int) -> str:
     return f"the result of step {step}" if step else "the source file"
 
 
-def warnings(steps: Sequence[Step]) -> list[str]:
-    """Lines about steps that get the clear text after an encryption, or the archive after it was unpacked."""
-    lines = []
+def warnings(steps: Sequence[Step], private: Collection[int] = ()) -> list[str]:
+    """Lines about steps that get the clear text after an encryption, or the archive after it was unpacked, and
+    about private results that would be lost.
+    """
+    inputs = input_steps(steps, private)
+    lines = [f"no step uses the private result of step {step} ({steps[step - 1][0]}), so it is lost; add to= to keep "
+             "it, or add a step that delivers it" for step in private if step not in _used(steps, inputs)]
     for at, (name, options) in enumerate(steps):
-        earlier = [] if options["file"] else [one for one, _ in steps[:at]]
-        if name in ("copy", "move") and "encrypt" in earlier:
+        earlier = [] if options["file"] else [one for step, (one, _) in enumerate(steps[:at], 1) if step not in private]
+        to = options.get("to", "")
+        if name in FOR_EACH_FILE and to and not _OWN_NAME.search(to) and is_unpacked(steps, inputs, inputs[at]):
+            lines.append(f"step {at + 1} ({name}) gives all unpacked files the same name; end to= with a slash")
+        if name in ("copy", "move") and "encrypt" in earlier and not inputs[at]:
             lines.append(f"step {at + 1} ({name}) gets the source file, not the encrypted one; add file={RESULT} for "
                          f"that, or file={SOURCE} to confirm")
         if name in TAKES_RESULT_OF and "unzip" in earlier:

@@ -20,7 +20,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.paging import paged
 from raftmft.core.rules.actions.commands import TombstonesExpire
-from raftmft.core.rules.commands import EventsTake, Happened, RuleRewind
+from raftmft.core.rules.commands import EventFilesSweep, EventsTake, Happened, RuleRewind
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWOUND, SCHEDULE
@@ -37,6 +37,7 @@ from raftmft.wakeups import beat
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
 TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
+MAX_SWEEPS_PER_LOOK = 50
 ON_TIME_MS = 60_000
 SOON_MS = 14 * 86_400_000
 _EXPIRIES = """SELECT name, (SELECT json_extract(fields, '$.expires') FROM terms WHERE kind = 'user' AND name = u.name),
@@ -71,6 +72,10 @@ class RuleScheduler:
         machine = self._machine
         if not machine.tombstones.is_empty() and machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
             await self._epoch.execute(TombstonesExpire(now))
+        for _ in range(MAX_SWEEPS_PER_LOOK):
+            if not (event := machine.events.files.leftover()):
+                break
+            await self._epoch.execute(EventFilesSweep(event))
         if not machine.rules.may_have_work:
             return
         await self._reassign_events(lost_members(self._dead(), self._driver.status().contacts))

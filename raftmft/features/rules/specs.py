@@ -26,6 +26,7 @@ from raftmft.core.levels import (
     not_yet,
 )
 from raftmft.core.protocols import level_of_protocols
+from raftmft.core.rules.file_lists import has_private_results
 from raftmft.core.rules.store import ACTION_FAILED, all_actions, failure_spec
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
@@ -177,7 +178,15 @@ def lacks_secrets(stored: Spec) -> bool:
 
 def inputs_of(spec: Spec) -> list[int]:
     """For each action, the step whose result it works on, or 0 for the event's file. Raises ValueError."""
-    return inputs.input_steps([(name, options) for name, _, options in map(opened, spec["actions"])])
+    return inputs.input_steps([(name, options) for name, _, options in map(opened, spec["actions"])],
+                              private_steps(spec))
+
+
+def private_steps(spec: Spec) -> list[int]:
+    """The steps, counted from 1, whose results are private."""
+    actions = [Action.parse(action["line"]) for action in spec["actions"]] if has_private_results(spec) else []
+    return [step for step, action in enumerate(actions, 1) if not action.given.get("to")
+            and (action.name == "unzip" or inputs.has_result(action.name, action.options()))]
 
 
 def warnings_of(spec: Spec, vault: Sealer) -> list[str]:

@@ -11,7 +11,7 @@ The event references the archive until then, so it survives being deleted or rep
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial, reduce
@@ -35,6 +35,7 @@ from raftmft.core.rules.actions.commands import EventAction, EventEntry
 from raftmft.core.rules.actions.files import source_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.rules.events import Event
+from raftmft.core.rules.file_lists import MADE_FROM, SUBDIRECTORY
 from raftmft.core.state import Refuse
 from raftmft.features.rules import results
 from raftmft.features.rules.actions.base import Facts, Options
@@ -79,6 +80,39 @@ def progress_text(event: Event) -> str:
     return f"{progress.published} of {counted(progress.files, 'file')} unpacked" if progress.key else ""
 
 
+async def check_rights(machine: Machine, archive: Event, usual_directory: str, targets: Iterable[str]) -> None:
+    """Raises Failed if the files of an archive would get around the sender's rights. Raises Refuse for an unknown tree.
+
+    An action needs no rights, so a rule may unpack where the sender cannot write. However, the sender chooses the
+    names of the archive and its entries, and these must not lead to a path that is more restricted than that.
+    """
+    user = archive.facts["user"]
+    if (profile := sender_of(machine.profiles, user, source_of(archive, "unzip").transfer)) is None:
+        return
+
+    def rights_at(root: int, target: str) -> int:
+        paths = profile.view.paths(root, tuple(bytes_of(target).split(b"/")[2:]))
+        return reduce(or_, (profile.view.rule(path).rights for path in paths), 0)
+
+    async for target in Walk().over(targets, QUERY_COST):
+        rights = rights_at(root := _root_of(machine, target), target)
+        if not rights & WRITE and rights_at(root, usual_directory) & ~rights:
+            raise BadArchive(f"user {user} may not write {clipped(target)}; ask for an archive with other names, or "
+                             "grant the right and retry the event")
+
+
+def anonymous(facts: Facts) -> Facts:
+    """Returns the facts without the names that the sender has chosen."""
+    return {**facts, "name": "_", "stem": "_", "sent_name": "_", SUBDIRECTORY: ""}
+
+
+def _root_of(machine: Machine, path: str) -> int:
+    kind, name = owner_of(path)
+    machine.catalog.require(kind, name)
+    query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
+    return int(machine.catalog.rows(query, name)[0][0])
+
+
 class Unpacker:
     """One attempt at unpacking. `command` has the fields that all entries share, and the event's current progress."""
 
@@ -92,7 +126,7 @@ class Unpacker:
     async def run(self, options: Options, facts: Facts) -> str:
         """Returns the answer for the audit log. Raises Failed or RaftmftError."""
         self._directory = directory_of(options, facts)
-        self._usual_directory = directory_of(options, {**facts, "name": "_", "stem": "_", "sent_name": "_"})
+        self._usual_directory = directory_of(options, anonymous(facts))
         async with aclosing(self._reader):
             most = int(options["entries"])
             listing = await listing_of(await self._reader.entries(most), options["encoding"], most)
@@ -107,7 +141,9 @@ class Unpacker:
         return f"unpacked {counted(len(files), 'file')} ({size_text(size)}){omitted or ''}"
 
     async def _unpack(self, files: Files, directories: list[bytes]) -> None:
-        key = blake3(self._archive.ids + self._directory.encode()).hexdigest(8)
+        facts = self._archive.facts  # a private result may have other chunks after it was rebuilt
+        identity = facts["digest"].encode() if MADE_FROM in facts else self._archive.ids
+        key = blake3(identity + self._directory.encode()).hexdigest(8)
         saved = Progress.parse(self._command.before)
         progress = saved if saved.key == key else Progress(key, 0, len(files))
         files = files[progress.published :]
@@ -116,7 +152,8 @@ class Unpacker:
         except Refuse as refusal:
             raise Failed(f"{self._directory} cannot take the archive's files: {refusal}",
                          final=refusal.rejection.code == Code.NAME_TOO_LONG) from None
-        await self._check_rights(files, missing)
+        targets = map(self._target, [*dict(files), *missing])
+        await check_rights(self._machine, self._archive, self._usual_directory, targets)
         verdicts = [await self._check_content(*file) async for file in Walk().over(files, QUERY_COST)]
         for path in missing:
             await self._propose(replace(self._command, target=self._target(path)))
@@ -135,7 +172,8 @@ class Unpacker:
         This only avoids a partial result. The state machine decides again for each file.
         """
         machine, walk, base = self._machine, Walk(), tuple(bytes_of(self._directory).split(b"/")[2:])
-        inode, reached, new_directories = self._root(), "/" + self._directory.split("/")[1], 0
+        root = _root_of(machine, self._directory)
+        inode, reached, new_directories = root, "/" + self._directory.split("/")[1], 0
         for name in base:
             reached += f"/{text_of(name)}"
             inode = self._subdirectory(inode, name, reached)
@@ -154,38 +192,12 @@ class Unpacker:
             more_bytes, more_files = more_bytes + entry.size - (freed_bytes or 0), more_files + (freed_bytes is None)
             peak_bytes, peak_files = max(peak_bytes, more_bytes), max(peak_files, more_files)
         missing = [path for path in directories if not inodes[path]]
-        tree, size = machine.namespace.tree_of(self._root()), sum(entry.size for _, entry in files)
+        tree, size = machine.namespace.tree_of(root), sum(entry.size for _, entry in files)
         whole_quota = results.quota_limits(machine, self._directory, self._command.exists, is_published=False)
         results.check_size(self._directory, whole_quota + results.disk_limits(self._volume), size)
         check_space(Space(machine.file_actions.admission.quota(tree), peak_bytes, peak_files), self._source.origin)
         machine.namespace.directories.check(tree, new_directories + len(missing))
         return missing
-
-    async def _check_rights(self, files: Files, directories: list[bytes]) -> None:
-        """Raises Failed if an archive would get around the sender's rights.
-
-        An action needs no rights, so a rule may unpack where the sender cannot write. However, the sender chooses the
-        names of the archive and its entries, and these must not lead to a path that is more restricted than that.
-        """
-        user, walk, root = self._archive.facts["user"], Walk(), self._root()
-        if (profile := sender_of(self._machine.profiles, user, self._source.transfer)) is None:
-            return
-
-        def rights_at(target: str) -> int:
-            paths = profile.view.paths(root, tuple(bytes_of(target).split(b"/")[2:]))
-            return reduce(or_, (profile.view.rule(path).rights for path in paths), 0)
-
-        usual = rights_at(self._usual_directory)
-        async for path in walk.over([*dict(files), *directories], QUERY_COST):
-            if usual & ~(rights := rights_at(self._target(path))) and not rights & WRITE:
-                raise BadArchive(f"user {user} may not write {clipped(self._target(path))}; ask for an archive with "
-                                 "other names, or grant the right and retry the event")
-
-    def _root(self) -> int:
-        kind, name = owner_of(self._directory)
-        self._machine.catalog.require(kind, name)
-        query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
-        return int(self._machine.catalog.rows(query, name)[0][0])
 
     def _subdirectory(self, parent: int, name: bytes, shown: str) -> int:
         """Returns a directory's inode, or 0 if it does not exist. Symbolic links are never followed."""

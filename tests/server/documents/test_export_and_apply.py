@@ -43,6 +43,7 @@ NOT_CONFIGURATION = {
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "protected_trash", "stale_histories",
     "reservations", "reserved_trees",
+    "event_files", "event_leftovers",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
     "symlinks", "symlink_scan", "digest_cursors", "reference_log", "reference_log_sizes", "open_journals",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",

@@ -97,6 +97,8 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.EventFile(1, 2, "write", "/ann/a", True, Manifest(0), "d", 3), c.EventsTake("m", ("n",)),
     c.EventRetry((1,), True, "root"), c.EventAttempt(1, 2, "no", 3, "webhook to h", "HTTP 503", 1),
     c.EventFileAttempt(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,)), "decrypt", "done"),
+    c.EventResult(1, 2, 3, 4, 1, 0, "/ann/a", Manifest(0), "d", 3, c.Verdict((1,)), "unzip", "done", (1, 2), "d"),
+    c.EventFilesSweep(1),
     c.EventEntry(1, 2, "", "unzip 1", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,)), "unzip to /ann"),
     c.ProviderSet("https://login.example", "id", b"x", "openid", "groups", (("a", "admin"),), "root"),
     c.NoOp(b"p"), c.Bootstrap("c", "i", (SPEC, SPEC), "k", b"h", b"a", 2), c.MemberBoot("m", b"n", "v"),

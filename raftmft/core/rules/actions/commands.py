@@ -9,6 +9,7 @@ from raftmft.core.command import (
     EVENT_ORDER,
     EXPECTED_FILES,
     RELEASE_0_4,
+    RELEASE_0_5,
     Command,
     Frees,
     Path,
@@ -42,7 +43,8 @@ class EventAction(Command):
 
     The verbs copy, move, rename and delete work on the result of step `result` (counted from 1), or on the event's file
     if that is 0. "write" publishes `content` as this step's result. "restore" only records `content` as the result of
-    the earlier step `result`, and does not end the turn. For `exists`, see targets.py.
+    the earlier step `result`, and does not end the turn. For `exists`, see targets.py. From feature level 14, "pass"
+    makes a batch's marker a result of this step.
 
     The command is rejected as UNINSPECTED if it lacks a verdict that the target requires. Value: {"again": True} if
     only a missing directory of `target` was created, in which case the command must be proposed again; otherwise {}.
@@ -108,6 +110,40 @@ class EventEntry(Command):
         """Returns the action that publishes the file."""
         return EventAction(self.event, self.turn, "copy", self.target, self.exists, self.result, self.content,
                            self.digest, self.placement, self.verdict)
+
+
+@command(910, RELEASE_0_5)
+class EventResult(Command):
+    """Stores a private result of `step` at `position` in that step's list (file_lists.py). The position must be the
+    list's end, or have a discarded result. Otherwise the command is rejected as STALE_COMMAND.
+
+    The input was the file at `item` in the result of step `result`. `target` is the path that a visible result would
+    have, which decides the inspection. A file of an archive has the facts `entry` and `subdirectory`. Any other result
+    of the current step ends the turn, and so does a refusal. The other fields are as in EventFileAttempt.
+
+    Value: {"refused": the event's error} or {}.
+    """
+
+    event: int
+    turn: int
+    step: int
+    position: int
+    result: int
+    item: int
+    target: str = ""
+    content: Manifest | None = None
+    digest: str = ""
+    placement: int = 0
+    verdict: Verdict = field(default_factory=Verdict)
+    action: str = ""
+    answer: str = ""
+    entry: tuple[int, ...] = ()
+    subdirectory: str = ""
+
+    def as_action(self) -> EventAction:
+        """Returns the action that would publish the result."""
+        return EventAction(self.event, self.turn, "write", self.target, "wait", self.result, self.content, self.digest,
+                           self.placement, self.verdict)
 
 
 @command(170, EVENT_ORDER)

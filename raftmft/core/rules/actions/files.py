@@ -27,7 +27,8 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt
+from raftmft.core.rules import file_lists
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import Attempts
@@ -64,10 +65,12 @@ class FileActions:
         self._attempts, self.admission = attempts, Admission(state, namespace)
         self.handlers: Handlers = {
             EventFile: self.apply_level_5, EventAction: self.apply, EventFileAttempt: self.apply_recorded,
-            EventEntry: self.apply_entry}
+            EventEntry: self.apply_entry, EventResult: self.apply_private}
 
-    def case_of(self, command: EventAction) -> Case:
+    def case_of(self, command: EventAction | EventResult) -> Case:
         """Returns the inspection case for the action's target. Raises Refuse if the turn is over or has no file."""
+        if isinstance(command, EventResult):
+            return self._case(self._private_input(command), command.as_action())
         return self._case(self._input(command), command)
 
     def apply_level_5(self, command: EventFile) -> dict[str, Any]:
@@ -101,14 +104,17 @@ class FileActions:
             return self._events.step(EventStep(event.id, event.turn, error))
         if command.verb == "delete":
             self._delete(event)
+            self._events.files.discard(event, command.result)
+        elif command.verb == "pass" and event.facts.get(file_lists.MARKER):
+            self._events.files.append(event._replace(file=0), event.step + 1)
         elif (target := self._targets.reach(event.rule, command.target)) is None:
             return {"again": True}
         elif command.verb in ("copy", "write"):
             self._copy(event, command, *target)
         else:
-            self._move(event, command, *target)
+            self._move(self._with_former_name(event), command, *target)
         on_end(event, "")
-        return self._events.step(EventStep(event.id, event.turn))
+        return self._events.step(EventStep(event.id, event.turn), command.result)
 
     def apply_entry(self, command: EventEntry) -> dict[str, Any]:
         """Applies EventEntry."""
@@ -132,6 +138,55 @@ class FileActions:
             self._state.db.execute("UPDATE events SET due_ms = 0 WHERE id = ?", (event.id,))
         return self._events.save_progress(EventProgress(event.id, event.turn, command.after))
 
+    def apply_private(self, command: EventResult) -> dict[str, Any]:
+        """Applies EventResult. The result passes the sender's limits and the inspection as if it were published."""
+        files, action, source = self._events.files, command.as_action(), self._private_input(command)
+        event = self._events.in_turn(command.event, command.turn)
+        before = files.first(event, command.step, command.position)
+        is_new = command.step == event.step + 1 and command.position == files.end(event, command.step)
+        if not is_new and not (before and before.item == command.position and file_lists.is_discarded(before)):
+            raise Refuse(Code.STALE_COMMAND, "another attempt has stored this result meanwhile")
+        result = self._written(source, action)._replace(file=0, file_version=self._state.index, item=command.position)
+        if command.verdict.rule:
+            error = self._refuse(source, action)
+            self._attempts.record(source, command.action, ActionResult(GAVE_UP, error))
+            self._events.step(EventStep(event.id, event.turn, error))
+            return {"refused": error}
+        facts = before.facts if before else self._private_facts(result, command)
+        if (origin := source_of(source, self._action_of(source, action))).origin.is_unwrapped:
+            self.admission.check_unwrapped(origin, bytes_of(facts["name"]), result.size)
+        self._inspect(source, action)
+        files.put(result._replace(facts=facts | {"size": result.size, "digest": command.digest}), command.step)
+        if command.entry or not is_new:
+            return {}
+        self._attempts.record(source, command.action, ActionResult(SUCCEEDED, command.answer))
+        return self._events.step(EventStep(event.id, event.turn), command.result)
+
+    def _private_input(self, command: EventResult) -> Event:
+        event = self._events.in_turn(command.event, command.turn)._replace(step=command.step - 1, item=command.item)
+        if (source := self._events.with_result(event, command.result)) is None:
+            raise Refuse(Code.INVALID, f"step {command.result} has no result")
+        return source
+
+    def _private_facts(self, result: Event, command: EventResult) -> Facts:
+        last, source = self._events.files.last(result, command.step), result.facts["file"]
+        facts = self._facts_at(result, command.target) | {
+            "before": source, file_lists.MADE_FROM: [command.result, command.item],
+            file_lists.LIST_BYTES: result.size + (last.facts.get(file_lists.LIST_BYTES, 0) if last else 0)}
+        if command.entry:
+            facts.setdefault(file_lists.BASE, source.rpartition("/")[0])
+            facts |= {file_lists.ENTRY: command.entry, file_lists.SUBDIRECTORY: command.subdirectory}
+        return facts
+
+    def _with_former_name(self, event: Event) -> Event:
+        if not self._events.files.has_any(event, 1):
+            return event
+        names = [*event.facts.get(file_lists.FORMER_NAMES, ()), [event.step + 1, event.facts["name"]]]
+        return event._replace(facts=event.facts | {file_lists.FORMER_NAMES: names})
+
+    def _fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
+        self._triggers.fire(trigger, file_lists.without_list_facts(facts), file)
+
     def _refuse(self, event: Event, command: EventAction) -> str:
         """Records that an inspector has refused the target, and returns the event's error."""
         refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
@@ -140,9 +195,9 @@ class FileActions:
     def _input(self, command: EventAction) -> Event:
         """Returns the event with the file that the action works on: its own, or the result of an earlier step."""
         event = self._events.in_turn(command.event, command.turn)
-        if not event.file:
+        if not event.file and not self._events.files.has_any(event):
             raise Refuse(Code.INVALID, NO_FILE)
-        if not command.result or command.verb == "restore":
+        if command.verb == "restore":
             return event
         if (result := self._events.with_result(event, command.result)) is None:
             raise Refuse(Code.INVALID, f"step {command.result} has no result")
@@ -154,7 +209,7 @@ class FileActions:
             self._detach(event, *source)
             self._namespace.unlink(*source, event.file, protect_ms=self._protect_ms(event))
             self._namespace.changed(source[0])
-            self._triggers.fire("delete", facts)
+            self._fire("delete", facts)
 
     def _copy(self, event: Event, command: EventAction, parent: int, name: bytes, outcome: str = "ok") -> Event:
         """Creates the target file, and returns the event with that file in place of its own."""
@@ -168,7 +223,7 @@ class FileActions:
         self._place(copy, parent, name, file, sent)
         self._namespace.gate.set_author(file, self._uid(event))
         facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent, outcome)
-        self._triggers.fire(UPLOAD, facts, file)
+        self._fire(UPLOAD, facts, file)
         copy = copy._replace(file=file, file_version=file, facts=_for_later_actions(facts))
         if command.verb == "write" and self._fresh.is_on:
             self._events.set_file(copy, event.step + 1)
@@ -212,7 +267,7 @@ class FileActions:
         namespace.changed(source[0])
         self._place(event, parent, name, event.file, sent)
         self._events.set_file(event._replace(facts=_for_later_actions(facts)), command.result)
-        self._triggers.fire(UPLOAD if leaves else "rename", facts, event.file)
+        self._fire(UPLOAD if leaves else "rename", facts, event.file)
 
     def _follows_download(self, event: Event) -> bool:
         return self._namespace.gate.policies.is_level_13 and (

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules.actions.forms import Form
 from raftmft.features.transfers.service import Transfers
@@ -19,6 +21,7 @@ from raftmft.text.display import clipped
 
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
+File = tuple[Facts, Callable[[], AsyncGenerator[bytes, None]]]
 FAILURE_PLACEHOLDERS = ("error", "failed_rule", "failed_event", "failed_step", "failed_action")
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
                 "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_PLACEHOLDERS)
@@ -94,6 +97,16 @@ class Job:
     transfers: Transfers | None = None
     endpoint: Callable[[str], Awaitable[Endpoint]] = _no_endpoint
     mailer: Mailer | None = None
+    listed: Callable[[], AsyncGenerator[File, None]] | None = None
+
+    async def files(self) -> AsyncGenerator[File, None]:
+        """Yields the facts and the content of each input file, except for a batch's marker."""
+        if self.listed is None:
+            yield self.facts, self.content
+            return
+        async with aclosing(self.listed()) as files:
+            async for file in files:
+                yield file
     connected: Callable[[], None] = lambda: None
 
 
@@ -133,6 +146,13 @@ class Kind:
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:
     """Replaces each {{name}} with its fact, escaped by `quote`. Placeholders inside a fact are not expanded."""
     return _PLACEHOLDER.sub(lambda match: quote(str(facts[match[1]])), template)
+
+
+def with_file_name(template: str, facts: Facts) -> str:
+    """Completes a target that ends with a slash, or is just the name. A file from an archive keeps its subdirectory."""
+    if not template.endswith("/") and template != "{{name}}":
+        return template
+    return template.removesuffix("{{name}}") + "{{subdirectory}}/" * bool(facts.get(SUBDIRECTORY)) + "{{name}}"
 
 
 def before_placeholders(template: str) -> str:

@@ -10,7 +10,17 @@ from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, owner_of
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import EXISTS, FAIL, NUMBER, OVERWRITE, WAIT
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, before_placeholders, fill, is_yes
+from raftmft.core.rules.file_lists import BASE, SUBDIRECTORY
+from raftmft.features.rules.actions.base import (
+    Facts,
+    Job,
+    Kind,
+    Options,
+    before_placeholders,
+    fill,
+    is_yes,
+    with_file_name,
+)
 from raftmft.features.rules.actions.forms import CHOICE, FLAG, PATH, Form, Input
 from raftmft.node.egress.errors import Failed
 
@@ -33,12 +43,13 @@ def target_of(template: str, facts: Facts) -> str:
     is appended. Only {{path}}, {{file}} and {{before}} can insert slashes.
     """
     names = {name: str(value).replace("/", "_") for name, value in facts.items()}
-    names |= {name: facts[name] for name in ("path", "file", "before")}
-    path = fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_")
+    names |= {name: facts.get(name, "") for name in ("path", "file", "before", SUBDIRECTORY)}
+    path = fill(with_file_name(template, facts), names, lambda text: text or "_")
     steps = [step for step in path.split("/") if step]
     if {".", ".."} & set(steps):
         raise Failed(f"{path} contains a name that consists only of dots; change to=", final=True)
-    return posixpath.join("/" if template.startswith("/") else posixpath.dirname(facts["file"]), *steps)
+    directory = facts.get(BASE) or posixpath.dirname(facts["file"])
+    return posixpath.join("/" if template.startswith("/") else directory, *steps)
 
 
 def exists_of(options: Options) -> str:

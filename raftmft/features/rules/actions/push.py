@@ -16,9 +16,20 @@ from dataclasses import asdict
 import trio
 
 from raftmft.core.names import bytes_of, text_of
+from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
+from raftmft.features.rules.actions.base import (
+    Facts,
+    Job,
+    Kind,
+    Options,
+    UnknownHostKey,
+    check_template,
+    fill,
+    is_yes,
+    with_file_name,
+)
 from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
 from raftmft.node.egress import allowed_addresses, credential_programs, proxies
 from raftmft.node.egress.errors import Failed
@@ -48,7 +59,8 @@ def remote_path(template: str, facts: Facts) -> bytes:
     """
     names = {name: re.sub(r"[/\\]", "_", str(value)) for name, value in facts.items()}
     names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem", "sent_name")}
-    path = bytes_of(fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_"))
+    names[SUBDIRECTORY] = facts.get(SUBDIRECTORY, "")
+    path = bytes_of(fill(with_file_name(template, facts), names, lambda text: text or "_"))
     steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # On Windows, a backslash is a separator.
     if not steps or {b".", b".."} & set(steps):
         raise Failed(f"{text_of(path)} contains a name that consists only of dots; change to=", final=True)

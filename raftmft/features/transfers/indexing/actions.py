@@ -31,7 +31,7 @@ class Actions:
         outcome = "ok" if result.state == SUCCEEDED else FAILED if result.state == GAVE_UP else RETRYING
         self._writer.step(owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result),
                           event=step.event)
-        state = outcome if outcome != "ok" else DONE if step.step >= step.steps else _RUNNING
+        state = outcome if outcome != "ok" else DONE if step.is_last else _RUNNING
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
         self._update_delivery(transfer)
 

@@ -1,0 +1,211 @@
+"""The lists of files that belong to an event. Requires feature level 14.
+
+List 0 has the files of a batch. List N has the results of step N, if they are private or the event has another list.
+A *file* is an Event with that file's facts and content, whose `item` is its position in the list. A step whose input
+is a list takes one turn for each file, and the event's own `item` is its cursor.
+
+A *private* result has no inode. When its event fails, it is *discarded*: the row keeps its facts and loses its content,
+and the node rebuilds it if a later turn needs it. The cursor therefore never goes back, and no delivery is repeated.
+
+One entry cleans up a bounded number of rows. An event that has more is listed in `event_leftovers`, and does not run
+until EventFilesSweep has dealt with them.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from typing import TYPE_CHECKING, Any
+
+from raftmft.core.command import RELEASE_0_5
+from raftmft.core.rules.commands import EventFilesSweep
+from raftmft.core.rules.registry import Facts, RuleRegistry
+from raftmft.core.rules.tables import PRIVATE_CONTENT
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+
+if TYPE_CHECKING:
+    from raftmft.core.rules.events import Event
+
+MARKER = "marker"
+"""The fact of a batch's last file, which conversions pass on unchanged."""
+SUBDIRECTORY, BASE, ENTRY = "subdirectory", "base", "entry"
+"""The facts of a privately unpacked file and of its results: its directory in the archive, the archive's own directory,
+and [its number from 1, the number of files in the archive].
+"""
+MADE_FROM, LIST_BYTES = "made_from", "list_bytes"
+"""The facts of a private result: [step, position] of its input, and the size of its list up to and including it."""
+FORMER_NAMES = "former_names"
+"""The fact with [step, previous name] for each step that has renamed the file. Rebuilding a result needs them."""
+FILES_OF = "files_of"
+"""The fact of an event that works on the batch of another event, with that event's ID."""
+_LIST_FACTS = (MARKER, SUBDIRECTORY, BASE, ENTRY, MADE_FROM, LIST_BYTES, FORMER_NAMES, FILES_OF)
+
+FOR_EACH_FILE = ("push", "command", "copy", "move", "rename", "delete", "encrypt", "decrypt", "convert", "unzip")
+_INCIDENTAL_OPTIONS = ("timeout", "overwrite", "exists", "limit", "entries", "temporary", "host_key", "key", "password",
+                       "passphrase", "ssh_rsa")
+"""Changing these does not make the files that a step has completed obsolete."""
+ALL_LISTS, NO_LIST = -1, 1 << 30
+CLEANED_WITH_EVENT, CLEANED_BY_SWEEP = 8, 1000
+_DISCARD = "UPDATE event_files SET file_version = 0, size = 0, depth = 0, ids = x''"
+Spec = dict[str, Any]
+
+
+def has_private_results(spec: Spec) -> bool:
+    """Returns whether the results of a rule's steps without to= are private."""
+    return spec.get("results") == "private"
+
+
+def is_discarded(file: Event) -> bool:
+    """Returns whether a file is a private result that must be rebuilt before it is used."""
+    return MADE_FROM in file.facts and not file.file_version
+
+
+def without_list_facts(facts: Facts) -> Facts:
+    """Returns the facts that the events of other rules inherit."""
+    return {name: value for name, value in facts.items() if name not in _LIST_FACTS}
+
+
+def comparable_lines(spec: Spec) -> list[str]:
+    """Returns the lines by which a retry finds the first changed step. Only a private unzip has results, so it differs
+    from a visible one. All other results remain usable when the setting changes.
+    """
+    return [line + " private=yes" * (has_private_results(spec) and line.startswith("unzip") and "to" not in _work(line))
+            for line in (action["line"] for action in spec["actions"])]
+
+
+def _work(line: str) -> dict[str, str]:
+    words = (word.partition("=") for word in shlex.split(line))
+    return {name: value for name, _, value in words if name not in _INCIDENTAL_OPTIONS}
+
+
+class FileLists:
+    """Stores the lists. Below feature level 14, all of them are empty."""
+
+    def __init__(self, state: State, settings: Settings, registry: RuleRegistry) -> None:
+        self._state, self._settings, self._registry = state, settings, registry
+
+    def page(self, event: Event, step: int, start: int = 0, limit: int = 100) -> list[Event]:
+        """Returns up to `limit` files of a list, from the position `start`."""
+        return self._files(event, step, "AND position >= ? ORDER BY position LIMIT ?", start, limit)
+
+    def first(self, event: Event, step: int, start: int = 0) -> Event | None:
+        """Returns the first file of a list from the position `start`."""
+        return next(iter(self.page(event, step, start, 1)), None)
+
+    def last(self, event: Event, step: int) -> Event | None:
+        """Returns the last file of a list."""
+        return next(iter(self._files(event, step, "ORDER BY position DESC LIMIT 1")), None)
+
+    def end(self, event: Event, step: int) -> int:
+        """Returns the position of the next file that is appended to a list."""
+        return last.item + 1 if (last := self.last(event, step)) else 0
+
+    def count(self, number: int, step: int, below: int = 1 << 62) -> int:
+        """Returns the number of files before a position in a list. It reads all of them."""
+        rows = self._rows("SELECT count(*) FROM event_files WHERE event = ? AND step = ? AND position < ?",
+                          number, step, below)
+        return rows[0][0] if rows else 0
+
+    def has_any(self, event: Event, from_step: int = 0) -> bool:
+        """Returns whether the event has a list."""
+        return bool(self._rows("SELECT 1 FROM event_files WHERE event = ? AND step >= ? LIMIT 1",
+                               _owner(event, from_step), from_step))
+
+    def current(self, event: Event, step: int) -> Event | None:
+        """Returns the file of a list that the event's turn works on, or the event itself if its action concerns several
+        files as a whole. Returns None if there is no such list.
+        """
+        if (file := self.first(event, step, event.item)) is None or (action := self._action(event)) in FOR_EACH_FILE:
+            return file
+        if action != "zip":
+            return file if step else event
+        return event if not file.facts.get(MARKER) and (ENTRY in file.facts or self.first(event, 0)) else file
+
+    def next_item(self, event: Event, step: int) -> int:
+        """Returns the cursor after a successful turn on a list, or 0 if that has completed the event's step."""
+        if not (files := self.page(event, step, event.item, 2))[1:]:
+            return 0
+        if (action := self._action(event)) == "zip" and (last := self.last(event, step)) and last.facts.get(MARKER):
+            return last.item
+        return files[1].item if action in FOR_EACH_FILE else 0
+
+    def can_continue(self, event: Event, spec: Spec) -> bool:
+        """Returns whether the files that the event's current step has completed still count under a changed rule."""
+        before = self._registry.spec_of(event.version)
+        old, new = ([_work(line) for line in comparable_lines(one)[event.step:][:1]] for one in (before, spec))
+        has_other_input = (has_private_results(before) != has_private_results(spec) and self.has_any(event, 1)
+                           and self._action(event) in ("copy", "move", "rename"))
+        return old == new and not has_other_input
+
+    def leftover(self, number: int = 0) -> int:
+        """Returns the lowest ID, from `number`, of an event that needs EventFilesSweep, or 0."""
+        rows = self._rows("SELECT event FROM event_leftovers WHERE event >= ? ORDER BY event LIMIT 1", number)
+        return rows[0][0] if rows else 0
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def append(self, file: Event, step: int = 0) -> int:
+        """Adds a file to the end of a list, and returns its position."""
+        position = self.end(file, step)
+        self.put(file._replace(item=position), step)
+        return position
+
+    def put(self, file: Event, step: int) -> None:
+        """Stores a file at its position in a list."""
+        self.remove(_owner(file, step), step, file.item)
+        facts = {name: value for name, value in file.facts.items() if name != FILES_OF}
+        self._rows("INSERT INTO event_files (event, step, position, facts, file, file_version, tree, size, depth, ids, "
+                   "is_private) VALUES (?,?,?,?,?,?,?,?,?,?,?)", _owner(file, step), step, file.item,
+                   json.dumps(facts, sort_keys=True), file.file, file.file_version, file.tree, file.size, file.depth,
+                   file.ids, MADE_FROM in facts and not file.file)
+
+    def remove(self, number: int, step: int, position: int) -> None:
+        """Removes a file from a list."""
+        self._rows("DELETE FROM event_files WHERE event = ? AND step = ? AND position = ?", number, step, position)
+
+    def discard(self, file: Event, step: int) -> None:
+        """Discards a file if it is a private result."""
+        self._rows(f"{_DISCARD} WHERE event = ? AND step = ? AND position = ? AND is_private", file.id, step, file.item)
+
+    def discard_all(self) -> None:
+        """Discards all private results of a restored state, because no backup has their content."""
+        self._rows(f"{_DISCARD} WHERE {PRIVATE_CONTENT}")
+
+    def clean(self, number: int, after_step: int) -> None:
+        """Deletes an event's lists after a step, and discards the private results in the others."""
+        if self._rows("SELECT 1 FROM event_files WHERE event = ? LIMIT 1", number):
+            self._rows("INSERT INTO event_leftovers VALUES (?1, ?2) ON CONFLICT (event) DO UPDATE SET "
+                       "after_step = min(after_step, ?2)", number, after_step)
+            self.sweep(EventFilesSweep(number), CLEANED_WITH_EVENT)
+
+    def sweep(self, command: EventFilesSweep, limit: int = CLEANED_BY_SWEEP) -> dict[str, Any]:
+        """Applies EventFilesSweep."""
+        db, number = self._state.db, command.event
+        some = "WHERE (event, step, position) IN (SELECT event, step, position FROM event_files"
+        for after_step, in self._rows("SELECT after_step FROM event_leftovers WHERE event = ?", number):
+            limit -= db.execute(f"DELETE FROM event_files {some} WHERE event = ? AND step > ? ORDER BY 2, 3 LIMIT ?)",
+                                (number, after_step, limit)).rowcount
+            limit -= db.execute(f"{_DISCARD} {some} INDEXED BY event_files_private WHERE event = ? AND "
+                                f"{PRIVATE_CONTENT} ORDER BY 2, 3 LIMIT ?)", (number, limit)).rowcount
+            if limit:
+                db.execute("DELETE FROM event_leftovers WHERE event = ?", (number,))
+        return {}
+
+    def _action(self, event: Event) -> str:
+        actions = self._registry.spec_of(event.version)["actions"][event.step:]
+        return str(actions[0]["line"]).partition(" ")[0] if actions else ""
+
+    def _files(self, event: Event, step: int, clause: str, *values: int) -> list[Event]:
+        rows = self._rows("SELECT position, facts, file, file_version, tree, size, depth, ids FROM event_files "
+                          f"WHERE event = ? AND step = ? {clause}", _owner(event, step), step, *values)
+        shared = {name: event.facts[name] for name in ("key", "event", FILES_OF) if name in event.facts}
+        return [event._replace(item=position, facts=json.loads(facts) | shared, file=file, file_version=version,
+                               tree=tree, size=size, depth=depth, ids=ids)
+                for position, facts, file, version, tree, size, depth, ids in rows]
+
+    def _rows(self, sql: str, *values: Any) -> list[Any]:
+        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= RELEASE_0_5 else []
+
+
+def _owner(event: Event, step: int) -> int:
+    return event.id if step else int(event.facts.get(FILES_OF, event.id))
