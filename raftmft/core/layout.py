@@ -5,8 +5,10 @@ The layout of a released level never changes, not even in the white space of its
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
+
+CHAIN_MODULUS = (1 << 40) - 87
 
 
 class Table(NamedTuple):
@@ -33,6 +35,44 @@ class Layout(NamedTuple):
 
     statements: Sequence[str]
     tables: Sequence[Table] = ()
+
+
+class Logged(NamedTuple):
+    """A table in the log of references. `key` is an indexed integer column, by which the scan proceeds.
+
+    `owner`, `position`, `depth` and `condition` are SQL, in which @ is the row. `columns` lists the other columns on
+    which the owner, the depth and the condition depend. The position is only a hint, so its changes are not logged.
+    """
+
+    table: str
+    key: str
+    owner: str
+    position: str
+    columns: str
+    condition: str = "@.size > 0"
+    depth: str = "@.depth"
+
+
+def echo_of(numbers: str, ids: str) -> str:
+    """Returns SQL that repeats the seven numbers and the ids of a log row as text. SQL has no hash function."""
+    return f"printf('%d %d %d %d %d %d %d %s', {numbers}, hex({ids}))"
+
+
+def log_triggers(source: int, logged: Logged) -> Iterator[str]:
+    """Yields the SQL for a table's triggers. `source` is its index in LOGGED (fs/reference_log.py)."""
+    values = f"@.{logged.key}, {logged.owner}, @.size, {logged.depth}"
+    compared = f"({values}, @.ids, {logged.condition})"
+    has_changed = f" AND {compared.replace('@', 'old')} != {compared.replace('@', 'new')}"
+    update = f"UPDATE OF {logged.key}, size, ids, {logged.columns}".rstrip(", ")
+    for name, event, row, delta, also in (
+            ("inserted", "INSERT", "new", 1, ""), ("deleted", "DELETE", "old", -1, ""),
+            ("gained", update, "new", 1, has_changed), ("lost", update, "old", -1, has_changed)):
+        chain = (f"((SELECT chain FROM reference_log ORDER BY seq DESC LIMIT 1) * 1000003 + "
+                 f"@.{logged.key} % {CHAIN_MODULUS} * 8191 + {delta} * @.size) % {CHAIN_MODULUS}")
+        numbers = f"{delta}, {logged.position}, {source}, {values}"
+        yield (f"CREATE TRIGGER {logged.table}_reference_{name} AFTER {event} ON {logged.table} "
+               f"WHEN {logged.condition}{also} BEGIN INSERT INTO reference_log "
+               f"VALUES (NULL, {chain}, {numbers}, @.ids, {echo_of(numbers, '@.ids')}); END").replace("@", row)
 
 
 def upgraded_default(option: str, value: str) -> str:

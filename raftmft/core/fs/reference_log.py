@@ -24,9 +24,12 @@ import sqlite3
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from raftmft.core.fs.tables import LOGGED, echo_of
+from raftmft.core.fs.tables import LOGGED_AT_13
+from raftmft.core.layout import echo_of
+from raftmft.core.rules.tables import EVENT_FILES
 from raftmft.errors import RaftmftError
 
+LOGGED = (*LOGGED_AT_13, EVENT_FILES)
 PAGE = 1024
 _BEFORE_ALL, _AFTER_ALL = -(1 << 63), (1 << 63) - 1
 _IS_INTACT = f"echo IS {echo_of('delta, position, source, key, owner, size, depth', 'ids')}"

@@ -7,9 +7,6 @@ be valid text. A partial upload never has the same name as a published entry.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import NamedTuple
-
 from raftmft.core.command import (
     BASELINE,
     ENCRYPTION,
@@ -21,7 +18,7 @@ from raftmft.core.command import (
     SMALL_FILES,
     WEB_ACCESS,
 )
-from raftmft.core.layout import Layout, Table
+from raftmft.core.layout import CHAIN_MODULUS, Layout, Logged, Table, log_triggers
 
 
 def _count(row: str, sign: str) -> str:
@@ -217,26 +214,8 @@ REFERENCE_LOG_ROWS, _TRIM_EVERY = 1 << 17, 256
 REFERENCE_LOG_BYTES = 32 << 20
 """Limits the chunk ids in the log. Their size is IDS_BYTES, because the echo repeats them in hex."""
 IDS_BYTES = "3 * coalesce(sum(length(ids)), 0)"
-_CHAIN_MODULUS = (1 << 40) - 87
 
-
-class Logged(NamedTuple):
-    """A table in the log of references. `key` is an indexed integer column, by which the scan proceeds.
-
-    `owner`, `position`, `depth` and `condition` are SQL, in which @ is the row. `columns` lists the other columns on
-    which the owner, the depth and the condition depend. The position is only a hint, so its changes are not logged.
-    """
-
-    table: str
-    key: str
-    owner: str
-    position: str
-    columns: str
-    condition: str = "@.size > 0"
-    depth: str = "@.depth"
-
-
-_LOGGED_AT_13 = (
+LOGGED_AT_13 = (
     Logged("inodes", "id", "@.uid", "@.version", "uid, depth", "@.ids != x''"),
     Logged("partials", "version", "@.uid", "@.version", "uid, depth"),
     Logged("resumable", "id", "@.uid", "@.version", "uid, depth, version", "@.size > 0 AND @.version > 0"),
@@ -249,43 +228,17 @@ _LOGGED_AT_13 = (
     Logged("ftp_replaced", "id", "@.tree", "@.version", "tree, depth"),
 )
 """These are part of the layout of feature level 13. A later table must get its triggers at its own level."""
-EVENT_FILES = Logged("event_files", "file_version", "@.tree", "@.file_version", "tree, depth")
-LOGGED = (*_LOGGED_AT_13, EVENT_FILES)
-
-
-def echo_of(numbers: str, ids: str) -> str:
-    """Returns SQL that repeats the seven numbers and the ids of a log row as text. SQL has no hash function."""
-    return f"printf('%d %d %d %d %d %d %d %s', {numbers}, hex({ids}))"
-
-
-def log_triggers(logged: Logged) -> Iterator[str]:
-    """Yields the statements that create a table's triggers for the log of references."""
-    source = LOGGED.index(logged)
-    values = f"@.{logged.key}, {logged.owner}, @.size, {logged.depth}"
-    compared = f"({values}, @.ids, {logged.condition})"
-    has_changed = f" AND {compared.replace('@', 'old')} != {compared.replace('@', 'new')}"
-    update = f"UPDATE OF {logged.key}, size, ids, {logged.columns}".rstrip(", ")
-    for name, event, row, delta, also in (
-            ("inserted", "INSERT", "new", 1, ""), ("deleted", "DELETE", "old", -1, ""),
-            ("gained", update, "new", 1, has_changed), ("lost", update, "old", -1, has_changed)):
-        chain = (f"((SELECT chain FROM reference_log ORDER BY seq DESC LIMIT 1) * 1000003 + "
-                 f"@.{logged.key} % {_CHAIN_MODULUS} * 8191 + {delta} * @.size) % {_CHAIN_MODULUS}")
-        numbers = f"{delta}, {logged.position}, {source}, {values}"
-        yield (f"CREATE TRIGGER {logged.table}_reference_{name} AFTER {event} ON {logged.table} "
-               f"WHEN {logged.condition}{also} BEGIN INSERT INTO reference_log "
-               f"VALUES (NULL, {chain}, {numbers}, @.ids, {echo_of(numbers, '@.ids')}); END").replace("@", row)
-
 
 _REFERENCE_LOG = (
     # See reference_log.py.
     """CREATE TABLE reference_log (
         seq INTEGER PRIMARY KEY, chain INTEGER, delta INTEGER, position INTEGER, source INTEGER, key INTEGER,
         owner INTEGER, size INTEGER, depth INTEGER, ids BLOB, echo TEXT)""",
-    f"INSERT INTO reference_log (seq, chain) SELECT 0, coalesce(max(version), 0) % {_CHAIN_MODULUS} FROM inodes "
+    f"INSERT INTO reference_log (seq, chain) SELECT 0, coalesce(max(version), 0) % {CHAIN_MODULUS} FROM inodes "
     "WHERE version > 0",
     f"CREATE TRIGGER reference_log_grown AFTER INSERT ON reference_log WHEN new.seq % {_TRIM_EVERY} = 0 "
     f"BEGIN DELETE FROM reference_log WHERE seq < new.seq - {REFERENCE_LOG_ROWS}; END",
-    *(trigger for logged in _LOGGED_AT_13 for trigger in log_triggers(logged)),
+    *(trigger for source, logged in enumerate(LOGGED_AT_13) for trigger in log_triggers(source, logged)),
 )
 
 _REFERENCE_LOG_SIZES = (

@@ -12,15 +12,15 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EVENT_ORDER, Handlers
-from raftmft.core.manifest import Manifest
 from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
+from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.order import SessionOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
@@ -44,46 +44,6 @@ INCOMPLETE = ("the file is incomplete, because a later block of its FTP upload h
 HELD_MS = 365 * 86_400_000
 """The delay of an event while the next block of its file arrives. The end of that block always ends it."""
 _encode = json.JSONEncoder(sort_keys=True).encode
-
-
-class Event(NamedTuple):
-    """An event. `file` is the inode that it concerns, or 0. `step` is the index of its next action."""
-
-    id: int
-    rule: str
-    version: int
-    facts: Facts
-    member: str
-    file: int
-    file_version: int
-    tree: int
-    size: int
-    depth: int
-    ids: bytes
-    state: str
-    step: int
-    turn: int
-    attempts: int
-    due_ms: int
-    error: str
-    session: int = 0
-    sequence: int = 0
-    blocked: int = 0
-    delay_ms: int = 0
-    progress: str = ""
-    item: int = 0
-    lane: str = ""
-    destination: str = ""
-
-    @property
-    def content(self) -> Manifest:
-        """The content of the file at the time of the event."""
-        return Manifest(self.size, self.depth, self.ids)
-
-    @property
-    def is_provisional(self) -> bool:
-        """Whether the event was delayed or held because its upload may be unfinished, and has not run."""
-        return not self.turn and self.due_ms > 0
 
 
 class Events:

@@ -15,17 +15,15 @@ from __future__ import annotations
 
 import json
 import shlex
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.rules.commands import EventFilesSweep
+from raftmft.core.rules.event import Event
 from raftmft.core.rules.registry import Facts, RuleRegistry
 from raftmft.core.rules.tables import PRIVATE_CONTENT
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
-
-if TYPE_CHECKING:
-    from raftmft.core.rules.events import Event
 
 MARKER = "marker"
 """The fact of a batch's last file, which conversions pass on unchanged."""

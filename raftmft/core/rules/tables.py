@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
-from raftmft.core.fs.tables import EVENT_FILES, log_triggers
-from raftmft.core.layout import Layout, Table
+from raftmft.core.layout import Layout, Logged, Table, log_triggers
 
 RESULT_POSITION = "max(file_version, 1)"
 """The SQL for a result's position. An unpublished result has no version, so a walk visits it first
@@ -81,6 +80,7 @@ _LEVEL_13 = (
         done = done - old.done, missed = missed - old.missed, loops = loops - old.loops; END""",
 )
 
+EVENT_FILES = Logged("event_files", "file_version", "@.tree", "@.file_version", "tree, depth")
 PRIVATE_CONTENT = "is_private AND size > 0"
 _FILE_LISTS = (
     # See file_lists.py. Each row protects its content. The `file_version` of a private result is the Raft index at
@@ -92,7 +92,7 @@ _FILE_LISTS = (
         PRIMARY KEY (event, step, position)) WITHOUT ROWID""",
     "CREATE INDEX event_files_by_content ON event_files (file_version)",
     f"CREATE INDEX event_files_private ON event_files (event, step, position) WHERE {PRIVATE_CONTENT}",
-    *log_triggers(EVENT_FILES),
+    *log_triggers(10, EVENT_FILES),
     "CREATE TABLE event_leftovers (event INTEGER PRIMARY KEY, after_step INTEGER NOT NULL)",
 )
 

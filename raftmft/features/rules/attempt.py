@@ -170,7 +170,8 @@ class Attempt:
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
                     self._set_answer, self._services.transfers,
                     partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
-                            settings=self._services.settings), self._services.mailer, connected=self.on_connected))
+                            settings=self._services.settings), self._services.mailer, connected=self.on_connected,
+                    listed=self._listed if is_listed else None))
                 self._set_answer(answer or "")
             elif self._name == "unzip":
                 await self._unpack(file, facts)

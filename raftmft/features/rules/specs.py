@@ -196,7 +196,8 @@ def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
     except RaftmftError:
         return []
     return [*(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
-            *inputs.warnings([(name, options) for name, _, options in actions[:len(spec["actions"])]])]
+            *inputs.warnings([(name, options) for name, _, options in actions[:len(spec["actions"])]],
+                             private_steps(spec))]
 
 
 def _from_request(line: str, values: Values) -> Wanted:
