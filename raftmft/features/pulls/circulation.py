@@ -28,6 +28,7 @@ from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import JobSettings, below, joined
 from raftmft.core.rules.actions.files import MAX_CHAIN
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.file_lists import BASE, without_list_facts
 from raftmft.core.rules.registry import SELECTION, SIZES, Facts, Rule, RuleRegistry, without
 from raftmft.core.rules.selection import is_scoped, selection_of
 from raftmft.core.rules.store import triggers_of
@@ -214,9 +215,10 @@ class _Search:
                 continue
             way, files, actions = (*chain, ("rule", rule.name)), {0: facts}, _actions(rule.spec)
             with suppress(Failed, ValueError):  # the event would fail
-                for step, source in enumerate(inputs.input_steps(actions)):
+                private = specs.private_steps(rule.spec)
+                for step, source in enumerate(inputs.input_steps(actions, private)):
                     verb, options = actions[step]
-                    values = _placeholders(file := files[source], rule.name)
+                    values = _placeholders(file := files[source], rule.name) | {BASE: file.get(BASE, "")}
                     if verb == "push":
                         yield options, remote_path(options["to"], values), way
                     elif verb in ("copy", "move", "rename", "unzip") or inputs.has_result(verb, options):
@@ -225,9 +227,11 @@ class _Search:
                         is_moved, (_, tree, path) = verb in ("move", "rename"), to.split("/", 2)
                         written = file | self._registry.facts(user=file["user"], path=f"/{path}", file=to)
                         files[source if is_moved else step + 1] = written
-                        is_renamed = is_moved and tree == file["file"].split("/")[1]
-                        if len(chain) < MAX_CHAIN:
-                            yield from self._pushes(written, file if is_renamed else None, way, job)
+                        is_renamed = is_moved and source not in private and tree == file["file"].split("/")[1]
+                        if step + 1 in private:
+                            written.setdefault(BASE, file["file"].rpartition("/")[0])
+                        elif len(chain) < MAX_CHAIN:
+                            yield from self._pushes(without_list_facts(written), file if is_renamed else None, way, job)
 
     def _matching(self, trigger: str, facts: Facts, job: JobSettings) -> list[Rule]:
         """Returns the rules for an event, and notes the hints of those that only want another name or directory."""

@@ -16,6 +16,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.file_lists import BASE
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
 from raftmft.core.rules.store import all_actions
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
@@ -26,6 +27,7 @@ from raftmft.features.rules import drafts, model, schema, specs, steps
 from raftmft.features.rules.action_tests import ActionTester, Busy
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.actions.files import target_of
+from raftmft.features.rules.actions.zips import directory_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result, input_text
 from raftmft.features.rules.problems import RuleChecker
@@ -220,11 +222,17 @@ class RulesApi:
         if unmet:
             return {"facts": facts, "unmet": unmet, "actions": [], "inputs": []}
         lines, files, steps = [], {0: facts}, specs.inputs_of(rule.spec)
+        private = specs.private_steps(rule.spec)
         try:
             for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
                 now = files[steps[step - 1]]
                 lines.append(kind.describe(for_action(options, self._machine), now))
-                if name in ("move", "rename") or has_result(name, options):
+                if step in private:
+                    lines[-1] += " (private: the path only names the result)"
+                if step in private and name == "unzip":
+                    files[step] = {BASE: now["file"].rpartition("/")[0],
+                                   **self._at(now, f"{directory_of(options, now)}/*")}
+                elif name in ("move", "rename") or has_result(name, options):
                     changed = step if has_result(name, options) else steps[step - 1]
                     files[changed] = self._at(now, target_of(options["to"], now))
         except Failed as error:

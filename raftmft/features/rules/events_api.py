@@ -16,6 +16,7 @@ from raftmft.core.rules.events import DONE, FAILED, HELD_MS, INCOMPLETE, MAX_RET
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.history import ATTEMPT, attempts_of
+from raftmft.features.rules.private_results import entry_progress
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.features.rules.unpacking import progress_text
 from raftmft.node.api.fields import Field, limit_field
@@ -123,5 +124,6 @@ class EventsApi:
         return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
                 "due": iso(event.due_ms) if is_scheduled else None,
-                "waits_for": self._machine.events.blocker(event), "progress": progress_text(event),
+                "waits_for": self._machine.events.blocker(event),
+                "progress": progress_text(event) or entry_progress(self._machine, event),
                 "facts": placeholder_values(self._machine, event.rule, event.facts)}

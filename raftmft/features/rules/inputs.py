@@ -97,6 +97,10 @@ def warnings(steps: Sequence[Step], private: Collection[int] = ()) -> list[str]:
         if name in ("copy", "move") and "encrypt" in earlier and not inputs[at]:
             lines.append(f"step {at + 1} ({name}) gets the source file, not the encrypted one; add file={RESULT} for "
                          f"that, or file={SOURCE} to confirm")
+        if name == "copy" and not options["file"] and inputs[at] in private and any(
+                other != "copy" and source == inputs[at] for (other, _), source in zip(steps, inputs, strict=True)):
+            lines.append(f"step {at + 1} (copy) publishes the private result of step {inputs[at]}; add file={SOURCE} "
+                         f"to copy the source file, or file={RESULT} to confirm")
         if name in TAKES_RESULT_OF and "unzip" in earlier:
             lines.append(f"step {at + 1} ({name}) does not get the unpacked files; add a rule on uploads to their "
                          "folder for that, or set file= to confirm")

@@ -166,6 +166,11 @@ class Action(NamedTuple):
         """Whether the action sends mail through the cluster's server."""
         return self.name in ("mail", "report") and not self.given.get("server")
 
+    @property
+    def result_name(self) -> str:
+        """The option `name` of an action that writes a result. It replaces the default of `to`."""
+        return self.given.get("name", "") if "limit" in self.kind.options else ""
+
     def changed(self, options: Mapping[str, str]) -> Action:
         """Returns the action with other values for these options."""
         return Action(self.name, {**self.given, **options})
@@ -183,7 +188,10 @@ class Action(NamedTuple):
         if lacking := [option for option, default in known.items()
                        if default is None and not self.given.get(option) and option not in replaced]:
             raise Invalid(f"{self.name} needs {lacking[0]}=", lacking[0])
-        return {option: self.given.get(option, default or "") for option, default in known.items()}
+        options = {option: self.given.get(option, default or "") for option, default in known.items()}
+        if self.result_name and self.given.get("to"):
+            raise Invalid(f"{self.name}: name= cannot be combined with to=; omit one of them", "name")
+        return options | {"to": self.result_name} if self.result_name else options
 
     def check(self, *, has_secrets: bool = True) -> None:
         """Raises ValueError if the action is invalid. Without secrets, the checks of its own kind are skipped."""
@@ -226,7 +234,7 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
             if action.name == "report" and trigger != SCHEDULE:
                 raise Invalid("report works only with the trigger schedule; give --schedule and no other trigger",
                               step=step)
-            if action.name == "command" and action.given.get("to") and trigger not in WITH_FILE:
+            if action.name == "command" and (action.given.get("to") or action.result_name) and trigger not in WITH_FILE:
                 raise Invalid(f"command: to= works only with the triggers {', '.join(WITH_FILE)}", "to", step)
             if action.kind.needs_file and trigger not in WITH_FILE:
                 raise Invalid(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one",

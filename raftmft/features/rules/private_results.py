@@ -20,10 +20,10 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventResult
-from raftmft.core.rules.events import Event
+from raftmft.core.rules.events import DONE, Event
 from raftmft.core.rules.file_lists import ENTRY, LIST_BYTES, MADE_FROM, SUBDIRECTORY, is_discarded
 from raftmft.core.state import Refuse
-from raftmft.features.rules import results
+from raftmft.features.rules import results, specs
 from raftmft.features.rules.actions.base import Options
 from raftmft.features.rules.actions.zip_reader import BadArchive
 from raftmft.features.rules.unpacking import Files, Unpacker
@@ -31,6 +31,17 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.amounts import size_of
+
+
+def entry_progress(machine: Machine, event: Event) -> str:
+    """Says at which file of a privately unpacked archive an event is. Returns "" if it is at none."""
+    if event.state == DONE or not machine.events.files.has_any(event, 1):
+        return ""
+    file = machine.events.with_result(event, specs.inputs_of(machine.rules.spec_of(event.version))[event.step])
+    if file is None or ENTRY not in file.facts:
+        return ""
+    number, entries = file.facts[ENTRY]
+    return f"at file {number} of {entries} ({posixpath.join(file.facts[SUBDIRECTORY], file.facts['name'])})"
 
 
 class PrivateResults:

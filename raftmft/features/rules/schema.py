@@ -9,7 +9,13 @@ from raftmft.features.rules.actions import forms
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.inspectors import INSPECTORS
-from raftmft.features.rules.inputs import RESULT_NEEDS, TAKES_RESULT_OF, has_result
+from raftmft.features.rules.inputs import (
+    RESULT_NEEDS,
+    TAKES_PRIVATE_RESULT_OF,
+    TAKES_RESULT_OF,
+    TAKES_UNUSED_RESULT,
+    has_result,
+)
 from raftmft.features.rules.model import ACTIONS, KINDS, MAX_ACTIONS, Rule, conditions_of
 from raftmft.node.config.common.spelling import FLAGS
 
@@ -67,7 +73,7 @@ SHAPE = {
     "triggers": [{"name": str, "help": str, "has_file": bool, "conditions": [str]}],
     "kinds": [{"name": str, "title": str, "summary": str, "test": str, "acts": bool, "inspects": bool,
                "needs_file": bool, "has_result": bool, "result_needs": str, "takes_result_of": [str],
-               "options": [_OPTION]}],
+               "takes_private_result_of": [str], "takes_unused_result": bool, "options": [_OPTION]}],
     "placeholders": [{"name": str, "help": str}], "defaults": None, "yes": [str], "max_actions": int}
 
 
@@ -96,4 +102,6 @@ def _kind(name: str, kind: Kind) -> dict[str, Any]:
     return {"name": name, "title": form.title, "summary": form.summary, "test": form.test, "acts": name in ACTIONS,
             "inspects": name in INSPECTORS, "needs_file": kind.needs_file, "has_result": has_result(name, {}),
             "result_needs": RESULT_NEEDS.get(name, ""),
+            "takes_private_result_of": list(TAKES_PRIVATE_RESULT_OF.get(name, ())),
+            "takes_unused_result": name in TAKES_UNUSED_RESULT,
             "takes_result_of": list(TAKES_RESULT_OF.get(name, ())), "options": options}

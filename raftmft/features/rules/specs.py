@@ -157,6 +157,8 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the action {action.name}: {not_yet(RELEASE_0_4, level)}")
     if level < RELEASE_0_4 and action.name == "command" and (newer := sorted(action.given.keys() & OUTPUT_OPTIONS)):
         raise ValueError(f"command {newer[-1]}=: {not_yet(RELEASE_0_4, level)}")
+    if level < RELEASE_0_5 and "name" in action.given and "limit" in action.kind.options:
+        raise ValueError(f"{action.name} name=: {not_yet(RELEASE_0_5, level)}")
     if level < PULL_JOBS and "connection" in action.given:
         raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
     if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):

@@ -2,7 +2,6 @@
 
 import gzip
 import io
-import os
 import zipfile
 from types import SimpleNamespace
 
@@ -13,93 +12,17 @@ from blake3 import blake3
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
-from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
-from raftmft.features.rules.api import RulesApi
-from raftmft.features.rules.attempt import Services
-from raftmft.features.rules.delivery import Delivery
-from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.features.rules.unpacking import progress_text
 from raftmft.node.egress.errors import Failed
-from raftmft.node.host.settings import Settings
-from raftmft.node.keys.vault import Vault
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.rules.action_node import RULES, Node
 from tests.support.rules.archives import Item, archive
 
 pytestmark = pytest.mark.slow
 
 THREE = archive(b"a", b"d/b", b"d/c")
-RULES = "/api/v1/rules"
-
-
-class Node(World):
-    """`before_entry` is called before each file of an archive is committed."""
-
-    def __init__(self, folder, level=RELEASE_0_4):
-        super().__init__(folder)
-        for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-        self.ok(c.FeatureRaise(level))
-        self.ok(c.UserAdd("ann"))
-        self.session, self.stored, self.before_entry = self.login("ann"), {b"": b""}, lambda command: None
-        vault, settings = Vault(self.state, self, lambda: bytes(32)), Settings(
-            "a", "a", commands=("/bin/",), command_user=str(os.geteuid()))
-        contents = SimpleNamespace(store=self.store, read=self.read)
-        runner = InspectionRunner("id-n1", self.state, self, vault, contents, settings, list)
-        self.api = Client(RulesApi(self.state, self, vault, None).operations())
-        self.delivery = Delivery("id-n1", self.state, Services(self.machine, self, vault, contents, runner, settings))
-
-    async def execute(self, command):
-        if isinstance(command, c.EventEntry) and command.content:
-            self.before_entry(command)
-        return await super().execute(command)
-
-    def manifest(self, data):
-        self.stored[ids := blake3(data).digest() * bool(data)] = data
-        return Manifest(len(data), 0, ids)
-
-    async def store(self, pieces, commit):
-        data = b"".join([piece async for piece in pieces])
-        await commit(self.manifest(data), blake3(data).hexdigest(), self.machine.settings.placement)
-
-    async def read(self, manifest, skip=0):
-        yield self.stored[manifest.ids]
-
-    def upload(self, path, data):
-        begun = self.ok(c.BeginUpload(self.session, tuple(path.split(b"/")), truncate=True))
-        self.ok(c.Publish(self.session, begun["upload"], self.manifest(data), begun["placement"]))
-
-    def set(self, kind="user", name="ann", **terms):
-        self.ok(c.Arrange(encode([Change("set", kind, name, terms)])))
-
-    async def rule(self, *actions, name="r", **fields):
-        return await self.api.do("POST", RULES, {"name": name, "on": ["upload"], "actions": actions, **fields})
-
-    async def attempt(self, number=1):
-        """Runs the event's steps until one fails."""
-        while True:
-            await self.delivery._report(event := self.machine.events.get(number), await self.delivery._attempt(event))
-            if (event := self.machine.events.get(number)).error or event.state != "waiting":
-                return event
-
-    async def unzip(self, data, options=""):
-        await self.rule(f"unzip {options}", "delete", names="*.zip")
-        self.upload(b"in.zip", data)
-        return await self.attempt()
-
-    def files(self, path=()):
-        """Maps the paths in ann's home to their content, or to None for anything but a file."""
-        found = {}
-        for entry in self.machine.namespace.list("ann", path):
-            content, below = self.machine.namespace.content(entry["id"]), (*path, entry["name"])
-            found[b"/".join(below).decode()] = content and self.stored[content[1].ids]
-            found |= self.files(below) if entry["kind"] == "dir" else {}
-        return found
-
-    def events_of(self, rule):
-        return [event.facts["file"] for event in self.machine.events.page(rule=rule)[::-1]]
 
 
 @pytest.fixture

@@ -179,6 +179,9 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
             scanned_tables.append(file.progress.cursor.source)
         play(scene)
     assert scanned_tables == sorted(scanned_tables) and len(set(scanned_tables)) > 3
+    site.world.ok(c.FeatureRaise(RELEASE_0_5))
+    for _ in range(3):
+        play(scenes.private_result)
     async with site.running() as nursery:
         nursery.start_soon(site.audit.run)
         for step in steps:

@@ -184,6 +184,12 @@ class Scenes:
         self.remove("plain", name)
         return lambda: self.act(number, "copy", f"/plain/{name}", result=1)
 
+    def private_result(self, name: str) -> Step:
+        """Needs feature level 14."""
+        number = self.new_event(name)
+        self.ok(c.EventResult(number, 0, 1, 0, 0, 0, f"/ruled/{name}.zip", self.store(), "d", self.placement))
+        return lambda: self.finish(number, "the receiver has refused it")
+
     def tombstone(self, name: str) -> Step:
         number = self.new_event(name)
         self.act(number, "delete")

@@ -8,21 +8,25 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.features.rules.actions.base import Job, Options
+from raftmft.features.rules.actions.base import Invalid, Job, Options
 from raftmft.features.rules.actions.files import TARGET_INPUTS, TARGET_OPTIONS, check_target, target_of
 from raftmft.features.rules.actions.forms import Input
 from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.running import Sink
 from raftmft.text.amounts import size_of
 
-RESULT_OPTIONS = {**TARGET_OPTIONS, "limit": "10GiB"}
+RESULT_OPTIONS = {**TARGET_OPTIONS, "limit": "10GiB", "name": ""}
 """The options besides `to`."""
 RESULT_INPUTS = {**TARGET_INPUTS, "limit": Input("Maximum size", "The action fails if its result is larger.",
-                                                 is_advanced=True)}
+                                                 is_advanced=True),
+                 "name": Input("Name of the result", "Unlike a target, a name keeps a private result private.",
+                               has_placeholders=True, is_advanced=True)}
 
 
 def check_result(options: Options) -> None:
     """Checks `to` and RESULT_OPTIONS. Raises ValueError."""
+    if "/" in options.get("name", ""):
+        raise Invalid("name must not contain a slash; use to= for a path", "name")
     check_target(options)
     if not size_of(options["limit"]):
         raise ValueError("limit must be the maximum size of the result, like 10GiB")
