@@ -1,14 +1,18 @@
 """The push process's link to its node (features/rules/actions/push.py): the order, the content and the saved progress.
 
-The node first sends the order: a Task, and how to reach the server. The process then sends requests:
+The node first sends an order: a Task, and how to reach the server. The process then sends requests:
 
+    alive           says that the server has accepted the login, and answers
     read            is answered with the next piece of the content, which is empty at the end
     rewind          restarts the content
     note TEXT       sets the progress that the node saves if this attempt fails
     checkpoint TEXT is a note that the node also tries to save now
     save TEXT       is answered once the progress is committed; otherwise the node kills the process
     done TEXT       is the last note: the file is delivered
-    end TEXT FAULT  is the last message. TEXT is the error or "", and FAULT says what has failed.
+    end TEXT FAULT  ends the order. TEXT is the error or "", and FAULT says what has failed.
+
+After an error, the process has logged out and exits. Otherwise the node sends either another order for the same server
+and login, or an empty message, which the process answers with `end` when it has logged out.
 """
 
 from __future__ import annotations
@@ -16,15 +20,17 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
+from typing import Any
 
 from blake3 import blake3
 
 from raftmft.child.link import Link
 from raftmft.core.names import text_of
-from raftmft.outbound.remote.base import FileError, LoginRefused
+from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError
 from raftmft.text.display import clipped
 
 SKIP_BYTES = 4 << 20
@@ -79,6 +85,8 @@ class Task:
     timeout_s: float
     rename_pauses_s: Sequence[float] = field(default=(0.3, 1.5), kw_only=True)
     """A rename that fails without a specific status is repeated after these pauses: a scanner may lock the file."""
+    is_reused: bool = field(default=False, kw_only=True)
+    """Whether the session has served an earlier task. If so, an error that is not final leads to a new session."""
 
 
 class Stage(StrEnum):
@@ -116,18 +124,28 @@ def reason_of(error: Exception) -> str:
     return clipped(text).encode(errors="backslashreplace").decode()
 
 
-def fault_of(error: Exception) -> Fault:
-    """Classifies an error. Those of sockets and of SSH concern the server."""
+def fault_of(error: PushError | RemoteError) -> Fault:
+    """Classifies an error."""
     if isinstance(error, CredentialsRefused | LoginRefused):
         return Fault.LOGIN
     if isinstance(error, PushError) and not isinstance(error, ServerError):
         return Fault.FINAL if error.final else Fault.FILE
-    return Fault.FILE if isinstance(error, FileError | ValueError) else Fault.SERVER
+    return Fault.FILE if isinstance(error, FileError) else Fault.SERVER
 
 
-def report_end(node: Link, error: Exception | None = None) -> None:
-    """Sends the last message."""
-    node.send("end", reason_of(error) if error else "", fault_of(error) if error else "")
+def serve(node: Link, session: AsyncExitStack, deliver: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
+    """Delivers the node's orders until one fails or the node has no more, and closes the session."""
+    async def deliver_all() -> None:
+        async with session:
+            while message := await asyncio.to_thread(node.receive):
+                await deliver(message[0])
+                node.send("end", "", "")
+
+    try:
+        asyncio.run(deliver_all())
+    except (PushError, RemoteError) as error:
+        return node.send("end", reason_of(error), fault_of(error))
+    node.send("end", "", "")
 
 
 def shown(path: bytes) -> str:
@@ -176,6 +194,10 @@ class Journal:
         """Whether an earlier attempt has delivered this content."""
         progress = self.progress
         return progress.stage == Stage.DELIVERED and await source.begins_with(progress) and await source.at_end()
+
+    def confirm_session(self) -> None:
+        """Reports that the server answers. A reused session must not change anything before that."""
+        self._node.send("alive")
 
     def note(self, progress: Progress) -> None:
         """Has the node save the progress if this attempt fails."""

@@ -2,8 +2,8 @@
 
 A child does work that must not hold up Raft or take the node down with it. raftmft/child/link.py describes its side.
 `spawn` starts an interpreter, which costs up to a CPU second and suits long work. `fork` costs milliseconds, and suits
-the clients of other servers, which may run hundreds of times a minute. Either way, a child serves one job and then
-ends. A crash of the child, and any message that cannot be decoded, is a ChildFailed for that job only.
+the clients of other servers, which may run hundreds of times a minute. Either way, a child serves one job, or
+consecutive pushes with one login. A crash, and any message that cannot be decoded, is a ChildFailed for that job only.
 
 Programs that are not part of raftmft are run by node/egress/running.py.
 """

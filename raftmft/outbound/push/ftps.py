@@ -16,4 +16,5 @@ class FtpsDelivery(SequentialDelivery[FtpsRemote]):
         if not can_send(self._target):
             raise PushError(f"FTP cannot address {shown(self._target)}, which is too long or contains a line break; "
                             "change to=", final=True)
+        self._remote.begin_push()
         await super().deliver()

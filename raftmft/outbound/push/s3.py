@@ -55,6 +55,7 @@ class S3Delivery:
         self._part_bytes = min(max(MIN_PART_BYTES, -(-size // MAX_PARTS)), MAX_PART_BYTES)
         self._metadata = {"Content-Type": "application/octet-stream", SCOPE_HEADER: task.scope}
         self._condition = {} if task.overwrite else IF_ABSENT
+        objects.may_omit_conditions = True  # an earlier task may have changed it
 
     async def deliver(self) -> None:
         """Delivers the file, or finishes what an earlier attempt began."""
@@ -76,7 +77,11 @@ class S3Delivery:
             if progress.temporary:  # it may exist, if the key may not list its parts
                 self._objects.abort_upload(self._key, progress.temporary)
             raise push_link.unconfirmed(self._target)
-        if not self._task.overwrite and (existing := self._existing()):
+        # A PUT into a connection that was dropped while idle would count as sent but not confirmed.
+        existing = self._existing() if self._task.is_reused or not self._task.overwrite else None
+        if self._task.is_reused:
+            self._journal.confirm_session()
+        if existing and not self._task.overwrite:
             return await self._accept_if_equal(existing)
         await self._source.seek(0)
         first_part = await self._source.read(self._part_bytes)
@@ -86,6 +91,7 @@ class S3Delivery:
             self._abort()
             upload = self._objects.begin_upload(self._key, self._metadata)
             await self._journal.save(Progress(Stage.WRITING, upload, digest=push_link.EMPTY_DIGEST))
+        self._journal.confirm_session()
         etags = await self._send_parts(first_part, {part.number: part for part in parts or ()})
         await self._complete(etags)
 
@@ -101,6 +107,8 @@ class S3Delivery:
     def _existing(self) -> _Existing | None:
         """Returns None also if the key may not read. If-None-Match then protects the partner's object."""
         response = self._objects.request("HEAD", self._key)
+        if response.status in (200, 404):
+            self._journal.confirm_session()
         size = response.headers.get("Content-Length", "")
         if response.status != 200 or not (size.isascii() and size.isdigit()):
             self._objects.may_omit_conditions = response.status == 404 or self._task.overwrite

@@ -109,6 +109,7 @@ class SequentialDelivery(Generic[StoreT]):
         if self._task.temporary and self._task.overwrite and progress.stage != Stage.NEW:
             self._recover_backup()
         target = self._look_up_target()
+        self._journal.confirm_session()
         await (self._deliver_by_rename(target) if self._task.temporary else self._deliver_in_place(target))
         if self._has_backup:
             self._remove(self._backup)
@@ -253,6 +254,8 @@ class SequentialDelivery(Generic[StoreT]):
                 leftover = self._look_up(temporary)
                 if leftover.absent or (self._was_closed and not leftover.entry):
                     raise self._vanished() from None
+                if not pauses and self._task.is_reused:  # the server may limit the files of a session
+                    raise
                 if not pauses:
                     self._remove(temporary)
                     cause = str(error).rpartition("; ")[0]

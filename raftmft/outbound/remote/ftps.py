@@ -53,6 +53,9 @@ class FtpsRemote:
         self._visible_directories: set[bytes] = set()
         """Those whose listing has shown entries. A drop box lists none, whatever it contains."""
         self._comparer = Comparer(self)
+        self._is_pushing = False
+        self._push_directory: bytes | None = None
+        """The directory that a push has last entered. If it has gone, STOR fails and a new session creates it."""
         home = self._control.home
         self._directory = checks.joined(home if home.startswith(b"/") else b"", checks.directory_of(endpoint))
 
@@ -156,6 +159,14 @@ class FtpsRemote:
         """See Remote."""
         self._control.quit()
 
+    def begin_push(self) -> None:
+        """Must precede each push. Raises RemoteError instead of logging in again, which the node decides."""
+        if self._is_pushing and not self._control.is_alive():
+            raise self._control.lost(EOFError())
+        self._is_pushing = True
+        if self._working_directory:  # the partner may have renamed it
+            self._working_directory = None
+
     def path_of(self, path: bytes) -> bytes:
         """Returns the path that is sent to the server."""
         return checks.joined(self._directory, path)
@@ -187,9 +198,11 @@ class FtpsRemote:
         """Tries to create a directory and its parents. A drop box may refuse that and still take files."""
         path = self._begin(Step.TRANSFER, path)
         missing = []
-        while path.strip(b"/") and not self._change_to(path).is_ok:
+        while path.strip(b"/") and path != self._push_directory and not self._change_to(path).is_ok:
             missing.append(path)
             path = posixpath.dirname(path)
+        if self._is_pushing and path.startswith(b"/"):
+            self._push_directory = path
         for directory in reversed(missing):
             self._ask("MKD", directory)
 
@@ -357,8 +370,8 @@ class FtpsRemote:
             raise self._refusal("check", path, reply)
         elif self._is_directory(path):
             return Listed(name, Kind.DIRECTORY)
-        elif reply.text in _NO_FILE and self._is_directory(parent):  # saves a listing for each missing name
-            return None
+        elif reply.text in _NO_FILE and (parent == self._push_directory or self._is_directory(parent)):
+            return None  # this saves a listing for each missing name
         if reply.is_ok or not parsing.says_denied(reason):
             return self._in_parent(path)
         with suppress(FileError):  # the server may deny this command for every file

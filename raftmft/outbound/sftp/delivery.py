@@ -43,17 +43,27 @@ class Delivery:
         self._target = bytes.fromhex(order.target)
         self._backup = self._beside(order.backup)
         self._has_backup = False
+        self._has_directory = False
 
     async def deliver(self) -> None:
         """Delivers the file, or finishes what an earlier attempt began."""
         was_closed = await self._transfer.check_progress()
-        if self._order.temporary and self._order.overwrite:
-            await self._recover_backup(was_closed)
-        target = await look_up(self._sftp, self._target, strict=not self._order.overwrite)
+        order = self._order
+        temporary = self._beside(self._journal.progress.temporary or order.temporary) if order.temporary else b""
+        may_have_backup = order.temporary and order.overwrite
+        target, leftover, backup, directory = await asyncio.gather(
+            look_up(self._sftp, self._target, strict=not order.overwrite), self._look_up_any(temporary),
+            self._look_up_any(self._backup if may_have_backup else b""),
+            self._look_up_any(posixpath.dirname(self._target)))
+        self._journal.confirm_session()
+        self._has_directory = directory.is_directory
+        self._has_backup = backup.present or (was_closed and not backup.absent)
+        if backup.present and target.absent:
+            target = await self._recover_backup()
         if target.is_directory:
             raise PushError(f"{shown(self._target)} is a directory; end to= with a slash to push into it")
         if self._order.temporary:
-            await self._deliver_by_rename(target, was_closed)
+            await self._deliver_by_rename(target, temporary, leftover, was_closed)
         else:
             await self._deliver_in_place(target, was_closed)
         await self._remove_backup()
@@ -65,6 +75,9 @@ class Delivery:
         else:
             await self._write_in_place(may_replace=True, replaced="")
         await self._remove_backup()
+
+    async def _look_up_any(self, path: bytes) -> Entry:
+        return await look_up(self._sftp, path) if path else Entry(absent=True)
 
     async def _deliver_in_place(self, target: Entry, was_closed: bool) -> None:
         progress = self._journal.progress
@@ -126,10 +139,8 @@ class Delivery:
             raise self._conflict()
         return file
 
-    async def _deliver_by_rename(self, target: Entry, was_closed: bool) -> None:
+    async def _deliver_by_rename(self, target: Entry, temporary: bytes, leftover: Entry, was_closed: bool) -> None:
         progress = self._journal.progress
-        temporary = self._beside(progress.temporary or self._order.temporary)
-        leftover = await look_up(self._sftp, temporary)
         if was_closed and leftover.absent:
             if target.present:
                 is_new = target.version != progress.replaced
@@ -153,8 +164,10 @@ class Delivery:
             is_written = await self._transfer.resume(temporary, found)
             if is_written and self._journal.progress.stage != Stage.CLOSING:
                 await self._source.seek(leftover.size)
-                await self._journal.save(replace(self._journal.progress, stage=Stage.CLOSING, offset=leftover.size,
-                                                 digest=self._source.digest))
+                self._journal.note(replace(self._journal.progress, stage=Stage.CLOSING, offset=leftover.size,
+                                           digest=self._source.digest))
+        if is_written:  # even if it is unchanged: the commit shows that this attempt may still publish the file
+            await self._journal.save(self._journal.progress)
         await self._rename(temporary if is_written else await self._write_temporary(target.version))
 
     async def _write_temporary(self, replaced: str) -> bytes:
@@ -179,7 +192,7 @@ class Delivery:
         """Creates the directory, and reads the first bytes so that unreadable content does not truncate a file."""
         await self._source.seek(0)
         await self._source.at_end()
-        if (folder := posixpath.dirname(self._target)) and not (await look_up(self._sftp, folder)).is_directory:
+        if (folder := posixpath.dirname(self._target)) and not self._has_directory:
             await refusal_of(self._sftp.makedirs(folder, exist_ok=True))  # a drop box may refuse this and take files
 
     async def _forget_written_bytes(self) -> None:
@@ -211,6 +224,8 @@ class Delivery:
                                 "partner collects files immediately, check that it has this one and set temporary=no",
                                 final=True)
             if not pauses or not isinstance(error, asyncssh.SFTPFailure):
+                if self._order.is_reused:  # the server may limit the files of a session
+                    raise error
                 await refusal_of(self._sftp.remove(temporary))
                 raise PushError(f"the server refused the rename to {shown(self._target)} ({_reason(error)}); set "
                                 "temporary=no to upload directly to the final name", final=True)
@@ -236,13 +251,11 @@ class Delivery:
             await self._restore_backup()
         return error
 
-    async def _recover_backup(self, was_closed: bool) -> None:
-        """Restores the partner's file if an earlier attempt ended between its two renames."""
-        backup = await look_up(self._sftp, self._backup)
-        self._has_backup = backup.present or (was_closed and not backup.absent)
-        if backup.present and (await look_up(self._sftp, self._target)).absent:
-            # If this is refused, the new file may still get the name.
-            self._has_backup = bool(await refusal_of(self._sftp.rename(self._backup, self._target)))
+    async def _recover_backup(self) -> Entry:
+        """Restores the partner's file after an attempt that ended between its two renames. Returns the target."""
+        # If this is refused, the new file may still get the name.
+        self._has_backup = bool(await refusal_of(self._sftp.rename(self._backup, self._target)))
+        return await look_up(self._sftp, self._target)
 
     async def _restore_backup(self) -> None:
         if error := await refusal_of(self._sftp.rename(self._backup, self._target)):

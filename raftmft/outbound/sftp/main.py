@@ -1,17 +1,17 @@
-"""A process that puts one file on another SFTP server, for features/rules/actions/push.py.
+"""A process that puts files on another SFTP server, for features/rules/actions/push.py.
 
 outbound/push_link.py describes its messages.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
 
 import asyncssh
 
 from raftmft.child.link import Link
-from raftmft.outbound.push_link import Journal, PushError, ServerError, Source, report_end, shown
+from raftmft.outbound.push_link import Journal, PushError, ServerError, Source, reason_of, serve, shown
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import PUSH_NAMES, OptionNames, log_in
@@ -19,37 +19,45 @@ from raftmft.outbound.sftp.tolerance import start_sftp
 from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
 
 
-async def _push(node: Link, order: Order, names: OptionNames) -> None:
-    source = Source(node)
-    journal = Journal(node, order)
+class SftpSession(AsyncExitStack):
+    """Logs in for the first order, and stays logged in until it is closed."""
 
-    async def in_session(work: Callable[[Delivery], Awaitable[None]]) -> None:
-        async with await log_in(order, names) as connection:
+    def __init__(self, node: Link, names: OptionNames) -> None:
+        super().__init__()
+        self._node, self._names = node, names
+        self._sftp: asyncssh.SFTPClient | None = None
+
+    async def deliver(self, order: Order) -> None:
+        """Carries out an order. Raises PushError, after which the session must be closed."""
+        source, journal = Source(self._node), Journal(self._node, order)
+
+        async def run(work: Callable[[Delivery], Awaitable[None]]) -> None:
+            if self._sftp is None:
+                self._sftp = await start_sftp(await self.enter_async_context(await log_in(order, self._names)))
             try:
-                await work(Delivery(await start_sftp(connection), order, source, journal))
+                await work(Delivery(self._sftp, order, source, journal))
             except (*DISCONNECTED, asyncssh.ConnectionLost, ConnectionError):
                 raise ServerError("the connection was lost; the next attempt resumes the push") from None
             except asyncssh.SFTPError as error:
                 raise PushError(f"{shown(bytes.fromhex(order.target))}: {error.reason}") from None
-            journal.finish()
 
-    if await journal.has_delivered(source):
-        return journal.finish()
-    try:
-        await in_session(Delivery.deliver)
-    except CannotResume:  # ending the session is the only way to give up a handle without CLOSE
-        await in_session(Delivery.start_over)
-
-
-def run(node: Link, order: Order, names: OptionNames) -> None:
-    """Carries out an order, and reports its end."""
-    try:
-        asyncio.run(_push(node, order, names))
-    except (PushError, asyncssh.Error, OSError, ValueError) as error:
-        return report_end(node, error)
-    report_end(node)
+        if await journal.has_delivered(source):
+            return journal.finish()
+        try:
+            try:
+                await run(Delivery.deliver)
+            except CannotResume:  # ending the session is the only way to give up a handle without CLOSE
+                self._sftp = None
+                await self.aclose()
+                await run(Delivery.start_over)
+        except (asyncssh.Error, OSError) as error:
+            raise ServerError(reason_of(error)) from None
+        except ValueError as error:
+            raise PushError(reason_of(error)) from None
+        journal.finish()
 
 
 def main(node: Link) -> None:
-    """Carries out the order that the node sends."""
-    run(node, Order(**node.receive()[0]), PUSH_NAMES)
+    """Carries out the orders that the node sends."""
+    session = SftpSession(node, PUSH_NAMES)
+    serve(node, session, lambda order: session.deliver(Order(**order)))

@@ -242,11 +242,12 @@ class Transfer:
     async def _close(self, file: asyncssh.SFTPClientFile) -> None:
         async def sync_and_close() -> None:
             with suppress(asyncssh.SFTPOpUnsupported):
-                await file.fsync()
+                await sync
             if not file._handler._writer:  # asyncssh would report success without sending CLOSE
                 raise asyncssh.SFTPConnectionLost("Connection closed")
             await file.close()
 
+        sync = asyncio.create_task(file.fsync())  # during the commit; CLOSE waits for both
         written = self._journal.progress
         await self._journal.save(replace(written, stage=Stage.CLOSING))
         if error := await refusal_of(sync_and_close()):

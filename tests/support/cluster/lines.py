@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import re
 import socket
 import threading
@@ -175,11 +176,7 @@ class Lines:
             sender = await asyncio.to_thread(self._owner_of, source_port, port)
             await _sleep_until(began + 2 * self._directions[sender, receiver].delay_s)  # TCP's handshake
             await asyncio.get_running_loop().sock_connect(far, (NODE_HOST, port))
-            async with asyncio.TaskGroup() as tasks:
-                for source, sink, ends in ((near, far, (sender, receiver)), (far, near, (receiver, sender))):
-                    in_flight: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(BURSTS_IN_FLIGHT)
-                    reading = tasks.create_task(self._read(source, self._path(*ends), in_flight))
-                    tasks.create_task(_deliver(in_flight, sink, reading))
+            await _relay(near, far, self._path(sender, receiver), self._path(receiver, sender), self._queue_s)
 
     def _owner_of(self, source_port: int, port: int) -> str:
         """Returns the member whose node or worker has opened a connection. All use the same source address."""
@@ -194,21 +191,85 @@ class Lines:
                                 return name
         return STRANGER
 
-    async def _read(self, source: socket.socket, path: list[_Direction],
-                    in_flight: asyncio.Queue[tuple[float, bytes]]) -> None:
-        loop = asyncio.get_running_loop()
-        with suppress(OSError):
-            while data := await loop.sock_recv(source, BUFFER_BYTES):
-                while data:
-                    rates = [rate for direction in path if (rate := direction.bytes_per_s)]
-                    size = max(SEGMENT_BYTES, int(min(rates) * BURST_S)) if rates else len(data)
-                    burst, data = data[:size], data[size:]
-                    for direction in path:
-                        direction.tcp_bytes += len(burst)
-                    sent_at = max(direction.enqueue(len(burst), loop.time()) for direction in path)
-                    await in_flight.put((sent_at + path[0].delay_s, burst))
-                    await asyncio.sleep(sent_at - self._queue_s - loop.time())
-        await in_flight.put((loop.time() + path[0].delay_s, b""))
+
+class ServerLine:
+    """A line to a server on loopback, which is reached at `port` inside `with`."""
+
+    def __init__(self, server_port: int, round_trip_s: float = 0.0) -> None:
+        self._server_port, self._round_trip_s = server_port, round_trip_s
+        self._listener = socket.create_server((NODE_HOST, 0))
+        self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._listener.setblocking(False)
+        self.port: int = self._listener.getsockname()[1]
+        self.accepted = 0
+        self.open: dict[socket.socket, _Direction] = {}
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()), name="line")
+
+    def __enter__(self) -> ServerLine:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop.set()
+        self._thread.join()
+        self._listener.close()
+
+    def close_connections(self) -> None:
+        """Closes the present connections, as a server does when they are idle."""
+        for near in list(self.open):
+            near.shutdown(socket.SHUT_RDWR)
+
+    def drop_connections(self) -> None:
+        """Lets nothing more pass on the present connections, like a firewall that has forgotten them."""
+        for direction in list(self.open.values()):
+            direction.delay_s = math.inf
+
+    async def _serve(self) -> None:
+        accepting = asyncio.create_task(self._accept())
+        await asyncio.to_thread(self._stop.wait)
+        accepting.cancel()
+
+    async def _accept(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                near, _ = await asyncio.get_running_loop().sock_accept(self._listener)
+                self.accepted += 1
+                tasks.create_task(self._connect(near))
+
+    async def _connect(self, near: socket.socket) -> None:
+        both = self.open[near] = _Direction(self._round_trip_s / 2)
+        with near, _tcp_socket() as far, suppress(OSError):
+            await asyncio.sleep(self._round_trip_s)  # TCP's handshake
+            await asyncio.get_running_loop().sock_connect(far, (NODE_HOST, self._server_port))
+            await _relay(near, far, [both], [both], 0)
+        del self.open[near]
+
+
+async def _relay(near: socket.socket, far: socket.socket, there: list[_Direction], back: list[_Direction],
+                 queue_s: float) -> None:
+    async with asyncio.TaskGroup() as tasks:
+        for source, sink, path in ((near, far, there), (far, near, back)):
+            in_flight: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(BURSTS_IN_FLIGHT)
+            reading = tasks.create_task(_read(source, path, in_flight, queue_s))
+            tasks.create_task(_deliver(in_flight, sink, reading))
+
+
+async def _read(source: socket.socket, path: list[_Direction],
+                in_flight: asyncio.Queue[tuple[float, bytes]], queue_s: float) -> None:
+    loop = asyncio.get_running_loop()
+    with suppress(OSError):
+        while data := await loop.sock_recv(source, BUFFER_BYTES):
+            while data:
+                rates = [rate for direction in path if (rate := direction.bytes_per_s)]
+                size = max(SEGMENT_BYTES, int(min(rates) * BURST_S)) if rates else len(data)
+                burst, data = data[:size], data[size:]
+                for direction in path:
+                    direction.tcp_bytes += len(burst)
+                sent_at = max(direction.enqueue(len(burst), loop.time()) for direction in path)
+                await in_flight.put((sent_at + path[0].delay_s, burst))
+                await asyncio.sleep(sent_at - queue_s - loop.time())
+    await in_flight.put((loop.time() + path[0].delay_s, b""))
 
 
 async def _deliver(in_flight: asyncio.Queue[tuple[float, bytes]], sink: socket.socket, reading: asyncio.Task) -> None:

@@ -56,8 +56,13 @@ class Event:
         task = Task(self.target.hex(), f".{self._attempts}.part" * self.is_temporary, ".old.part", self.overwrite,
                     "scope", self.committed, 600, rename_pauses_s=(0,))
         node: Any = SimpleNamespace(send=send, receive=lambda: [replies.pop()])
+
+        async def deliver() -> None:
+            async with main.Session(node) as session:
+                await session.deliver(self.endpoint, task, len(self.content))
+
         try:
-            asyncio.run(main.push(node, self.endpoint, task, len(self.content)))
+            asyncio.run(deliver())
         except Exception as error:
             self.committed = "" if isinstance(error, PushError) and error.final else latest
             raise

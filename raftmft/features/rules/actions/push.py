@@ -1,24 +1,31 @@
 """The action `push`: uploads the file to another server, using a child process.
 
 It either names a connection (outbound/push/main.py), or describes an SFTP server itself (outbound/sftp/main.py).
+
+The process of an earlier push is used if there is one (push_pool.py). Its connection may have been dropped, or have
+reached a limit of the server. So if it fails, a new process continues at once, exactly as the next attempt would.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
+import math
 import posixpath
 import re
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
-from dataclasses import asdict
+from contextlib import AsyncExitStack, aclosing, suppress
+from dataclasses import asdict, fields
+from typing import Any
 
 import trio
 
 from raftmft.core.names import bytes_of, text_of
+from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
+from raftmft.features.rules import push_pool
 from raftmft.features.rules.actions.base import (
     Facts,
     Job,
@@ -36,6 +43,7 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
 from raftmft.outbound.push_link import Fault
 from raftmft.outbound.remote.endpoint import DIRECTORY, S3, SFTP, Endpoint
+from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
@@ -107,20 +115,39 @@ class _Link:
         self._latest = job.progress
         self._saved: str | None = job.progress
 
-    async def serve(self, child: children.Child) -> tuple[str, str]:
-        """Returns the process's error or "", and its Fault.
+    async def run(self, pusher: push_pool.Pusher, order: dict[str, object],
+                  first_answer_s: float = math.inf) -> tuple[str, str]:
+        """Has a process carry out the order, and then releases or kills it. Returns its error or "", and the Fault.
 
-        Raises RaftmftError if progress that must be saved was not, and whatever reading the content raises.
+        Raises ChildFailed, RaftmftError if progress that must be saved was not, and what reading the content raises.
         """
+        child = pusher.child
+        child.answers = credential_programs.answers(self._job.settings)
+        reason, fault = "the server does not answer", str(Fault.SERVER)
+        async with AsyncExitStack() as unless_released:
+            unless_released.push_async_exit(child)
+            with trio.move_on_after(first_answer_s) as first_answer:
+                await child.send(order | {"progress": self._latest})
+                reason, fault = await self._serve(child, first_answer)
+            if not fault:
+                unless_released.pop_all()
+                await push_pool.current().release(pusher)
+        return reason, fault
+
+    async def _serve(self, child: children.Child, first_answer: trio.CancelScope) -> tuple[str, str]:
         while True:
             async with aclosing(self._job.content()) as content:
                 while (request := await child.receive()) != ["rewind"]:
                     match request:
                         case ["end", error, fault]:
                             return error, fault
+                        case ["alive"]:
+                            first_answer.deadline = math.inf
+                            self._job.connected()
                         case ["read"]:
                             await child.send(await _next_piece(content))
                         case ["save", progress]:
+                            self._saved = None  # each commit also shows that this attempt may continue
                             await self.save(progress)
                             self._latest = progress
                             await child.send(b"")
@@ -192,6 +219,37 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
     return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery], mount=endpoint.root)
 
 
+def _account_and_key(job: Job, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
+    """Returns the account whose sessions a server may limit, and a hash of all that a login depends on."""
+    login: dict[str, Any] = asdict(endpoint) if endpoint else {one.name: order.get(one.name) for one in fields(Login)}
+    kind = endpoint.kind if endpoint else SFTP
+    login["addresses"] = [] if kind == S3 else sorted(login["addresses"])  # S3 has others in each DNS answer
+    if kind == SFTP:
+        login["directory"] = ""  # it is only a part of each path
+    key = _hashed(json.dumps([login, sorted(job.machine.options.get(HOSTS_KEY))]))
+    return key if kind in (S3, DIRECTORY) else f"{login['user']}@{login['host']}:{login['port']}", key
+
+
+async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
+    """Like `_Link.run`, with a kept process or a new one."""
+    pool, (account, key) = push_pool.current(), _account_and_key(job, endpoint, order)
+    is_mount = endpoint is not None and endpoint.kind == DIRECTORY  # a second process would only hang as well
+    is_resumed = str(order["scope"]) in job.progress  # a session at its limit could hide what the last attempt left
+    kept = pool.take(account)
+    if kept and (kept.key != key or is_resumed):
+        await kept.log_out()
+    elif kept:
+        with suppress(children.ChildFailed):
+            if is_mount:
+                return await link.run(kept, order)
+            job.connected()
+            reason, fault = await link.run(kept, order | {"is_reused": True}, pool.first_answer_s)
+            if link.is_delivered or fault in (Fault.FINAL, Fault.LOGIN):
+                return reason, fault
+        await link.save_for_next_attempt()
+    return await link.run(push_pool.Pusher(account, key, await _start(endpoint)), order)
+
+
 async def _perform(options: Options, job: Job) -> str:
     link = _Link(job)
     try:
@@ -201,16 +259,14 @@ async def _perform(options: Options, job: Job) -> str:
         failure.unavailable = not failure.final  # the server has no allowed address, or the mount is missing
         raise
     try:
-        async with await _start(endpoint) as child:
-            child.answers = credential_programs.answers(job.settings)
-            await child.send(order)
-            reason, fault = await link.serve(child)
+        reason, fault = await _deliver(link, job, endpoint, order)
     except children.ChildFailed as error:
         reason, fault = str(error), Fault.FILE
     except BaseException:
         await link.save_for_next_attempt()
         raise
     if link.is_delivered:
+        job.connected()
         return f"stored as {_stored_as(remote_path(options['to'], job.facts), endpoint)}"
     if fault == Fault.FINAL:
         await link.save("")  # so that `event retry` sends the file again

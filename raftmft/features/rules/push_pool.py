@@ -1,0 +1,81 @@
+"""Keeps a push process, and with it its login, for the next file that goes to the same destination.
+
+Only a process that has delivered its file is kept. Its key covers everything that the login depended on, so after any
+change it is replaced, or expires. Both time limits exist because some partners process files only at logout.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import trio
+
+from raftmft.node.runtime import children
+
+MAX_IDLE_PROCESSES = 32
+MAX_IDLE_S = 2.0
+MAX_AGE_S = 15 * 60.0
+MAX_FIRST_ANSWER_S = 3.0
+"""A kept connection that is silent for this long is replaced. On a slow server, that costs only a login."""
+MAX_LOGOUT_S = 2.0
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Pusher:
+    """A push process that logs in to `account` with the settings that `key` identifies."""
+
+    account: str
+    key: str
+    child: children.Child
+    started_s: float = field(default_factory=trio.current_time)
+
+    async def log_out(self) -> None:
+        """Ends the session of an idle process properly, and then the process. It works in a cancelled task."""
+        async with self.child:
+            with trio.move_on_after(MAX_LOGOUT_S, shield=True), suppress(children.ChildFailed):
+                await self.child.ask()
+
+
+@dataclass(slots=True)
+class PushPool:
+    """The idle push processes of a node. They end at the latest with the event loop."""
+
+    max_idle: int = MAX_IDLE_PROCESSES
+    idle_s: float = MAX_IDLE_S
+    age_s: float = MAX_AGE_S
+    first_answer_s: float = MAX_FIRST_ANSWER_S
+    _idle: dict[Pusher, trio.Event] = field(default_factory=dict)
+    """Each event is set when its process is taken."""
+
+    def take(self, account: str) -> Pusher | None:
+        """Removes and returns the process that was used last, so that surplus ones expire."""
+        if pusher := next((one for one in reversed(self._idle) if one.account == account), None):
+            self._idle.pop(pusher).set()
+        return pusher
+
+    async def release(self, pusher: Pusher) -> None:
+        """Keeps a process that has delivered its file, or ends it. It raises nothing, even in a cancelled task."""
+        if len(self._idle) >= self.max_idle or trio.current_time() >= pusher.started_s + self.age_s:
+            return await pusher.log_out()
+        self._idle[pusher] = trio.Event()
+        trio.lowlevel.spawn_system_task(self._expire, pusher, self._idle[pusher])
+
+    async def _expire(self, pusher: Pusher, taken: trio.Event) -> None:
+        try:
+            with trio.move_on_after(self.idle_s):
+                await taken.wait()
+        finally:
+            if not taken.is_set():
+                del self._idle[pusher]
+                await pusher.log_out()
+
+
+_POOL = trio.lowlevel.RunVar[PushPool | None]("push pool", None)
+
+
+def current() -> PushPool:
+    """Returns this node's pool."""
+    if (pool := _POOL.get()) is None:
+        _POOL.set(pool := PushPool())
+    return pool
