@@ -70,8 +70,9 @@ class Sshd:
             f"StrictModes no\nUsePAM no\nPidFile none\nSubsystem sftp internal-sftp\nPermitRootLogin yes\n{settings}")
         if os.getuid() == 0:
             Path("/run/sshd").mkdir(exist_ok=True)
+        self.log = folder / "log"
         self.process = subprocess.Popen(
-            [str(shutil.which("sshd", path="/usr/sbin:/usr/bin")), "-D", "-e", "-f", str(folder / "config")],
+            [str(shutil.which("sshd", path="/usr/sbin:/usr/bin")), "-D", "-E", self.log, "-f", str(folder / "config")],
             stderr=subprocess.DEVNULL)
         self.server = Server(getpass.getuser(), str(folder / "user"), str(folder / "known"), [self.port],
                              str(folder / "files"), [self.process.pid])

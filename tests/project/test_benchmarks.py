@@ -336,6 +336,14 @@ def test_round_trips() -> None:
 
 
 @pytest.mark.soak
+def test_push(tmp_path: Path) -> None:
+    """Ignores the exit code, which depends on the machine's other work."""
+    words = "push", "--files", "9", "--dir", tmp_path
+    printed = subprocess.run([sys.executable, "-m", "bench", *words], cwd=CHECKOUT, stdout=subprocess.PIPE).stdout
+    assert [row["is_intact"] and row["is_in_order"] for row in json.loads(printed)["rows"]] == [True] * 2
+
+
+@pytest.mark.soak
 def test_slow_disk(tmp_path: Path) -> None:
     """Ignores the exit code, which depends on the machine's other work."""
     words = "slow-disk", "--only", "hung-follower", "--seconds", "3", "--dir", tmp_path
