@@ -30,7 +30,6 @@ from blake3 import blake3
 
 from raftmft.child.link import Link
 from raftmft.core.names import text_of
-from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError
 from raftmft.text.display import clipped
 
 SKIP_BYTES = 4 << 20
@@ -54,6 +53,8 @@ class Fault(StrEnum):
 class PushError(Exception):
     """One line for the administrator. A `final` error is not retried."""
 
+    fault = Fault.FILE
+
     def __init__(self, text: str, *, final: bool = False) -> None:
         super().__init__(text)
         self.final = final
@@ -62,9 +63,13 @@ class PushError(Exception):
 class ServerError(PushError):
     """The server cannot be used at all."""
 
+    fault = Fault.SERVER
+
 
 class CredentialsRefused(ServerError):
-    """An SFTP server has rejected the credentials."""
+    """The server has rejected the credentials."""
+
+    fault = Fault.LOGIN
 
 
 @dataclass(frozen=True, repr=False)
@@ -124,15 +129,6 @@ def reason_of(error: Exception) -> str:
     return clipped(text).encode(errors="backslashreplace").decode()
 
 
-def fault_of(error: PushError | RemoteError) -> Fault:
-    """Classifies an error."""
-    if isinstance(error, CredentialsRefused | LoginRefused):
-        return Fault.LOGIN
-    if isinstance(error, PushError) and not isinstance(error, ServerError):
-        return Fault.FINAL if error.final else Fault.FILE
-    return Fault.FILE if isinstance(error, FileError) else Fault.SERVER
-
-
 def serve(node: Link, session: AsyncExitStack, deliver: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
     """Delivers the node's orders until one fails or the node has no more, and closes the session."""
     async def deliver_all() -> None:
@@ -143,8 +139,8 @@ def serve(node: Link, session: AsyncExitStack, deliver: Callable[[dict[str, Any]
 
     try:
         asyncio.run(deliver_all())
-    except (PushError, RemoteError) as error:
-        return node.send("end", reason_of(error), fault_of(error))
+    except PushError as error:
+        return node.send("end", reason_of(error), Fault.FINAL if error.final else error.fault)
     node.send("end", "", "")
 
 

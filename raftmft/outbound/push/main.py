@@ -11,8 +11,9 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from raftmft.child.link import Link
-from raftmft.outbound.push_link import Journal, Source, Task, serve
+from raftmft.outbound.push_link import CredentialsRefused, Journal, PushError, ServerError, Source, Task, serve
 from raftmft.outbound.remote import checks
+from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError
 from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, SFTP, Endpoint
 
 
@@ -70,7 +71,12 @@ def main(node: Link) -> None:
     """Carries out the orders that the node sends."""
     async def deliver(order: dict[str, Any]) -> None:
         endpoint, size = Endpoint(**order.pop("endpoint")), order.pop("size", 0)
-        await session.deliver(endpoint, Task(**order), size)
+        try:
+            await session.deliver(endpoint, Task(**order), size)
+        except FileError as error:
+            raise PushError(str(error)) from None
+        except RemoteError as error:
+            raise (CredentialsRefused if isinstance(error, LoginRefused) else ServerError)(str(error)) from None
 
     session = Session(node)
     serve(node, session, deliver)
