@@ -45,6 +45,8 @@ KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "par
 REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
            "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")
 SUCCEEDED, RETRYING, GAVE_UP = "ok", "retrying", "failed"
+ON_FAILURE = "failure action "
+"""Precedes the name of a failure action in its records."""
 DROPPED = "dropped"
 """If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from raftmft.core.connections.store import ConnectionStore, Reference
 from raftmft.core.lookups import Key, key_of
-from raftmft.core.rules.store import all_actions
+from raftmft.core.rules.store import all_actions, part_version
 
 RULE, WAITING_EVENTS = "rule", "waiting events of rule"
 _OPTION = "connection="
@@ -61,5 +61,6 @@ def of_waiting_events(store: ConnectionStore) -> Iterator[Reference]:
 
 def _waiting_rule(store: ConnectionStore, version: int) -> str:
     rows = store.rows("SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND state = 'waiting' "
-                      "LIMIT 1", version)
+                      "UNION ALL SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND "
+                      "state = 'waiting' LIMIT 1", version, part_version(version, 0))
     return str(rows[0][0]) if rows else ""

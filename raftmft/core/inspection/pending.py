@@ -87,15 +87,15 @@ class PendingFile(NamedTuple):
 class PendingFiles:
     """Stores the pending files.
 
-    `is_stirred` is set when a file is added, and the node clears it. `on_drop` is called with the session of each file
-    that stops being pending.
+    `is_stirred` is set when a file is added, and the node clears it. `on_drop` is called with the session and user of
+    each file that stops being pending.
     """
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._admission = Admission(state, namespace)
         self.is_stirred = False
-        self.on_drop: Callable[[int], None] = lambda session: None
+        self.on_drop: Callable[[int, str], None] = lambda session, user: None
 
     def count(self) -> int:
         """Returns the number of pending files."""
@@ -206,7 +206,7 @@ class PendingFiles:
             self._state.db.execute(f"DELETE FROM {table} WHERE id = ?", (row.id,))
         charge(self._state, row.tree, files=-1, file_bytes=-row.size)
         if not row.is_rescued:
-            self.on_drop(row.session)
+            self.on_drop(row.session, row.user)
 
     def _uploader(self, row: PendingFile) -> str:
         rows = self._rows("SELECT uploader FROM held WHERE id = ?",

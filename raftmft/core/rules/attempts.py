@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, RETRYING, SUCCEEDED, ActionResult, ActionStep
+from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, ON_FAILURE, RETRYING, SUCCEEDED, ActionResult, ActionStep
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, Handlers
 from raftmft.core.rules.commands import EventAttempt, EventRetry, EventStep
@@ -35,7 +35,7 @@ class Attempts:
         actions = self._registry.spec_of(event.version)["actions"]
         kind = actions[event.step]["line"].partition(" ")[0]
         step = ActionStep(event.id, event.facts["index"], event.step + 1, len(actions), event.attempts + 1,
-                          clipped(action or kind, MAX_ACTION_CHARS))
+                          clipped(ON_FAILURE * (event.version < 0) + (action or kind), MAX_ACTION_CHARS))
         self._audit.record(ACTION, user=f"rule:{event.rule}", path=event.facts["file"] or None, target=step.text,
                            member=event.member,
                            outcome=ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text)

@@ -36,6 +36,8 @@ class Event(NamedTuple):
     item: int = 0
     lane: str = ""
     destination: str = ""
+    source: str = ""
+    role: int = 0
 
     @property
     def content(self) -> Manifest:

@@ -22,7 +22,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
 from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, NO_LIST, FileLists, comparable_lines
-from raftmft.core.rules.order import SessionOrder
+from raftmft.core.rules.markers import SOURCE, role_of
+from raftmft.core.rules.order import EventOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.store import MAIL, MAIL_RULE
 from raftmft.core.settings import Settings
@@ -61,7 +62,9 @@ class Events:
         self.stirred: set[tuple[str, str]] = set()
         self.on_retry: Callable[[Event, EventRetry, str], None] = lambda event, command, state: None
         self.on_mail: Callable[[Event, str, str], None] = lambda event, state, error: None
-        self._order = SessionOrder(state, self.stirred)
+        self.order = EventOrder(state, settings, registry, self.get, self.stirred)
+        self.on_failed: Callable[[Event, str], None] = lambda event, error: None
+        self.before_retry: Callable[[Event, EventRetry], None] = lambda event, command: None
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,
@@ -97,14 +100,11 @@ class Events:
         """Describes what a blocked event is waiting for. Returns "" if the event is not blocked."""
         if event.state == WAITING and event.is_provisional and event.delay_ms == HELD_MS:
             return "the rest of the upload"
-        return self._order.blocker(event.session, event.rule) if event.blocked and event.state == WAITING else ""
+        return self.order.blocker(event) if event.blocked and event.state == WAITING else ""
 
     def failed_before(self, event: Event) -> int:
-        """For the event of a marker file (order.py), returns the ID of an earlier failed event of its session. Returns
-        0 if there is none, and for all other events.
-        """
-        is_marker = event.session and event.file and not event.size and event.facts["event"] == "upload"
-        return self._order.failed_before(event.session, event.rule, event.sequence, event.id) if is_marker else 0
+        """For the event of a marker file, returns the ID of a failed event of its data. Otherwise returns 0."""
+        return self.order.failed_before(event)
 
     def with_result(self, event: Event, step: int) -> Event | None:
         """Returns the event with the result of a step (counted from 1) as its file, or None if that step has none.
@@ -173,7 +173,7 @@ class Events:
         """
         state, db = self._state, self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
-        taken = subjects[:max(0, self._options.get(QUEUE_KEY) - queued)]
+        taken = subjects if rule.version < 0 else subjects[:max(0, self._options.get(QUEUE_KEY) - queued)]
         if len(taken) < len(subjects):
             self._count(rule.name, missed=len(subjects) - len(taken))
             if self.set_mark(rule.name, "full", state.now_ms // TOLD_EVERY_MS):
@@ -186,21 +186,24 @@ class Events:
             able = [row.id for row in self._members.list() if row.stores] or [self._members.list()[0].id]
             member = able[first % len(able)]
         columns: dict[str, Any] = {"rule": rule.name, "version": rule.version, "member": member}
-        if session := common.get("session", 0):
-            columns |= {"session": session, "sequence": common["sequence"], "blocked": 1,
-                        "due_ms": delay_ms and state.stamp_ms + delay_ms}
+        if position := self.order.columns(rule.name, trigger, common):
+            columns |= position | {"due_ms": delay_ms and state.stamp_ms + delay_ms}
         rows = []
         for number, (facts, file) in enumerate(taken, first):
             content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
                                  (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
             stored = {**facts, "event": trigger, "key": f"{cluster}-{number}", "index": state.index,
                       "time": state.now_ms}
+            if position.get("lane"):
+                columns["source"] = stored.setdefault(SOURCE, facts["file"])
+                columns["role"] = role_of(stored, content[0], content[3])
             rows.append((number, _encode(stored), *content, *columns.values()))
         db.executemany("INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
                        f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})", rows)
         self._count(rule.name, waiting=len(rows))
         self.stirred.add((member, rule.name))
-        self._order.update(session, rule.name)
+        if position and (added := self.get(first)) is not None:
+            self.order.update(added)
 
     def add_mail(self, facts: Facts, member: str, delay_ms: int) -> int:
         """Creates an event of the rule MAIL, and returns its ID. It begins in turn 1, so it is never provisional."""
@@ -254,16 +257,18 @@ class Events:
                                    (state, error, self._state.stamp_ms + HELD_MS, HELD_MS, event.id))
             if state != event.state:
                 self._count(event.rule, **{state: 1, event.state: -1})
-                self._order.update(event.session, event.rule)
+                self.order.update(event)
+                if has_failed:
+                    self.on_failed(event, error)
 
     def _provisional(self, file: int, version: int) -> list[Event]:
         return self._select("file = ? AND turn = 0 AND due_ms > 0 AND ? IN (0, file_version) ORDER BY id",
                             file, version)
 
-    def pending_file_left(self, session: int) -> None:
+    def pending_file_left(self, session: int, user: str) -> None:
         """Unblocks the events that were waiting for a file of this session that has stopped being pending."""
         if self._is_ordered:
-            self._order.update_all(session)
+            self.order.pending_file_left(session, user)
 
     def set_file(self, event: Event, step: int) -> None:
         """Stores the file and facts of `event` as the result of a step or, if `step` is 0, as the event's own."""
@@ -326,14 +331,15 @@ class Events:
     def retry(self, command: EventRetry) -> dict[str, Any]:
         """Applies EventRetry. Completed actions are not repeated, up to the first one that has changed in the rule."""
         events = [event for event in map(self.get, sorted(set(command.events))) if event and event.state != DONE]
-        for event in events:
+        for event in filter(None, (self.get(one.id) for one in events)):  # one retry can delete or reassign another
+            self.before_retry(event, command)
             if command.drop:
                 self.on_retry(event, command, event.state)
                 self.delete(event)
                 if event.rule == MAIL:
                     self.on_mail(event, DROPPED, event.error)
                 continue
-            rule, step = self._registry.of_events(event.rule), event.step
+            rule, step = self._registry.for_retry(event.rule, event.version), event.step
             assert rule is not None, "a rule with unfinished events cannot be removed"
             old, new = map(comparable_lines, (self._registry.spec_of(event.version), rule.spec))
             while old[:step] != new[:step]:
@@ -365,7 +371,7 @@ class Events:
         self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
         self._count(event.rule, **{event.state: -1})
         self._forget_results(event, ALL_LISTS)
-        self._order.update(event.session, event.rule)
+        self.order.update(event)
 
     def _forget_results(self, event: Event, after_step: int) -> None:
         self.files.clean(event.id, after_step)
@@ -386,7 +392,9 @@ class Events:
                                (state, *columns.values(), event.id))
         if state != event.state:
             self._count(event.rule, **{state: 1, event.state: -1})
-            self._order.update(event.session, event.rule)
+            self.order.update(event, is_done=state == DONE)
+            if state == FAILED:
+                self.on_failed(event, columns["error"])
         self.stirred.add((event.member, event.rule))
         if event.rule == MAIL:
             self.on_mail(event, state, columns.get("error", event.error))

@@ -21,6 +21,7 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.rules.commands import EventFilesSweep
 from raftmft.core.rules.event import Event
 from raftmft.core.rules.registry import Facts, RuleRegistry
+from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.core.rules.tables import PRIVATE_CONTENT
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -149,7 +150,9 @@ class FileLists:
         return position
 
     def put(self, file: Event, step: int) -> None:
-        """Stores a file at its position in a list."""
+        """Stores a file at its position in a list. Another event's list is not changed, so its retry has the names."""
+        if _owner(file, step) != file.id:
+            return
         self.remove(_owner(file, step), step, file.item)
         facts = {name: value for name, value in file.facts.items() if name != FILES_OF}
         self._rows("INSERT INTO event_files (event, step, position, facts, file, file_version, tree, size, depth, ids, "
@@ -196,7 +199,7 @@ class FileLists:
     def _files(self, event: Event, step: int, clause: str, *values: int) -> list[Event]:
         rows = self._rows("SELECT position, facts, file, file_version, tree, size, depth, ids FROM event_files "
                           f"WHERE event = ? AND step = ? {clause}", _owner(event, step), step, *values)
-        shared = {name: event.facts[name] for name in ("key", "event", FILES_OF) if name in event.facts}
+        shared = {name: event.facts[name] for name in ("key", "event", FILES_OF, *FAILURE_FACTS) if name in event.facts}
         return [event._replace(item=position, facts=json.loads(facts) | shared, file=file, file_version=version,
                                tree=tree, size=size, depth=depth, ids=ids)
                 for position, facts, file, version, tree, size, depth, ids in rows]

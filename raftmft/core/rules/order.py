@@ -1,69 +1,159 @@
-"""Runs the events of one client session in order for each rule, so that a marker file never overtakes its data.
+"""Runs the events of one session, or of one sender, in order for each rule, so that a marker never overtakes its data.
 
-Only a session's first waiting event for a rule may run; the others are *blocked*. Events are ordered by their
+Only the first waiting event of such a *queue* may run; the others are *blocked*. Events are ordered by their
 `sequence`, which is the Raft index of the client's operation. A file that is pending inspection gets its events later,
-but keeps its position: it blocks the session's later events in the same home or folder.
+but keeps its position: it blocks the queue's later events in the same home or folder.
 
-A failed event does not block later ones, because one bad file must not stop a session that lasts for days. Only the
-events of later empty uploads fail as well (`failed_before`). Such files are treated as markers, which would announce
-data that was not delivered.
+From feature level 14, each ordered event has its user's name as its `lane`, whatever its rule's `order` is. The current
+rule decides whether the session or the lane is the queue, so changing that setting rewrites no events.
+
+A failed event does not block later ones, because one bad file must not stop a sender. Only the events of later markers
+fail as well (markers.py).
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
+
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
+from raftmft.core.rules.event import Event
+from raftmft.core.rules.markers import Markers
+from raftmft.core.rules.registry import Facts, RuleRegistry
+from raftmft.core.rules.store import ACTION_FAILED
+from raftmft.core.rules.tables import DATA, MARKER
+from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
-_WAITING = "state = 'waiting' AND session > 0 AND session = ? AND rule = ?"
+MAX_COUNTED = 1000
 
 
-class SessionOrder:
+class _Kind(NamedTuple):
+    """The SQL for one kind of queue: the table with its index, the waiting events of a key, and its column in held."""
+
+    events: str
+    waiting: str
+    held: str
+
+
+_SESSION = _Kind("events INDEXED BY events_in_order", "state = 'waiting' AND session > 0 AND session = ?", "session")
+_LANE = _Kind("events INDEXED BY events_in_lane", "state = 'waiting' AND lane != '' AND lane = ?", "user")
+_MARKERS = _Kind("events INDEXED BY events_of_markers", f"state = 'waiting' AND role = {MARKER} AND lane = ?", "")
+
+
+class EventOrder:
     """Maintains the column `blocked`. When it unblocks an event, it adds the event's (member, rule) to `stirred`."""
 
-    def __init__(self, state: State, stirred: set[tuple[str, str]]) -> None:
-        self._state, self._stirred = state, stirred
+    def __init__(self, state: State, settings: Settings, registry: RuleRegistry, get: Callable[[int], Event | None],
+                 stirred: set[tuple[str, str]]) -> None:
+        self._state, self._settings, self._registry, self._get = state, settings, registry, get
+        self._markers, self._stirred = Markers(state, registry, get), stirred
 
-    def update(self, session: int, rule: str) -> None:
-        """Recomputes which of the session's events for a rule may run. Call this whenever one starts or stops waiting.
-        """
-        if not session:
-            return
-        db = self._state.db
-        db.execute(f"UPDATE events INDEXED BY events_in_order SET blocked = 1 WHERE {_WAITING} AND blocked = 0",
-                   (session, rule))
-        first = db.execute(f"SELECT id, member, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
-                           "AND blocked = 1 ORDER BY sequence, id LIMIT 1", (session, rule)).fetchone()
-        if first is not None and self._pending_before(session, *first[2:]) is None:
-            db.execute("UPDATE events SET blocked = 0 WHERE id = ?", first[:1])
-            self._stirred.add((first[1], rule))
+    def is_by_sender(self, name: str) -> bool:
+        """Returns whether a rule now has the order `sender`."""
+        rule = self._registry.all.get(name) if self._settings.level >= RELEASE_0_5 else None
+        return rule is not None and rule.spec.get("order") == "sender"
 
-    def update_all(self, session: int) -> None:
-        """Calls `update` for each rule that has waiting events of the session."""
-        rule = ""
-        while row := self._state.db.execute(
-                "SELECT rule FROM events INDEXED BY events_in_order WHERE state = 'waiting' AND session > 0 AND "
-                "session = ? AND rule > ? ORDER BY rule LIMIT 1", (session, rule)).fetchone():
-            self.update(session, rule := row[0])
+    def columns(self, rule: str, trigger: str, facts: Facts) -> dict[str, Any]:
+        """Returns the columns that place a new event in its queue, or none if it is not ordered."""
+        session = facts.get("session", 0)
+        if trigger == ACTION_FAILED or not (session or (facts.get("user") and self.is_by_sender(rule))):
+            return {}
+        return {"session": session, "sequence": facts.get("sequence", self._state.index), "blocked": 1,
+                **({"lane": facts["user"]} if self._settings.level >= RELEASE_0_5 else {})}
 
-    def blocker(self, session: int, rule: str) -> str:
-        """Describes what the session's blocked events for a rule are waiting for, or returns "" if there are none."""
-        db = self._state.db
-        for blocked in (0, 1):
-            first = db.execute(f"SELECT id, sequence, tree FROM events INDEXED BY events_in_order WHERE {_WAITING} "
-                               "AND blocked = ? ORDER BY sequence, id LIMIT 1", (session, rule, blocked)).fetchone()
-            if first is not None:
-                name = self._pending_before(session, *first[1:]) if blocked else None
-                return f"event {first[0]}" if name is None else f"the inspection of {text_of(name)}"
+    def blocker(self, event: Event) -> str:
+        """Describes what a blocked event is waiting for, or returns "" if it is in no queue."""
+        for kind, key in (self._queue(event), *[(_LANE, event.lane)] * bool(event.lane)):
+            first = self._first(kind, key, event.rule, 0) or self._first(kind, key, event.rule, 1)
+            if first is not None and first.blocked and (obstacle := self._obstacle(kind, key, first)):
+                return obstacle
+            if first is not None and first.id != event.id:
+                return f"event {first.id}"
         return ""
 
-    def failed_before(self, session: int, rule: str, sequence: int, number: int) -> int:
-        """Returns the ID of an earlier failed event of the session whose file is not empty, or 0 if there is none."""
-        row = self._state.db.execute(
-            "SELECT min(id) FROM events WHERE state = 'failed' AND session = ? AND rule = ? AND size > 0 AND "
-            "(sequence, id) < (?, ?)", (session, rule, sequence, number)).fetchone()
-        return int(row[0] or 0)
+    def blocked_by(self, event: Event) -> int:
+        """Returns how many events of its queue wait for this one, up to MAX_COUNTED."""
+        kind, key = self._queue(event)
+        if event.blocked or event.state != "waiting" or not key:
+            return 0
+        return int(self._state.db.execute(
+            f"SELECT count(*) FROM (SELECT 1 FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = 1 "
+            "LIMIT ?)", (key, event.rule, MAX_COUNTED)).fetchone()[0])
 
-    def _pending_before(self, session: int, sequence: int, tree: int) -> bytes | None:
-        row = self._state.db.execute("SELECT name FROM held JOIN inodes USING (id) WHERE session = ? AND id < ? AND "
-                                     "uid = ? ORDER BY id LIMIT 1", (session, sequence, tree)).fetchone()
-        return None if row is None else bytes(row[0])
+    def failed_before(self, event: Event) -> int:
+        """For the event of a marker, returns the ID of a failed event of its data. Otherwise returns 0."""
+        is_lane = self._queue(event)[0] is _LANE
+        return self._markers.failed_of_sender(event) if is_lane else self._markers.failed_of_session(event)
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def update(self, event: Event, *, is_done: bool = False) -> None:
+        """Recomputes which events may run. Call this whenever one starts or stops waiting."""
+        self._advance(*self._queue(event), event.rule)
+        if not event.lane:
+            return
+        if not self.is_by_sender(event.rule):
+            self._advance_lane(event.lane, event.rule)
+        if event.role != DATA:
+            return
+        if is_done:
+            self._markers.corrected(event)
+        for rule in self._rules(_MARKERS, event.lane):
+            running = self._first(_LANE, event.lane, rule, 0)
+            if running is None or (running.role == MARKER and self._markers.announces(running, event)):
+                self._advance_lane(event.lane, rule)
+
+    def pending_file_left(self, session: int, user: str) -> None:
+        """Unblocks the events that were waiting for a file that has stopped being pending."""
+        for rule in self._rules(_SESSION, session):
+            if not self.is_by_sender(rule):
+                self._advance(_SESSION, session, rule)
+        for rule in self._rules(_LANE, user) if self._settings.level >= RELEASE_0_5 else ():
+            self._advance_lane(user, rule)
+
+    def _advance_lane(self, lane: str, rule: str) -> None:
+        """If the rule is no longer ordered by sender, this releases the sessions that waited for another one."""
+        if self.is_by_sender(rule):
+            self._advance(_LANE, lane, rule)
+        elif (first := self._first(_LANE, lane, rule, 1)) is not None and first.session:
+            self._advance(_SESSION, first.session, rule)
+        elif first is not None:
+            self._unblock(first, first.member)
+
+    def _advance(self, kind: _Kind, key: int | str, rule: str) -> None:
+        if not key:
+            return
+        running = self._first(kind, key, rule, 0) if kind is _LANE else None
+        self._state.db.execute(f"UPDATE {kind.events} SET blocked = 1 WHERE {kind.waiting} AND rule = ? AND "
+                               "blocked = 0", (key, rule))
+        if (first := self._first(kind, key, rule, 1)) is not None and not self._obstacle(kind, key, first):
+            # An older event can displace one whose attempt is in progress. Only that one's owner knows when it ends.
+            self._unblock(first, (running or first).member)
+
+    def _unblock(self, event: Event, member: str) -> None:
+        self._state.db.execute("UPDATE events SET blocked = 0, member = ? WHERE id = ?", (member, event.id))
+        self._stirred.add((member, event.rule))
+
+    def _queue(self, event: Event) -> tuple[_Kind, int | str]:
+        return (_LANE, event.lane) if event.lane and self.is_by_sender(event.rule) else (_SESSION, event.session)
+
+    def _first(self, kind: _Kind, key: int | str, rule: str, blocked: int) -> Event | None:
+        row = self._state.db.execute(f"SELECT id FROM {kind.events} WHERE {kind.waiting} AND rule = ? AND blocked = ? "
+                                     "ORDER BY sequence, id LIMIT 1", (key, rule, blocked)).fetchone()
+        return self._get(row[0]) if row else None
+
+    def _rules(self, kind: _Kind, key: int | str) -> Iterator[str]:
+        rule = ""
+        while row := self._state.db.execute(f"SELECT rule FROM {kind.events} WHERE {kind.waiting} AND rule > ? "
+                                            "ORDER BY rule LIMIT 1", (key, rule)).fetchone():
+            yield (rule := row[0])
+
+    def _obstacle(self, kind: _Kind, key: int | str, first: Event) -> str:
+        """Describes what keeps the first event of a queue from running, or returns ""."""
+        if row := self._state.db.execute(
+                f"SELECT name FROM held CROSS JOIN inodes USING (id) WHERE {kind.held} = ? AND id < ? AND uid = ? AND "
+                "session > 0 ORDER BY id LIMIT 1", (key, first.sequence, first.tree)).fetchone():
+            return f"the inspection of {text_of(row[0])}"
+        data = self._markers.in_other_rules(first, "waiting") if kind is _LANE else 0
+        return f"event {data}" if data else ""

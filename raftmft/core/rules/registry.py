@@ -26,7 +26,16 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.selection import RELATIVE, SCOPED, Directory, check_selection, is_scoped, selection_of, split
-from raftmft.core.rules.store import MAIL, MAIL_RULE, RuleStore, condition_keys, triggers_of
+from raftmft.core.rules.store import (
+    MAIL,
+    MAIL_RULE,
+    MAX_PARTS,
+    RuleStore,
+    condition_keys,
+    failure_parts,
+    part_version,
+    triggers_of,
+)
 from raftmft.core.rules.store import Rule as Rule
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -39,7 +48,9 @@ SPECS_EXAMINED = 16
 """How many stored definitions each change of a rule examines, to delete those that are no longer needed."""
 _SPEC_CURSOR = "rule_spec_cursor"
 _UNUSED_SPEC = ("NOT EXISTS (SELECT 1 FROM rules WHERE version = rule_specs.version) AND "
-                "NOT EXISTS (SELECT 1 FROM events WHERE version = rule_specs.version)")
+                "NOT EXISTS (SELECT 1 FROM events WHERE version = rule_specs.version) AND "
+                f"NOT EXISTS (SELECT 1 FROM events WHERE version <= -{MAX_PARTS} * rule_specs.version AND "
+                f"version > -{MAX_PARTS} * (rule_specs.version + 1))")
 READ_HERE: dict[str, Any] = {"on": [], "enabled": True, "users": [], "groups": [], "folders": [], "names": "",
                              "min_bytes": 0, "max_bytes": 0, "networks": "", "actions": []}
 COUNTS = ("waiting", "failed", "done", "missed", "loops")
@@ -103,6 +114,13 @@ class RuleRegistry:
     def of_events(self, name: str) -> Rule | None:
         """Like `all.get`, but also finds the built-in rule MAIL."""
         return MAIL_RULE if name == MAIL and self._settings.level >= RELEASE_0_4 else self.all.get(name)
+
+    def for_retry(self, name: str, version: int) -> Rule | None:
+        """Returns what an event of this rule and version follows after a retry."""
+        if (rule := self.of_events(name)) is None or version >= 0:
+            return rule
+        version = part_version(rule.version, -version % MAX_PARTS)
+        return rule._replace(version=version, spec=self.spec_of(version))
 
     def on(self, trigger: str) -> list[Rule]:
         """Returns all enabled rules that have this trigger, by name. Where there are facts, use `candidates`."""
@@ -226,6 +244,9 @@ class RuleRegistry:
         """Returns the definition of a rule at this version, which the events of that version follow."""
         if version == MAIL_RULE.version:
             return MAIL_RULE.spec
+        if version < 0:
+            parts, part = failure_parts(self.spec_of(-version // MAX_PARTS)), -version % MAX_PARTS
+            return parts[part] if part < len(parts) else parts[0] | {"actions": []}
         return dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
 
     def forget(self) -> None:

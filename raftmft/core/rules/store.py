@@ -18,6 +18,9 @@ from raftmft.core.rules.selection import selection_of
 
 MAX_CACHED_RULES = 2048
 SCHEDULE, ACTION_FAILED = "schedule", "action-failed"
+NOTIFICATIONS = ("mail", "report", "webhook", "amqp", "kafka")
+FAILURE_FACTS = ("error", "failed_rule", "failed_event", "failed_step", "failed_action")
+MAX_PARTS = 32
 MAIL = ":mail"
 """The built-in rule whose events are the cluster's own messages (mail/outbox.py). No other rule can have a colon."""
 _REPLACEMENT = "\ufffd".encode()
@@ -95,6 +98,24 @@ def all_actions(spec: Mapping[str, Any]) -> list[Any]:
 def failure_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a rule whose actions are the failure actions of this one."""
     return {**spec, "actions": spec.get("on_failure", []), "on_failure": []}
+
+
+def failure_parts(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Splits a rule's failure actions into the parts that run as separate events (failures.py), each like a rule."""
+    actions = all_actions(spec)[len(spec["actions"]):][:MAX_PARTS - 1]
+    parts = [[action for action in actions if kind_of(action) not in NOTIFICATIONS],
+             *([action] for action in actions if kind_of(action) in NOTIFICATIONS)]
+    return [failure_spec(spec) | {"actions": part} for part in parts]
+
+
+def part_version(version: int, part: int) -> int:
+    """Returns the version that the events of a part of a rule's failure actions have. It is negative."""
+    return -(version * MAX_PARTS + part)
+
+
+def kind_of(action: Any) -> str:
+    """Returns the name of a stored action. This runs in `apply`, so it accepts any JSON."""
+    return str(action.get("line", "")).partition(" ")[0] if isinstance(action, dict) else ""
 
 
 def triggers_of(spec: Mapping[str, Any]) -> list[Any]:

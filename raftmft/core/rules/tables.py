@@ -96,11 +96,30 @@ _FILE_LISTS = (
     "CREATE TABLE event_leftovers (event INTEGER PRIMARY KEY, after_step INTEGER NOT NULL)",
 )
 
+DATA, MARKER = 1, 2
+"""The roles of events (markers.py). Other events have 0, and so does a failed one whose file was corrected."""
+SOURCE_DIRECTORY = "rtrim(source, replace(source, '/', ''))"  # up to and including the last slash
+OPEN_DATA, FAILED_DATA = f"role = {DATA} AND state != 'done'", f"role = {DATA} AND state = 'failed'"
+_SENDER_ORDER = (
+    "ALTER TABLE events ADD COLUMN source TEXT NOT NULL DEFAULT ''",
+    "ALTER TABLE events ADD COLUMN role INTEGER NOT NULL DEFAULT 0",
+    "UPDATE events SET lane = json_extract(facts, '$.user'), source = json_extract(facts, '$.file'), role = CASE "
+    f"WHEN file = 0 OR json_extract(facts, '$.event') != 'upload' THEN 0 WHEN size > 0 THEN {DATA} ELSE {MARKER} END "
+    "WHERE session > 0 AND state != 'done'",
+    "CREATE INDEX events_in_lane ON events (lane, rule, blocked, sequence) WHERE state = 'waiting' AND lane != ''",
+    f"CREATE INDEX events_of_markers ON events (lane, rule) WHERE state = 'waiting' AND role = {MARKER}",
+    f"CREATE INDEX events_of_data ON events (lane, {SOURCE_DIRECTORY}, state, rule, sequence) WHERE {OPEN_DATA}",
+    f"CREATE INDEX events_of_failed_data ON events (lane, rule, sequence) WHERE {FAILED_DATA}",
+    f"CREATE INDEX events_to_correct ON events (lane, rule, source) WHERE {FAILED_DATA}",
+    "CREATE INDEX held_by_user ON held (user)",
+)
+
 _LEVEL_14 = (
     *_FILE_LISTS,
     "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN lane TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE events ADD COLUMN destination TEXT NOT NULL DEFAULT ''",
+    *_SENDER_ORDER,
 )
 
 LAYOUTS = {

@@ -10,6 +10,7 @@ from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.backlog import Backlog
 from raftmft.core.rules.blocks import BlockEvents
 from raftmft.core.rules.events import Events
+from raftmft.core.rules.failures import Failures
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import Triggers
@@ -25,6 +26,7 @@ class RulesDomain:
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = Attempts(settings, self.registry, self.events, audit)
+        self.failures = Failures(state, settings, self.registry, self.events)
         self.backlog = Backlog(state, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)

@@ -20,7 +20,7 @@ from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.files import NO_FILE, source_of
-from raftmft.core.rules.actions.targets import OVERWRITE
+from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress
 from raftmft.core.rules.events import Event
 from raftmft.core.rules.file_lists import (
@@ -72,7 +72,7 @@ class Services:
 
 def content_for_retry(machine: Machine, event: Event) -> Manifest:
     """The content that the event's first action after a retry reads or delivers; EMPTY if it needs none."""
-    rule = machine.rules.all.get(event.rule)
+    rule = machine.rules.for_retry(event.rule, event.version)
     if rule is None or not event.size:
         return EMPTY
     done = machine.rules.spec_of(event.version)["actions"][: event.step]
@@ -102,6 +102,8 @@ class Attempt:
         self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
         spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
         self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
+        if event.version < 0 and self._options.get("exists") == "" and exists_of(self._options) != OVERWRITE:
+            self._options["exists"] = NUMBER  # an error folder gets the same names again and again
         self.input_step = specs.inputs_of(spec)[self._step - 1]
         self._discarded, self._is_private = discarded, bool(discarded) or self._step in specs.private_steps(spec)
         self._may_lack_input = any(spec["actions"][step - 1]["line"].startswith("unzip")

@@ -27,11 +27,11 @@ from raftmft.core.levels import (
 )
 from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.file_lists import has_private_results
-from raftmft.core.rules.store import ACTION_FAILED, all_actions, failure_spec
+from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS, all_actions, failure_spec
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs
-from raftmft.features.rules.actions.base import FAILURE_PLACEHOLDERS, Invalid, Kind
+from raftmft.features.rules.actions.base import Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
 from raftmft.node.config import selection
@@ -53,7 +53,7 @@ _SEALED_AS = "secrets of an action"
 _LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES, FILE_MISSED: EXPECTED_FILES,
                      FILE_LATE: EXPECTED_FILES,
                      LINK_USED: WEB_ACCESS, ACTION_FAILED: RELEASE_0_5}
-_FAILURE_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join(FAILURE_PLACEHOLDERS) + r")\s*\}\}")
+_FAILURE_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join(FAILURE_FACTS) + r")\s*\}\}")
 _SENT_NAME_PLACEHOLDER = re.compile(r"\{\{\s*sent_name\s*\}\}")
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
@@ -128,6 +128,10 @@ async def assembled(before: Spec, fields: Spec, wanted: Mapping[str, Sequence[Wa
 
 
 def _check_failure_inputs(spec: Spec) -> None:
+    for step, (name, _, options) in enumerate(map(opened, spec.get("on_failure", ())), len(spec["actions"]) + 1):
+        if name in NOTIFICATIONS and options["file"] == inputs.RESULT:
+            raise Invalid(f"{name}: after a failure, it runs independently of the other actions; omit file=", "file",
+                          step)
     try:
         inputs_of(failure_spec(spec))
     except Invalid as error:

@@ -360,7 +360,7 @@ class FileActions:
 
 
 def _check_chain(event: Event) -> None:
-    if len(event.facts.get("chain", ())) >= MAX_CHAIN:
+    if len(event.facts.get("chain", ())) >= MAX_CHAIN + (event.version < 0):  # this failure can be handled, too
         raise Refuse(Code.INVALID, f"{MAX_CHAIN} rules have passed this file on already")
 
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.file_lists import SUBDIRECTORY
+from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules.actions.forms import Form
 from raftmft.features.transfers.service import Transfers
@@ -22,9 +23,8 @@ from raftmft.text.display import clipped
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
 File = tuple[Facts, Callable[[], AsyncGenerator[bytes, None]]]
-FAILURE_PLACEHOLDERS = ("error", "failed_rule", "failed_event", "failed_step", "failed_action")
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
-                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_PLACEHOLDERS)
+                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_FACTS)
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult, ActionStep
+from raftmft.core.audit.kinds import GAVE_UP, ON_FAILURE, SUCCEEDED, ActionResult, ActionStep
 from raftmft.features.transfers.indexing.places import next_move
 from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING
 from raftmft.features.transfers.indexing.writer import Record, Writer
@@ -32,6 +32,8 @@ class Actions:
         self._writer.step(owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result),
                           event=step.event)
         state = outcome if outcome != "ok" else DONE if step.is_last else _RUNNING
+        if step.action.startswith(ON_FAILURE):  # only the failed event says whether the file was delivered
+            state = DONE
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
         self._update_delivery(transfer)
 

@@ -1,0 +1,85 @@
+"""Finds the data that a marker file announces, so that the marker is not delivered without it.
+
+From feature level 14, an upload event has a `source`, which is the path that the sender uploaded and is inherited along
+a chain of rules, and a `role`. With the order `sender`, a marker announces its sender's earlier data in its own rule,
+and that from the same source directory in the other rules of its flow. It waits for those events, and fails if one has
+failed. It only ever waits for an earlier event, so there is no deadlock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from raftmft.core.rules.event import Event
+from raftmft.core.rules.registry import Facts, RuleRegistry
+from raftmft.core.rules.store import NOTIFICATIONS, kind_of
+from raftmft.core.rules.tables import DATA, FAILED_DATA, MARKER, OPEN_DATA, SOURCE_DIRECTORY
+from raftmft.core.state import State
+
+SOURCE = "uploaded_as"
+SUFFIXES = (".done", ".ok", ".trg")
+MAX_EXAMINED = 16
+"""How many events of each other rule are examined for a marker. The events of one rule and directory rarely differ."""
+
+
+def role_of(facts: Facts, file: int, size: int) -> int:
+    """Returns the role of a new event. A file that a failure action has delivered has none."""
+    if not file or facts["event"] != "upload" or "failed_event" in facts:
+        return 0
+    return MARKER if not size or facts[SOURCE].lower().endswith(SUFFIXES) else DATA
+
+
+class Markers:
+    """The queries return the ID of an event, or 0 if there is none or the given event is not a marker's."""
+
+    def __init__(self, state: State, registry: RuleRegistry, get: Callable[[int], Event | None]) -> None:
+        self._state, self._registry, self._get = state, registry, get
+
+    def failed_of_session(self, event: Event) -> int:
+        """Finds an earlier failed event of the same rule and session. Here, only an empty upload is a marker."""
+        if not (event.session and event.file and not event.size and event.facts["event"] == "upload"):
+            return 0
+        return int(self._state.db.execute(
+            "SELECT min(id) FROM events WHERE state = 'failed' AND session = ? AND rule = ? AND size > 0 AND "
+            "(sequence, id) < (?, ?)", (event.session, event.rule, event.sequence, event.id)).fetchone()[0] or 0)
+
+    def failed_of_sender(self, event: Event) -> int:
+        """Finds a failed event of the data that a marker announces."""
+        row = event.role == MARKER and self._state.db.execute(
+            f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
+            "(sequence, id) < (?, ?) LIMIT 1", (event.lane, event.rule, event.sequence, event.id)).fetchone()
+        return int(row[0]) if row else self.in_other_rules(event, "failed")
+
+    def in_other_rules(self, event: Event, state: str) -> int:
+        """Finds an event in this state in which another rule handles data that a marker announces."""
+        where = (f"FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND {SOURCE_DIRECTORY} = ? "
+                 "AND state = ?")
+        db, key, rule = self._state.db, (event.lane, event.source.rpartition("/")[0] + "/", state), ""
+        while event.role == MARKER and (row := db.execute(
+                f"SELECT rule {where} AND rule > ? ORDER BY rule LIMIT 1", (*key, rule)).fetchone()):
+            for number, in db.execute(
+                    f"SELECT id {where} AND rule = ? AND (sequence, id) < (?, ?) ORDER BY sequence DESC, id DESC "
+                    "LIMIT ?", (*key, rule := row[0], event.sequence, event.id, MAX_EXAMINED)).fetchall():
+                if (data := self._get(number)) is not None and self.announces(event, data):
+                    return data.id
+        return 0
+
+    def announces(self, marker: Event, data: Event) -> bool:
+        """Returns whether an event of another rule is part of a marker's flow, rather than of one beside it."""
+        registry, rules, chain = self._registry, self._registry.all, marker.facts.get("chain", ())
+        if marker.rule in (data.rule, *data.facts.get("chain", ())):
+            return False
+        if data.rule in chain:
+            return data.sequence < marker.sequence  # otherwise the marker is its own product
+        kinds = set(map(kind_of, registry.spec_of(data.version)["actions"]))
+        if kinds <= {*NOTIFICATIONS, "delete"} or not registry.unmet(rules[marker.rule], data.facts):
+            return False  # it delivers nothing, or the marker's rule has its own event for that file
+        uploaded = marker.facts | registry.facts(user=marker.lane, address=marker.facts["address"], size=marker.size,
+                                                 path=marker.source, file=marker.source)
+        return "push" not in kinds or bool(registry.unmet(rules[data.rule], uploaded))  # or it sends its own marker
+
+    def corrected(self, done: Event) -> None:
+        """Keeps the failed events of earlier uploads of the same file from failing further markers."""
+        self._state.db.execute(
+            f"UPDATE events INDEXED BY events_to_correct SET role = 0 WHERE {FAILED_DATA} AND lane = ? AND rule = ? "
+            "AND source = ? AND sequence < ?", (done.lane, done.rule, done.source, done.sequence))
