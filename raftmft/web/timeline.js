@@ -7,7 +7,7 @@ import { badge, buttons, icon, link, text, when } from "./widgets.js";
 
 const WORDS = T.transfers;
 const MAX_EVENTS_ASKED = 20;
-const TONES = { ok: "good", failed: "bad", retrying: "warn", pending: "busy" };
+const TONES = { ok: "good", failed: "bad", retrying: "warn", pending: "busy", superseded: "warn" };
 const ICONS = {
   uploaded: "upload", downloaded: "download", scanned: "shield", renamed: "link", moved: "link", copied: "file",
   action: "bolt", replaced: "history", restored: "history", deleted: "idle", expired: "archive",

@@ -47,6 +47,8 @@ REASONS = ("name not allowed", "too large", "quota", "permission", "scan result"
 SUCCEEDED, RETRYING, GAVE_UP = "ok", "retrying", "failed"
 ON_FAILURE = "failure action "
 """Precedes the name of a failure action in its records."""
+SKIPPED = "skipped"
+"""From feature level 14, the state of an action that was not performed because its file was superseded."""
 DROPPED = "dropped"
 """If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
 
@@ -134,7 +136,7 @@ class Unpacked(NamedTuple):
 
 
 class ActionResult(NamedTuple):
-    """How an attempt ended: SUCCEEDED, RETRYING or GAVE_UP. `answer` is what the receiver said, or the error."""
+    """How an attempt ended: SUCCEEDED, RETRYING, GAVE_UP or SKIPPED. `answer` is the receiver's, or the error."""
 
     state: str
     answer: str = ""

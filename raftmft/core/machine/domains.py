@@ -190,6 +190,7 @@ class Domains:
         self.tombstones = actions.tombstones
         self.senders = actions.senders
         self.file_actions = actions.file_actions
+        self.deliveries, self.skips, self.claims = actions.deliveries, actions.skips, actions.claims
 
     def _abandon_jobs(self) -> None:
         """Ends the work in progress that a restored state contains."""
@@ -221,6 +222,7 @@ class Domains:
             more.append(self.imports.records.sweep())
         if self.settings.level >= levels.RELEASE_0_5:
             more.append(self.uploads.attempts.sweep())
+            more.append(self.deliveries.sweep())
             more.append(removed_senders.sweep(self._state))
         more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
         more.append(self.namespace.sent_names.sweep())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, ON_FAILURE, RETRYING, SUCCEEDED, ActionResult, ActionStep
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, Handlers
@@ -20,11 +22,13 @@ class Attempts:
     def __init__(self, settings: Settings, registry: RuleRegistry, events: Events, audit: AuditWriter) -> None:
         self._settings, self._registry, self._events, self._audit = settings, registry, events, audit
         self.handlers: Handlers = {EventAttempt: self.apply}
+        self.on_report: Callable[[Event, bool], None] = lambda event, has_succeeded: None
         events.on_retry = self._retried
 
     def apply(self, command: EventAttempt) -> dict[str, object]:
         """Applies EventAttempt."""
         event = self._events.in_turn(command.event, command.turn)
+        self.on_report(event, not command.error)
         state = SUCCEEDED if not command.error else RETRYING if command.delay_ms else GAVE_UP
         file = self._events.with_result(event, command.result)
         self.record(file or event, command.action, ActionResult(state, command.answer))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
 from raftmft.core.layout import Layout, Logged, Table, log_triggers
+from raftmft.core.rules.corrections import tables as corrections
 
 RESULT_POSITION = "max(file_version, 1)"
 """The SQL for a result's position. An unpublished result has no version, so a walk visits it first
@@ -115,6 +116,7 @@ _SENDER_ORDER = (
 )
 
 _LEVEL_14 = (
+    *corrections.STATEMENTS,
     *_FILE_LISTS,
     "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN lane TEXT NOT NULL DEFAULT ''",
@@ -131,6 +133,7 @@ LAYOUTS = {
     SAFE_TRASH: Layout(_LEVEL_7),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
     RELEASE_0_5: Layout(_LEVEL_14, [
+        *corrections.TABLES,
         Table("event_files", "event, step, position"), Table("event_leftovers", "event"),
     ]),
 }

@@ -22,6 +22,7 @@ from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFi
 from raftmft.core.rules.actions.files import NO_FILE, source_of
 from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress
+from raftmft.core.rules.corrections.commands import EventSkip
 from raftmft.core.rules.events import Event
 from raftmft.core.rules.file_lists import (
     BASE,
@@ -36,7 +37,7 @@ from raftmft.core.rules.file_lists import (
 from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer
-from raftmft.features.rules import results, specs
+from raftmft.features.rules import corrections, results, specs
 from raftmft.features.rules.actions.base import Facts, File, Job
 from raftmft.features.rules.actions.files import exists_of, target_of
 from raftmft.features.rules.facts import placeholder_values
@@ -126,6 +127,9 @@ class Attempt:
             raise Failed(NO_FILE, final=True)
         while lists.leftover(event.id) == event.id:
             await self._services.epoch.value(EventFilesSweep(event.id))
+        if not self._redo and corrections.is_withheld(self._machine, event):
+            await self._services.epoch.value(EventSkip(event.id, event.turn, self.input_step))
+            return
         if self._may_lack_input and self._machine.events.with_result(event, self.input_step) is None:
             self.answer = "skipped, because the archive has no files"
             return
@@ -165,9 +169,12 @@ class Attempt:
         is_listed = self._machine.events.files.first(self._event, self.input_step) is not None
         self._limit.deadline = trio.current_time() + duration_of(self._options["timeout"])
         with self._limit:
-            if self._kind.perform is not None:
+            if (perform := self._kind.perform) is not None:
+                if self._name == "push" and self._machine.deliveries.is_on:
+                    perform = partial(corrections.push_in_order, perform, self._services.epoch, file, self.input_step,
+                                      self.label)
                 owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
-                answer = await self._kind.perform(self._options, Job(
+                answer = await perform(self._options, Job(
                     key, facts, self._machine, self._services.settings, content,
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
                     self._set_answer, self._services.transfers,

@@ -170,6 +170,8 @@ class Delivery:
         if self._machine.settings.level < EXPECTED_FILES:
             command = EventStep(step.event, step.turn, step.error, step.delay_ms)
         while (now := self._machine.events.get(event.id)) is not None and now.turn == event.turn:
+            if step.error and now.member != self._me:  # this would end the turn, and the claim, of the new owner
+                return
             with suppress(RaftmftError):
                 if (await self._epoch.execute(command)).ok:
                     return

@@ -28,7 +28,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
-         "due": (str, None), "waits_for": str, "progress": str, "facts": None}
+         "due": (str, None), "waits_for": str, "progress": str, "superseded": str, "facts": None}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
 _WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
           Field("waiting", "flag", "with rule: also select its waiting events"))
@@ -126,4 +126,5 @@ class EventsApi:
                 "due": iso(event.due_ms) if is_scheduled else None,
                 "waits_for": self._machine.events.blocker(event),
                 "progress": progress_text(event) or entry_progress(self._machine, event),
+                "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
                 "facts": placeholder_values(self._machine, event.rule, event.facts)}

@@ -138,7 +138,8 @@ class Unpacker:
             files = sorted(listing.files.items(), key=lambda file: not file[1].size)
             await self._unpack(files, list(listing.directories))
         omitted = listing.metadata_files and f"; omitted {counted(listing.metadata_files, 'macOS metadata file')}"
-        return f"unpacked {counted(len(files), 'file')} ({size_text(size)}){omitted or ''}"
+        skipped = ", except those superseded" * (self._archive.step + 1 in self._machine.skips.steps(self._archive.id))
+        return f"unpacked {counted(len(files), 'file')} ({size_text(size)}){skipped}{omitted or ''}"
 
     async def _unpack(self, files: Files, directories: list[bytes]) -> None:
         facts = self._archive.facts  # a private result may have other chunks after it was rebuilt

@@ -42,6 +42,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.OpenChecksum(1, (b"a",)), c.TombstonesExpire(5), c.ReadReport(((1, 2, 3, 4, "closed", ((0, 3),)),)),
     c.EventAction(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,))),
     c.EventProgress(1, 2, "half"),
+    c.PushClaim(1, 2, "id-n1", bytes(16), True, "push", 0, "half", True, ".part"), c.EventSkip(1, 2),
     c.PlanStartStaged("p", 2, 9, "root"),
     c.PlanStart("p", 1, b"[]", "root"), c.PlanStep("p", True), c.TrashEvict(-1001, (4, 1 << 52)),
     c.TreeRecreate("user", "u", 1001, "b", "s", "root"), c.TreeRestored("folder", "f", -7, True, "b", "s", "root"),

@@ -24,6 +24,7 @@ from collections.abc import Callable, Sequence
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command, Path
 from raftmft.core.identity.access.permissions import session_of
+from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.history import History
@@ -174,6 +175,28 @@ class RetentionGate:
             self._rows("UPDATE kept SET file = 0, gone_ms = ? WHERE version = ?", now + period_ms, version)
             self._rows("INSERT OR REPLACE INTO protected_trash VALUES (?,?,?,?)",
                        version, policy.tree, now, now + period_ms)
+
+    def protect_content(self, root: int, path: str, version: int, content: Manifest, digest: str, mode: int,
+                        mtime: int, period_ms: int) -> int:
+        """Like `protect`, for content that may no longer have a file. Returns its version in the trash.
+
+        It counts as removed at its `version`, so a restore of the path still prefers later content.
+        """
+        policy, now = self.policies.ensure_over(root), self.policies.clock_ms()
+        if same := self._rows("SELECT version FROM kept WHERE tree = ? AND path = ? AND at = ? AND ids = ? AND "
+                              "+file = 0 ORDER BY 1", policy.tree, path, version, content.ids):
+            kept = same[0][0]
+        else:
+            kept = version
+            if self._rows("SELECT 1 FROM kept WHERE version = ?", version):
+                kept = max(self._rows("SELECT max(version) FROM kept")[0][0] + 1, FIRST_SYNTHETIC_VERSION)
+            self._rows("INSERT INTO kept VALUES (?,?,0,?,?,?,0,0,?,?,?,?,?,?,NULL)", kept, policy.tree, path, version,
+                       self._state.now_ms, mode, mtime, digest, content.size, content.depth, content.ids)
+            self.policies.count_kept(policy.tree, 1, content.size)
+        self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", now + period_ms, kept)
+        self._rows("INSERT OR REPLACE INTO protected_trash SELECT version, tree, ?, gone_ms FROM kept WHERE "
+                   "version = ?", now, kept)
+        return int(kept)
 
     def leaving(self, tree: int, paths: Callable[[], Sequence[tuple[int, str]]]) -> None:
         """Keeps files in this tree's trash before they are moved to another tree, where they could be deleted without a

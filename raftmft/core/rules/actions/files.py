@@ -33,6 +33,8 @@ from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventProgress, EventStep
+from raftmft.core.rules.corrections.deliveries import Record, place_of
+from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry, sent_names_of, with_sent_names
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
@@ -58,7 +60,8 @@ class FileActions:
 
     def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
                  registry: RuleRegistry, events: Events, attempts: Attempts, triggers: Triggers, inspection: Inspection,
-                 audit: AuditWriter) -> None:
+                 audit: AuditWriter, skips: Skips) -> None:
+        self._skips, self._deliveries = skips, skips.deliveries
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
         self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
         self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
@@ -107,6 +110,11 @@ class FileActions:
             self._events.files.discard(event, command.result)
         elif command.verb == "pass" and event.facts.get(file_lists.MARKER):
             self._events.files.append(event._replace(file=0), event.step + 1)
+        elif newer := self._newer(event, command):
+            if not self._skip(event, command, newer):
+                return {"again": True}
+            self._continue_without_target(event, command)
+            return self._events.step(EventStep(event.id, event.turn), command.result)
         elif (target := self._targets.reach(event.rule, command.target)) is None:
             return {"again": True}
         elif command.verb in ("copy", "write"):
@@ -131,9 +139,13 @@ class FileActions:
             self._attempts.record(event, command.action, ActionResult(GAVE_UP, error))
             self._events.step(EventStep(event.id, event.turn, error))
             return {"refused": error}
-        if (target := self._targets.reach(event.rule, command.target)) is None:
+        if newer := self._newer(event, action):
+            if not self._skip(event, action, newer):
+                return {"again": True}
+        elif (target := self._targets.reach(event.rule, command.target)) is None:
             return {"again": True}
-        self._copy(event, action, *target, Unpacked(event.id, event.facts["index"]).text)
+        else:
+            self._copy(event, action, *target, Unpacked(event.id, event.facts["index"]).text)
         if event.is_provisional:  # it must not be withdrawn and created again, which would start from the beginning
             self._state.db.execute("UPDATE events SET due_ms = 0 WHERE id = ?", (event.id,))
         return self._events.save_progress(EventProgress(event.id, event.turn, command.after))
@@ -203,6 +215,39 @@ class FileActions:
             raise Refuse(Code.INVALID, f"step {command.result} has no result")
         return result
 
+    def _newer(self, event: Event, command: EventAction) -> Record | None:
+        """Returns the delivery or upload that supersedes the action's file at its target, if there is one."""
+        if command.exists != OVERWRITE or not self._deliveries.is_on:
+            return None
+        if command.content is None and (source := self._source(event)) and (
+                self._targets.text(*source) == command.target):
+            return None
+        return self._skips.newer_at(self._written(event, command), command.target)
+
+    def _skip(self, event: Event, command: EventAction, newer: Record) -> bool:
+        """Records that the file is superseded. Returns False if the command must be proposed again."""
+        if outcome := self._skips.skip(event, command.result, newer, command.target):
+            action = command.verb if command.content is None else self._action_of(event, command)
+            self._attempts.record(event, f"{action} to {command.target}", outcome)
+        return outcome is not None
+
+    def _continue_without_target(self, event: Event, command: EventAction) -> None:
+        """Gives later steps what they would get if the newer file had replaced this one after its delivery."""
+        if command.verb == "copy":
+            return
+        self._inspect(event, command)
+        if command.verb == "write":
+            file, step = self._written(event, command)._replace(file=0, file_version=self._state.index), event.step + 1
+        else:
+            file, step = self._with_former_name(event), command.result
+            self._delete(event)
+        facts = {"chain": [], **self._facts_at(file, command.target), "before": event.facts["file"]}
+        self._events.set_file(file._replace(facts=facts), step)
+
+    def _clear(self, event: Event, command: EventAction, parent: int, name: bytes) -> None:
+        doubt_ms = self._skips.doubt_ms(event, command.target) if command.exists == OVERWRITE else 0
+        self._targets.clear(parent, name, command.exists, max(self._protect_ms(event), doubt_ms))
+
     def _delete(self, event: Event) -> None:
         if (source := self._source(event)) is not None:
             facts = self._record(event, "remove", self._targets.text(*source))
@@ -217,7 +262,7 @@ class FileActions:
         version = Version(source_of(event, self._action_of(event, command)), self._namespace.tree_of(parent), name,
                           copy.content, copy.facts["digest"], is_inspected=True)
         name, sent = self._choose(copy, parent, name, command.exists)
-        self._targets.clear(parent, name, command.exists, self._protect_ms(event))
+        self._clear(event, command, parent, name)
         file = self.admission.store(version)
         self._inspect(event, command)
         self._place(copy, parent, name, file, sent)
@@ -253,7 +298,7 @@ class FileActions:
             return
         name, sent = self._choose(event, parent, name, command.exists)
         facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name), sent)
-        targets.clear(parent, name, command.exists, self._protect_ms(event))
+        self._clear(event, command, parent, name)
         self._detach(event, *source)
         namespace.drop_name(*source)  # first, while the retention policy of the source's tree still applies
         if leaves := (tree := namespace.tree_of(event.file)) != namespace.tree_of(parent):
@@ -308,6 +353,9 @@ class FileActions:
     def _place(self, event: Event, parent: int, name: bytes, file: int, sent: Sequence[bytes]) -> None:
         self._targets.add_name(parent, name, file, FILE)
         self._namespace.sent_names.put(parent, name, sent)
+        if self._deliveries.is_on:
+            record = Record.of(event, place_of(self._targets.text(parent, name)))
+            self._deliveries.put(record._replace(version=event.file_version if file == event.file else file))
         if self._fresh.is_on and not event.size and (uid := self._uid(event)):
             self._fresh.delivered_empty(file, uid)
 

@@ -9,6 +9,9 @@ from raftmft.core.rules.actions.files import FileActions
 from raftmft.core.rules.actions.senders import Senders
 from raftmft.core.rules.actions.targets import Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.corrections.claims import Claims
+from raftmft.core.rules.corrections.deliveries import Deliveries
+from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.wiring import Context, combine
 
@@ -23,6 +26,10 @@ class ActionsDomain:
         self.senders = Senders(state, fs.namespace, self.tombstones, fs.uploads, fs.opens, rules.events,
                                inspection.verdicts, audit, inner)
         targets = Targets(state, fs.namespace, fs.partials, fs.uploads, audit)
+        self.deliveries = Deliveries(state, fs.namespace)
+        self.skips = Skips(state, fs.namespace, rules.registry, rules.events, rules.attempts, self.deliveries)
+        self.claims = Claims(state, rules.events, rules.attempts, self.skips)
         self.file_actions = FileActions(state, fs.namespace, targets, fs.uploads, self.tombstones, rules.registry,
-                                        rules.events, rules.attempts, rules.triggers, inspection.verdicts, audit)
-        self.handlers = combine(self.tombstones, self.senders, self.file_actions)
+                                        rules.events, rules.attempts, rules.triggers, inspection.verdicts, audit,
+                                        self.skips)
+        self.handlers = combine(self.tombstones, self.senders, self.file_actions, self.skips, self.claims)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from raftmft.core.audit.kinds import GAVE_UP, ON_FAILURE, SUCCEEDED, ActionResult, ActionStep
+from raftmft.core.audit.kinds import GAVE_UP, ON_FAILURE, SKIPPED, SUCCEEDED, ActionResult, ActionStep
 from raftmft.features.transfers.indexing.places import next_move
-from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING
+from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED
 from raftmft.features.transfers.indexing.writer import Record, Writer
 
 MAX_MOVES_FOLLOWED = 16
 _RUNNING = ""
-_WORST_FIRST = (FAILED, RETRYING, _RUNNING, DONE)
+_WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
 
 
 class Actions:
@@ -28,10 +28,13 @@ class Actions:
         result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
         self._claim_copy(record, owner)
         self._writer.attach_scan(owner, record, record.path)
-        outcome = "ok" if result.state == SUCCEEDED else FAILED if result.state == GAVE_UP else RETRYING
+        outcome = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED}.get(result.state, RETRYING)
         self._writer.step(owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result),
                           event=step.event)
-        state = outcome if outcome != "ok" else DONE if step.is_last else _RUNNING
+        state = outcome if outcome in (FAILED, RETRYING) else DONE if step.is_last else _RUNNING
+        if state == DONE and self._db.execute("SELECT 1 FROM steps WHERE owner = ? AND no >= ? AND event = ? AND "
+                                              "what = 'action skipped'", (owner, transfer, step.event)).fetchone():
+            state = SUPERSEDED
         if step.action.startswith(ON_FAILURE):  # only the failed event says whether the file was delivered
             state = DONE
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
@@ -85,5 +88,6 @@ class Actions:
 def _sentence(rule: str, step: ActionStep, result: ActionResult) -> str:
     which = f", action {step.step} of {step.steps}" if step.steps > 1 else ""
     attempt = f", attempt {step.attempt}" if step.attempt > 1 or result.state != SUCCEEDED else ""
-    ending = {SUCCEEDED: "succeeded", GAVE_UP: "failed"}.get(result.state, "failed and will be retried")
+    ending = {SUCCEEDED: "succeeded", GAVE_UP: "failed", SKIPPED: "was skipped"}.get(
+        result.state, "failed and will be retried")
     return f"Rule {rule}{which}{attempt}: {step.action} {ending}" + (result.answer and f": {result.answer}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.features.transfers.indexing.values import FAILED, OK, PENDING, RETRYING
+from raftmft.features.transfers.indexing.values import FAILED, OK, PENDING, RETRYING, SUPERSEDED
 
 ARRIVES, LEAVES = 1, 2
 
@@ -56,6 +56,7 @@ STEP_KINDS = {
     "restored": StepKind("restored", OK, "Restored to {location} by {who}", ARRIVES),
     "action ok": StepKind("action", OK, "{detail}"),
     "action retrying": StepKind("action", RETRYING, "{detail}"),
+    "action skipped": StepKind("action", SUPERSEDED, "{detail}"),
     "action failed": StepKind("action", FAILED, "{detail}"),
 }
 ARRIVALS = frozenset(what for what, kind in STEP_KINDS.items() if kind.effect & ARRIVES)

@@ -3,3 +3,4 @@
 UPLOAD, DOWNLOAD = KINDS = ("upload", "download")
 OK, FAILED, PENDING = RESULTS = ("ok", "failed", "pending")
 RETRYING, DONE = "retrying", "done"
+SUPERSEDED = "superseded"

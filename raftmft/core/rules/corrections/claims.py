@@ -1,0 +1,97 @@
+"""Decides which push may change a file on another server.
+
+An attempt *claims* the place before the file can appear there, and holds it until its event reports an outcome. Other
+pushes to the place wait meanwhile, so the server sees them in the order of the log. A claim survives a takeover, but
+only the new owner can renew it.
+
+An attempt that has failed after its claim may have delivered its file, or may still do so:
+
+- An older file neither replaces it nor is skipped. It waits until that event succeeds, and fails if that cannot happen.
+- A newer file goes ahead, but first removes the temporary file, so that a late rename finds nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.command import Handlers
+from raftmft.core.outcome import Code
+from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.commands import EventProgress, EventStep
+from raftmft.core.rules.corrections.commands import PushClaim
+from raftmft.core.rules.corrections.deliveries import DELIVERED, SENT, WRITING, Record
+from raftmft.core.rules.corrections.skips import FORCE, TOO_OLD, Skips
+from raftmft.core.rules.events import DONE, WAITING, Event, Events
+from raftmft.core.rules.registry import arrival_of
+from raftmft.core.state import Refuse, State
+
+
+class Claims:
+    """Applies PushClaim. A `file` is an event with the file that it pushes."""
+
+    def __init__(self, state: State, events: Events, attempts: Attempts, skips: Skips) -> None:
+        self._state, self._events, self._attempts = state, events, attempts
+        self._skips, self._deliveries = skips, skips.deliveries
+        self.handlers: Handlers = {PushClaim: self._claim}
+        attempts.on_report = self._deliveries.end_attempt
+
+    def holder(self, file: Event, place: bytes) -> Event | None:
+        """Returns the other event whose attempt has claimed a place, if there is one."""
+        others = (self._events.get(record.event) for record in self._deliveries.at(place)
+                  if record.turn is not None and record.event != file.id)
+        return next((other for other in others if other and other.state == WAITING), None)
+
+    def may_be_outdated(self, file: Event, place: bytes) -> bool:
+        """Returns whether a claim to replace the file at a place would be refused because of the file's age."""
+        records = self._deliveries.at(place)
+        return self._is_too_old(file, records) or any(
+            self._skips.newer(file, records, stage) for stage in (SENT, DELIVERED))
+
+    def _is_too_old(self, file: Event, records: list[Record]) -> bool:
+        return arrival_of(file.facts) < self._deliveries.horizon and all(one.stage != DELIVERED for one in records)
+
+    def _claim(self, command: PushClaim) -> dict[str, Any]:
+        event = self._events.in_turn(command.event, command.turn)
+        if event.member != command.member:
+            raise Refuse(Code.STALE_COMMAND, "another member has taken over the event")
+        file, records = self._events.with_result(event, command.result) or event, self._deliveries.at(command.place)
+        if command.replaces and (newer := self._skips.newer(file, records)):
+            if (outcome := self._skips.skip(file, command.result, newer, file.facts["name"])) is None:
+                return {"again": True}
+            self._attempts.record(file, command.action, outcome)
+            return self._events.step(EventStep(event.id, event.turn), command.result) | {"superseded": True}
+        if obstacle := self._obstacle(file, command, records):
+            error, is_final = obstacle
+            if error.endswith(FORCE) and not self._skips.keep(file, command.result):  # a resend needs the content
+                return {"again": True}
+            return {"error": error, "final": is_final, "is_held": self.holder(file, command.place) is not None}
+        own = Record.of(file, command.place)._replace(stage=SENT if command.is_sent else WRITING, turn=event.turn,
+                                                      temporary=command.temporary)
+        for record in records:
+            if record.stage == WRITING and record.event != event.id:  # what it has written cannot be resumed now
+                self._state.db.execute("UPDATE events SET progress = '' WHERE id = ? AND step = ?",
+                                       (record.event, record.step - 1))
+                self._deliveries.delete(record)
+        self._deliveries.put(own)
+        if command.progress:
+            self._events.save_progress(EventProgress(event.id, event.turn, command.progress))
+        return {"leftovers": [one.temporary for one in records if one.temporary and one.arrival < own.arrival]}
+
+    def _obstacle(self, file: Event, command: PushClaim, records: list[Record]) -> tuple[str, bool] | None:
+        """Returns why the push cannot go on, and whether waiting is futile."""
+        other = self.holder(file, command.place)
+        if command.replaces and (newer := self._skips.newer(file, records, SENT)):
+            cause = f"the newer {newer.text} was sent to the same path, but is not confirmed"
+            if (other := self._events.get(newer.event)) is None or other.state == DONE:
+                return f"{cause}; {FORCE}", True
+        elif command.replaces and self._is_too_old(file, records):
+            return f"{TOO_OLD}; {FORCE}", True
+        elif other is None:
+            return None
+        else:
+            cause = f"event {other.id} is pushing to the same path"
+        is_behind = other.blocked and other.rule == file.rule and (
+            (other.lane or other.session) == (file.lane or file.session))
+        if other.state != WAITING or is_behind:
+            return f"{cause}; retry this event when event {other.id} is done", True
+        return f"{cause}; this event waits for its outcome", False

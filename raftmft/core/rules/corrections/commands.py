@@ -1,0 +1,37 @@
+"""Commands that keep an older arrival from replacing a newer one."""
+
+from __future__ import annotations
+
+from raftmft.core.command import RELEASE_0_5, Command, command
+
+
+@command(900, RELEASE_0_5)
+class PushClaim(Command):
+    """Like EventProgress, but only if `member` may change the remote file at `place` now.
+
+    With `is_sent`, the complete file may appear there from now on. `temporary` names the file or multipart upload that
+    would replace it. `action` and `result` are as in EventAttempt.
+
+    Value: {"leftovers": the `temporary` of older pushes, which must be removed first}; {"superseded": True} if the turn
+    has ended; {"error": str, "final": bool, "is_held": bool}; or {"again": True} if it must be proposed again.
+    """
+
+    event: int
+    turn: int
+    member: str
+    place: bytes
+    replaces: bool
+    action: str = ""
+    result: int = 0
+    progress: str = ""
+    is_sent: bool = False
+    temporary: str = ""
+
+
+@command(901, RELEASE_0_5)
+class EventSkip(Command):
+    """Ends the turn without its action, which would announce a superseded file. See EventAttempt. Value: {}."""
+
+    event: int
+    turn: int
+    result: int = 0

@@ -1,0 +1,139 @@
+"""Records the newest arrival that rules have delivered to each *place*, which is a path here or on another server.
+
+A record outlives its file, because the receiver may have collected that. Beyond KEPT_RECORDS, the records of the oldest
+arrivals are deleted once no unfinished event is older, and beyond MAX_RECORDS regardless. The *horizon* is the newest
+arrival whose record was deleted. For an older one, a missing record proves nothing.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from blake3 import blake3
+
+from raftmft.core.command import RELEASE_0_5
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.rules.events import FAILED, WAITING, Event
+from raftmft.core.rules.registry import arrival_of
+from raftmft.core.state import State
+
+KEPT_RECORDS, MAX_RECORDS, SWEEP_AT_ONCE = 100_000, 1_000_000, 1000
+WRITING, SENT, DELIVERED = range(3)
+"""The stages of a record. A file that is SENT may have reached its place, but nothing has confirmed that."""
+
+
+def place_of(*parts: object) -> bytes:
+    """Returns the key for a location, or for the values that identify a server and a path."""
+    return blake3(json.dumps(parts).encode()).digest(16)
+
+
+class Record(NamedTuple):
+    """One delivery. `version` is that of a file in the cluster. `turn` is set while an attempt claims the place."""
+
+    place: bytes
+    arrival: int
+    event: int
+    step: int
+    size: int
+    stage: int = DELIVERED
+    version: int = 0
+    turn: int | None = None
+    temporary: str = ""
+
+    @classmethod
+    def of(cls, file: Event, place: bytes) -> Record:
+        """Returns the record for the delivery of a file by its event's current step."""
+        return cls(place, arrival_of(file.facts), file.id, file.step + 1, file.size)
+
+    @property
+    def text(self) -> str:
+        """Names the file for an administrator."""
+        return f"transfer {self.arrival}" + (f" (event {self.event})" if self.event else "")
+
+
+class Deliveries:
+    """Reads and changes the records."""
+
+    def __init__(self, state: State, namespace: Namespace) -> None:
+        self._state, self._namespace = state, namespace
+        self.kept_records, self.max_records = KEPT_RECORDS, MAX_RECORDS
+
+    @property
+    def is_on(self) -> bool:
+        """Whether the cluster is at feature level 14 or above. Below it, the tables do not exist."""
+        return self._namespace.profiles.catalog.level >= RELEASE_0_5
+
+    @property
+    def horizon(self) -> int:
+        """See the module's docstring."""
+        return int(self._state.db.execute("SELECT horizon FROM delivery_totals").fetchone()[0])
+
+    def at(self, place: bytes) -> list[Record]:
+        """Returns the records of a place, newest first."""
+        return list(map(Record._make, self._state.db.execute(
+            "SELECT * FROM deliveries WHERE place = ? ORDER BY arrival DESC, event DESC", (place,))))
+
+    def current(self, location: str) -> Record | None:
+        """Describes the file at a location. Its arrival is 0 if no user has written it and it has no record."""
+        where, place = self._namespace.sent_names.locate(location), place_of(location)
+        row = where and self._state.db.execute(
+            "SELECT version, size, gid > 0 OR version != id FROM dentries JOIN inodes ON id = inode "
+            "WHERE parent = ? AND name = ? AND version > 0", where).fetchone()
+        if not row:
+            return None
+        version, size, is_uploaded = row
+        return next((record for record in self.at(place) if record.version == version),
+                    Record(place, version if is_uploaded else 0, 0, 0, size, version=version))
+
+    def arrival_at(self, location: str) -> int:
+        """Returns the arrival of the file at a location, its version if that is unknown, or 0 if there is no file."""
+        return (record.arrival or record.version) if (record := self.current(location)) else 0
+
+    def has_delivered(self, event: int, step: int) -> bool:
+        """Returns whether a step has delivered a file that no rule has replaced since."""
+        return self._state.db.execute("SELECT 1 FROM deliveries WHERE event = ? AND turn IS NULL AND step = ? AND "
+                                      "stage = ? LIMIT 1", (event, step, DELIVERED)).fetchone() is not None
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def put(self, record: Record) -> None:
+        """Stores a record. A completed delivery replaces the records that are not newer."""
+        db = self._state.db
+        if record.stage == DELIVERED:
+            db.execute("DELETE FROM deliveries WHERE place = ? AND arrival <= ?", record[:2])
+        db.execute("INSERT INTO deliveries VALUES (?,?,?,?,?,?,?,?,?) ON CONFLICT (place, arrival, event) DO UPDATE "
+                   "SET stage = max(stage, excluded.stage), turn = excluded.turn, temporary = excluded.temporary",
+                   record)
+
+    def delete(self, record: Record) -> None:
+        """Deletes a record."""
+        self._state.db.execute("DELETE FROM deliveries WHERE place = ? AND arrival = ? AND event = ?", record[:3])
+
+    def end_attempt(self, event: Event, has_succeeded: bool) -> None:
+        """Releases the event's claims. If the attempt has succeeded, the claim of this turn becomes a delivery."""
+        if not self.is_on:
+            return
+        rows = self._state.db.execute("SELECT * FROM deliveries WHERE event = ? AND turn >= 0", (event.id,))
+        for record in map(Record._make, rows.fetchall()):
+            if has_succeeded and record.turn == event.turn:
+                record = record._replace(stage=DELIVERED, temporary="")
+            self.put(record._replace(turn=None))
+
+    def sweep(self) -> bool:
+        """Deletes the oldest records. Returns True if there may be more to delete."""
+        db = self._state.db
+        (count,) = db.execute("SELECT records FROM delivery_totals").fetchone()
+        if count <= self.kept_records:
+            return False
+        excess, needed = count - self.max_records, [self._state.index]
+        if excess <= 0:
+            excess = count - self.kept_records
+            needed += [arrival_of(json.loads(facts)) for state in (WAITING, FAILED) for facts, in db.execute(
+                "SELECT facts FROM events WHERE state = ? ORDER BY id LIMIT 1", (state,))]
+        rows = db.execute("SELECT * FROM deliveries WHERE arrival < ? ORDER BY arrival, place, event LIMIT ?",
+                          (min(needed), min(excess, SWEEP_AT_ONCE))).fetchall()
+        for record in map(Record._make, rows):
+            self.delete(record)
+        if rows:
+            db.execute("UPDATE delivery_totals SET horizon = max(horizon, ?)", (record.arrival,))
+        return len(rows) == SWEEP_AT_ONCE

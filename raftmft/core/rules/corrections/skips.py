@@ -1,0 +1,126 @@
+"""Decides whether a file is superseded, keeps its source restorable, and remembers the steps that were skipped.
+
+Only the one delivery is skipped, because the event's other destinations may still need the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from raftmft.core.audit.kinds import SKIPPED, ActionResult
+from raftmft.core.command import Handlers
+from raftmft.core.fs.namespace import FILE_MODE, Namespace
+from raftmft.core.outcome import Code
+from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.commands import EventStep
+from raftmft.core.rules.corrections.commands import EventSkip
+from raftmft.core.rules.corrections.deliveries import DELIVERED, Deliveries, Record, place_of
+from raftmft.core.rules.events import Event, Events
+from raftmft.core.rules.file_lists import MARKER
+from raftmft.core.rules.registry import RuleRegistry, arrival_of
+from raftmft.core.rules.restorable import period_ms
+from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped, counted
+
+KEPT_AT_ONCE = 100
+FORCE = "check the receiver, then drop this event or run raftmft transfer resend --force"
+TOO_OLD = "this file is older than the records of deliveries, so it might replace a newer one"
+
+
+class Skips:
+    """Applies EventSkip. A `file` is an event with the file that its current turn delivers."""
+
+    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events, attempts: Attempts,
+                 deliveries: Deliveries) -> None:
+        self._state, self._namespace, self._registry = state, namespace, registry
+        self._events, self._attempts, self.deliveries = events, attempts, deliveries
+        self.handlers: Handlers = {EventSkip: self._skip_notification}
+
+    def steps(self, event: int) -> dict[int, str]:
+        """Returns the steps (counted from 1) that have skipped a file, each with a description."""
+        rows = self._state.db.execute("SELECT step, files, reason FROM superseded WHERE event = ? AND step > 0 "
+                                      "ORDER BY step", (event,)) if self.deliveries.is_on else ()
+        return {step: f"step {step} skipped {reason}" + (f", and {counted(files - 1, 'more file')}" * (files > 1))
+                for step, files, reason in rows}
+
+    def undelivered_steps(self, event: int) -> list[int]:
+        """Returns the steps all of whose files were superseded."""
+        return [step for step in self.steps(event) if not self.deliveries.has_delivered(event, step)]
+
+    def newer(self, file: Event, records: Iterable[Record], stage: int = DELIVERED) -> Record | None:
+        """Returns the first record in this stage whose file must not be replaced.
+
+        One empty file may replace another: nothing is lost, and it is probably the marker of data that was delivered.
+        """
+        is_signal = not file.size and not (MARKER in file.facts and file.step + 1 in self.undelivered_steps(file.id))
+        return next((record for record in records if record.stage == stage and record.arrival > arrival_of(file.facts)
+                     and (record.size or not is_signal)), None)
+
+    def newer_at(self, file: Event, location: str) -> Record | None:
+        """Like `newer`, for a location in the cluster. Raises Refuse if the answer has been forgotten."""
+        records, current = self.deliveries.at(place_of(location)), self.deliveries.current(location)
+        if current and current.version not in (file.file_version, self._source(file).file_version):
+            records.append(current)
+        newer = self.newer(file, records)
+        if not newer and self.doubt_ms(file, location) and arrival_of(file.facts) < self.deliveries.horizon:
+            raise Refuse(Code.INVALID, f"{TOO_OLD}; drop the event, or remove {clipped(location)} and retry it")
+        return newer
+
+    def doubt_ms(self, file: Event, location: str) -> int:
+        """Returns how long to keep the file at a location if it might be the newer one, and otherwise 0."""
+        current = self.deliveries.current(location) if self.deliveries.is_on else None
+        is_doubt = current and not current.arrival and current.version > max(arrival_of(file.facts), file.file_version)
+        return self._period_ms(file) if is_doubt else 0
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def skip(self, file: Event, result: int, newer: Record, name: str) -> ActionResult | None:
+        """Notes that a file, which comes from the result of step `result`, is not delivered under this name.
+
+        Returns None if the command must be proposed again. Raises Refuse.
+        """
+        if MARKER in file.facts and self.deliveries.has_delivered(file.id, file.step + 1):
+            raise Refuse(Code.INVALID, "the batch's files were delivered, but its marker would replace that of the "
+                                       f"newer {newer.text}; {FORCE}")
+        if not (kept := self.keep(file, result)):
+            return None
+        reason = f"superseded by the newer {newer.text}"
+        self._state.db.execute("INSERT INTO superseded VALUES (?,?,1,?) ON CONFLICT (event, step) DO UPDATE SET "
+                               "files = files + 1", (file.id, file.step + 1, f"{clipped(name)}, {reason}"))
+        return ActionResult(SKIPPED, f"{reason}; {kept}")
+
+    def keep(self, file: Event, result: int) -> str:
+        """Puts the file's sources into the trash, and says where. Returns "" if that needs another log entry."""
+        db, listed = self._state.db, self._events.files.first(file, 0, 0 if result else file.item)
+        if listed is None or (not result and listed.file_version == file.file_version):  # a zip has the whole batch
+            source = self._source(file) if result else file
+            return f"the trash has it as version {self._keep(source)} of {source.facts['file']}"
+        (start,) = db.execute("SELECT files FROM superseded WHERE event = ? AND step = 0", (file.id,)).fetchone() or [0]
+        sources = self._events.files.page(self._events.in_turn(file.id, file.turn), 0, start, KEPT_AT_ONCE)
+        for source in sources:
+            self._keep(source)
+            db.execute("INSERT OR REPLACE INTO superseded VALUES (?,0,?,'')", (file.id, source.item + 1))
+        return "the trash has the batch's files" if len(sources) < KEPT_AT_ONCE else ""
+
+    def _source(self, file: Event) -> Event:
+        event = self._events.in_turn(file.id, file.turn)
+        return self._events.with_result(event, 0) or event
+
+    def _keep(self, source: Event) -> int:
+        namespace, facts = self._namespace, source.facts
+        _, tree, path = facts["file"].split("/", 2)
+        root = namespace.sent_names.locate(f"/{tree}/_")
+        # Unless a rule has moved the file, another tree of this name belongs to a new owner.
+        if root is None or (namespace.tree_of(root[0]) != source.tree and "chain" not in facts):
+            raise Refuse(Code.INVALID, f"this file might replace a newer one, and /{tree} was removed, so its trash "
+                                       "cannot keep it; drop the event")
+        return namespace.gate.protect_content(root[0], f"/{path}", source.file_version, source.content, facts["digest"],
+                                              FILE_MODE, facts["time"] // 1000, self._period_ms(source))
+
+    def _period_ms(self, event: Event) -> int:
+        return max(period_ms(self._registry.spec_of(event.version)), period_ms({}))
+
+    def _skip_notification(self, command: EventSkip) -> dict[str, Any]:
+        event = self._events.in_turn(command.event, command.turn)
+        self._attempts.record(event, "", ActionResult(SKIPPED, "the file was superseded"))
+        return self._events.step(EventStep(event.id, event.turn), command.result)

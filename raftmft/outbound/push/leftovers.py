@@ -1,0 +1,38 @@
+"""A process that removes the temporary files or multipart uploads of superseded pushes, as far as the server allows.
+
+The node (features/rules/corrections.py) sends an endpoint, the target's path and the names, and gets an empty reply.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from contextlib import closing, suppress
+
+from raftmft.child.link import Link
+from raftmft.outbound.remote.base import FileError, RemoteError
+from raftmft.outbound.remote.clients import connect
+from raftmft.outbound.remote.endpoint import S3, Endpoint
+
+
+def remove(endpoint: Endpoint, target: bytes, names: list[str]) -> None:
+    """Raises RemoteError if the connection fails."""
+    if endpoint.kind == S3:
+        from raftmft.outbound.remote.s3_objects import Objects
+
+        with closing(Objects(endpoint, lambda step, detail: None)) as objects:
+            for upload in names:
+                objects.abort_upload(objects.key_of(target), upload)
+        return
+    with closing(connect(endpoint)) as remote:
+        for name in names:
+            with suppress(FileError):
+                if entry := remote.stat(path := posixpath.join(posixpath.dirname(target), name.encode())):
+                    remote.delete(path, entry)
+
+
+def main(node: Link) -> None:
+    """Carries out the order that the node sends."""
+    endpoint, target, names = node.receive()
+    with suppress(RemoteError):
+        remove(Endpoint(**endpoint), target, names)
+    node.send("")
