@@ -17,14 +17,14 @@ from importlib.metadata import Distribution, distributions
 from scripts.dependencies.lockfile import CHECKOUT, select
 
 ACCEPTED = {"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "CC0-1.0", "MIT", "MIT-0", "PSF-2.0", "Python-2.0", "0BSD",
-            "Zlib", "bzip2-1.0.6", "blessing", "EPL-2.0", "LGPL-3.0-or-later", "MPL-2.0"}
-"""The licenses under which a library may be bundled. The last three require that its source code is available."""
+            "Zlib", "bzip2-1.0.6", "blessing", "EPL-2.0", "LGPL-2.1-or-later", "LGPL-3.0-or-later", "MPL-2.0"}
+"""The licenses under which a library may be bundled. The last four require that its source code is available."""
 SPDX = {"cronsim": "BSD-3-Clause", "jinja2": "BSD-3-Clause", "ldap3": "LGPL-3.0-or-later", "markdown-it-py": "MIT",
         "mdurl": "MIT", "priority": "MIT", "segno": "BSD-3-Clause", "sortedcontainers": "Apache-2.0",
         "uvloop": "MIT OR Apache-2.0"}
 """The licenses of packages whose metadata has no SPDX expression, according to their license files."""
 LINKED = {"argon2-cffi-bindings": {"argon2": "CC0-1.0 OR Apache-2.0"}, "cffi": {"libffi": "MIT"},
-          "pyyaml": {"libyaml": "MIT"}, "uvloop": {"libuv": "MIT"}}
+          "inflate64": {"zlib": "Zlib"}, "pyyaml": {"libyaml": "MIT"}, "uvloop": {"libuv": "MIT"}}
 """The C libraries in wheels that have no bill of materials of their own."""
 _LICENSE_FILE = re.compile(r"\.dist-info/(licenses/|LICEN[CS]E|COPYING|NOTICE|AUTHORS)", re.IGNORECASE)
 

@@ -23,6 +23,10 @@ The libraries under the LGPL, the EPL and the MPL are included as source code,
 in the directory site-packages of this installation. You may modify or replace
 them there, and then delete their __pycache__ directories. asyncssh is
 distributed under the EPL, not under the GPL.
+
+The exception is inflate64, which is a shared library in that directory and may
+be replaced too. It is distributed under version 3 of the LGPL. The source code
+of each of its versions is at https://pypi.org/project/inflate64/#history.
 """
 
 

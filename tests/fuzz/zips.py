@@ -27,7 +27,8 @@ async def _unpack(data: bytes) -> None:
         yield data
 
     async with aclosing(ZipReader(chunks, len(data))) as reader:
-        listing = await listing_of(await reader.entries(MAX_ENTRIES), "cp932", MAX_ENTRIES)
+        entries = await reader.entries(MAX_ENTRIES, "password" * (b"AE" in data))
+        listing = await listing_of(entries, "cp932", MAX_ENTRIES)
         for path in (*listing.directories, *listing.files):
             check_path(tuple(path.split(b"/")))
             assert b"\\" not in path and path.rpartition(b"/")[0] in (b"", *listing.directories)
@@ -38,6 +39,8 @@ async def _unpack(data: bytes) -> None:
 def seeds() -> Sequence[bytes]:
     return [archive(), archive(b"d/", b"d/a", Item(b"b", method=0), b"__MACOSX/._b", comment=b"hello"),
             archive(b"d\\\x95\x5c", Item(b"?", extra=unicode_path(b"?", "\u20ac"))),
+            archive(Item(b"deflate64", b"data" * 20 + bytes(range(99)), method=9)),
+            archive(Item(b"aes", bytes(range(40)), 99, 1, extra=struct.pack("<HHH2sBH", 0x9901, 7, 2, b"AE", 3, 8))),
             archive(Item(b"wide", size=0xFFFFFFFF, offset=0xFFFFFFFF, extra=struct.pack("<HHQQ", 1, 16, 4, 0)))]
 
 

@@ -41,7 +41,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "node": (BELOW_NODE, NODE_LIBRARIES | {"hypercorn", "argon2", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
                                            "prometheus_client", "ifaddr", "segno", "pydantic_core", "h11"}),
     "features": (BELOW_NODE | {"node"}, NODE_LIBRARIES | {"aiosmtplib", "aiormq", "aiokafka", "argon2", "segno",
-                                                          "joserfc"}),
+                                                          "joserfc", "ebcdic", "inflate64"}),
     "server": (BELOW_NODE | {"node", "features", "assets"}, NODE_LIBRARIES | {"prometheus_client", "segno", "argon2"}),
     "transport": (STORAGE, {"msgpack"}),
     "files": (STORAGE | {"transport"}, {"blake3"}),

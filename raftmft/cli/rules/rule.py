@@ -38,7 +38,8 @@ _rule_options = combined(
     click.option("--do", "actions", multiple=True, metavar="ACTION",
                  help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
                       "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt, "
-                      "encrypt, unzip and zip. Repeat the option to run several in order. @FILE is replaced by the "
+                      "encrypt, unzip, zip and convert. "
+                      "Repeat the option to run several in order. @FILE is replaced by the "
                       "content of a file, and @env:NAME by an environment variable."),
     click.option("--on-failure", multiple=True, metavar="ACTION",
                  help="An action that runs when an event has failed and is no longer retried, such as 'move "

@@ -42,6 +42,7 @@ from raftmft.features.pulls.warnings import merged_patterns, same_servers, wante
 from raftmft.features.rules import inputs, specs
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Options
 from raftmft.features.rules.actions.files import target_of
+from raftmft.features.rules.actions.formats.dates import SAMPLE_TIME
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.actions.zips import directory_of
 from raftmft.node.config.view import StateView
@@ -255,13 +256,14 @@ class _Search:
 
 
 def _actions(spec: specs.Spec) -> list[inputs.Step]:
-    return [(name, options) for name, _, options in map(specs.opened, spec["actions"])]
+    steps = [specs.opened_step(spec, at + 1) for at in range(len(spec["actions"]))]
+    return [(name, options) for name, _, options in steps]
 
 
 def _placeholders(facts: Facts, rule: str) -> Facts:
     name = facts["name"]
     return dict.fromkeys(PLACEHOLDERS, "2") | facts | {"rule": rule, "stem": name.rpartition(".")[0] or name,
-                                                       "sent_name": name}
+                                                       "sent_name": name, "time": SAMPLE_TIME}
 
 
 def _below(directory: bytes, path: bytes, server: Endpoint) -> Iterator[tuple[tuple[bytes, ...], Trail]]:

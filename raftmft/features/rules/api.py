@@ -224,7 +224,8 @@ class RulesApi:
         lines, files, steps = [], {0: facts}, specs.inputs_of(rule.spec)
         private = specs.private_steps(rule.spec)
         try:
-            for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
+            for step in range(1, len(steps) + 1):
+                name, kind, options = specs.opened_step(rule.spec, step)
                 now = files[steps[step - 1]]
                 lines.append(kind.describe(for_action(options, self._machine), now))
                 if step in private:

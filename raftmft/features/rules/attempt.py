@@ -102,7 +102,7 @@ class Attempt:
     def __init__(self, services: Services, event: Event, redo: int = 0, discarded: Event | None = None) -> None:
         self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
         spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
-        self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
+        self._name, self._kind, self._options = specs.opened_step(spec, self._step, services.vault)
         if event.version < 0 and self._options.get("exists") == "" and exists_of(self._options) != OVERWRITE:
             self._options["exists"] = NUMBER  # an error folder gets the same names again and again
         self.input_step = specs.inputs_of(spec)[self._step - 1]

@@ -19,14 +19,14 @@ from raftmft.core.rules.file_lists import FOR_EACH_FILE
 from raftmft.features.rules.actions.base import Invalid, Options
 
 SOURCE, RESULT = "source", "result"
-CONVERSIONS = ("encrypt", "decrypt", "zip", "command")
+CONVERSIONS = ("encrypt", "decrypt", "zip", "convert", "command")
 RESULT_NEEDS = {"command": "to"}
 """The conversions that have a result only if an option is given."""
-TAKES_RESULT_OF = {**dict.fromkeys(("push", "command", "zip", "unzip"), CONVERSIONS),
-                   "encrypt": ("decrypt", "zip", "command")}
+TAKES_RESULT_OF = {**dict.fromkeys(("push", "command", "zip", "unzip", "convert"), CONVERSIONS),
+                   "encrypt": ("decrypt", "zip", "convert", "command")}
 PRODUCERS = (*CONVERSIONS, "unzip")
 TAKES_PRIVATE_RESULT_OF = {**{name: (*producers, "unzip") for name, producers in TAKES_RESULT_OF.items()},
-                           "decrypt": ("unzip", "command", "decrypt"), "copy": PRODUCERS}
+                           "decrypt": ("unzip", "convert", "command", "decrypt"), "copy": PRODUCERS}
 TAKES_UNUSED_RESULT = ("move", "rename")
 _OWN_NAME = re.compile(r"/$|\{\{\s*(name|stem|sent_name|path|file|digest)\b")
 Step = tuple[str, Options]
@@ -55,8 +55,8 @@ def input_steps(steps: Sequence[Step], private: Collection[int] = ()) -> list[in
             taken += [number for number, earlier in enumerate(steps[:at], 1) if has_result(*earlier)]
         found.append(max(taken, default=0))
         if choice == RESULT and not found[-1]:
-            raise Invalid(f"{name}: file={RESULT} needs an earlier step that writes one file: encrypt, decrypt, zip or "
-                          "command to=", "file", at + 1)
+            raise Invalid(f"{name}: file={RESULT} needs an earlier step that writes one file: encrypt, decrypt, zip, "
+                          "convert or command to=", "file", at + 1)
     for at, (name, options) in enumerate(steps):
         latest = max((number for number in private if number <= at), default=0)
         if name in TAKES_UNUSED_RESULT and not options["file"] and latest not in _used(steps, found):

@@ -19,6 +19,7 @@ from raftmft.core.retention.enforcement.policies import period_text
 from raftmft.core.rules.restorable import DEFAULT_PERIOD, NO_PERIOD
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.features.rules.actions.base import Invalid, Kind, check_template
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.inspectors import INSPECTORS
 from raftmft.features.rules.actions.kinds import KINDS as ACTIONS
 from raftmft.node.config import selection
@@ -202,6 +203,7 @@ class Action(NamedTuple):
                 raise ValueError("timeout must be between 1s and 1d")
             for option in self.given.keys() - self.secrets.keys():
                 check_template(self.given[option])
+                dates.check(self.given[option])
             option = ""
             if has_secrets:
                 self.kind.check(options)

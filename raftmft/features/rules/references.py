@@ -25,7 +25,7 @@ MAX_NAME_CHARS = 64
 MAX_PARSED_LINES = 4096
 """Status checks all rules every few seconds, and splitting a line is slow."""
 _CONDITIONS = {USER: "users", GROUP: "groups", FOLDER: "folders"}
-_WRITING_ACTIONS = ("copy", "move", "rename", "encrypt", "decrypt", "zip", "unzip", "command")
+_WRITING_ACTIONS = ("copy", "move", "rename", "encrypt", "decrypt", "zip", "unzip", "convert", "command")
 """The actions whose `to=` is a path in this cluster."""
 
 

@@ -6,8 +6,9 @@ from typing import Any
 
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
 from raftmft.features.rules.actions import forms
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
+from raftmft.features.rules.actions.base import Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.inspectors import INSPECTORS
 from raftmft.features.rules.inputs import (
     RESULT_NEEDS,
@@ -66,6 +67,10 @@ PLACEHOLDER_HELP = {
     "failed_step": "After a failure: the number of the action that has failed",
     "failed_action": "After a failure: the kind of the action that has failed, such as push",
 }
+_DERIVED_HELP = {
+    "ext": "The last extension, without its dot. If there is none, a dot before the placeholder is omitted",
+    dates.EXAMPLE: "The time of the event in any format and time zone; %H, %M and %S are hour, minute and second",
+}
 _OPTION = {"name": str, "label": str, "help": str, "control": str, "required": bool, "default": str, "secret": bool,
            "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool,
            "replaced_by": str, "needs_file": bool}
@@ -83,7 +88,7 @@ def rule_schema() -> dict[str, Any]:
         "triggers": [{"name": name, "help": TRIGGER_HELP.get(name, ""), "has_file": name in (*WITH_FILE, INSPECT),
                       "conditions": list(conditions_of(name))} for name in TRIGGERS],
         "kinds": [_kind(name, KINDS[name]) for name in {**ACTIONS, **INSPECTORS}],
-        "placeholders": [{"name": name, "help": PLACEHOLDER_HELP.get(name, "")} for name in PLACEHOLDERS],
+        "placeholders": [{"name": name, "help": text} for name, text in (PLACEHOLDER_HELP | _DERIVED_HELP).items()],
         "defaults": Rule.defaults(), "yes": [word for word, value in FLAGS.items() if value],
         "max_actions": MAX_ACTIONS}
 

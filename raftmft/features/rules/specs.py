@@ -31,7 +31,7 @@ from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs
-from raftmft.features.rules.actions.base import Invalid, Kind
+from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
 from raftmft.node.config import selection
@@ -99,7 +99,8 @@ async def assembled(before: Spec, fields: Spec, wanted: Mapping[str, Sequence[Wa
         spec[name] = [one.stored or await _stored(one, _take_same(one.action, unused, all_actions(before)),
                                                   vault, may_lack_secrets) for one in listed]
     actions = [Action.parse(action["line"]) for action in all_actions(spec)]
-    for action in actions:
+    with_secrets = [one.action for listed in wanted.values() for one in listed]  # headers may have placeholders
+    for action in (*actions, *with_secrets):
         check_level(action, level)
     for trigger, needed in _LEVEL_OF_TRIGGER.items():
         if level < needed and trigger in spec["on"]:
@@ -163,6 +164,13 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"command {newer[-1]}=: {not_yet(RELEASE_0_4, level)}")
     if level < RELEASE_0_5 and "name" in action.given and "limit" in action.kind.options:
         raise ValueError(f"{action.name} name=: {not_yet(RELEASE_0_5, level)}")
+    if level < RELEASE_0_5:
+        if action.name == "convert":
+            raise ValueError(f"the action convert: {not_yet(RELEASE_0_5, level)}")
+        if action.name == "unzip" and "password" in action.given:
+            raise ValueError(f"unzip password=: {not_yet(RELEASE_0_5, level)}")
+        if any(map(DERIVED_PLACEHOLDER.search, action.given.values())):
+            raise ValueError(f"placeholders for extensions and formatted dates: {not_yet(RELEASE_0_5, level)}")
     if level < PULL_JOBS and "connection" in action.given:
         raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
     if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
@@ -175,6 +183,14 @@ def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, Kind, dict[s
     if vault is not None and action.secrets:
         action = action.changed(_secrets_of(stored, vault))
     return action.name, action.kind, action.options()
+
+
+def opened_step(spec: Spec, step: int, vault: Sealer | None = None) -> tuple[str, Kind, dict[str, str]]:
+    """Like `opened`, for a step of a rule, counted from 1. Its `to` also names a private result."""
+    name, kind, options = opened(spec["actions"][step - 1], vault)
+    if kind.private_to and step in private_steps(spec):
+        options["to"] = options["name"] or kind.private_to
+    return name, kind, options
 
 
 def lacks_secrets(stored: Spec) -> bool:

@@ -129,7 +129,8 @@ class Unpacker:
         self._usual_directory = directory_of(options, anonymous(facts))
         async with aclosing(self._reader):
             most = int(options["entries"])
-            listing = await listing_of(await self._reader.entries(most), options["encoding"], most)
+            entries = await self._reader.entries(most, options["password"])
+            listing = await listing_of(entries, options["encoding"], most)
             size = sum(entry.size for entry in listing.files.values())
             if size > size_of(options["limit"]):
                 raise BadArchive(f"the archive's files have {size_text(size)}, which is more than {options['limit']}; "

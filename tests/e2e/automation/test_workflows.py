@@ -16,6 +16,7 @@ from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.clients.sessions import connect
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.rule_events import events, push_to_itself
+from tests.support.rules.archives import seven_zip
 from tests.support.worker.raw_client import RESUME, Status, s
 
 pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
@@ -93,6 +94,28 @@ def test_a_partner_who_may_send_only_archives_gets_all_but_excluded_names_unpack
     finally:
         cluster.run("user", "set", "demo", "--names", "none")
     assert contents(cluster, "opened") == {"a.csv": b"text", "x.exe": b"text"}
+
+
+def test_an_encrypted_archive_is_delivered_as_ebcdic_once_its_password_is_corrected(shared_cluster, tmp_path):
+    cluster = shared_cluster
+    for name in ("payments", "mainframe"):
+        folder(cluster, name)
+    (tmp_path / "password").write_text("sesame\n")
+    (tmp_path / "a.zip").write_bytes(seven_zip({"a.txt": "1€\r\n".encode() * 200_000, "TOTAL": b"2"},
+                                               "-mm=Deflate64 -mem=AES256 -psesame"))
+    later = ("--do", "convert charset=IBM-1141 record=3",
+             "--do", "copy to=/:mainframe/{{date:%Y/%m@UTC}}/{{stem}}-1.{{ext}}")
+    cluster.run("rule", "add", "pay", "--on", "upload", "--folder", "payments", "--results", "private",
+                "--do", "unzip password=other", *later)
+    cluster.settle()
+    cluster.sftp("n1", f"put {tmp_path}/a.zip payments/\n")
+    [event] = events(cluster, "pay", "failed")
+    cluster.run("rule", "set", "pay", "--do", f"unzip password=@{tmp_path}/password", *later)
+    cluster.run("event", "retry", str(event["id"]))
+    events(cluster, "pay", "done")
+    month = event["facts"]["date"][:7].replace("-", "/")
+    assert contents(cluster, f"mainframe/{month}") == {"a-1.txt": b"\xf1\x9f@" * 200_000, "TOTAL-1": b"\xf2@@"}
+    assert b".converted" not in cluster.run("rule", "test", "pay", "--event", str(event["id"])).stdout
 
 
 def test_a_file_is_deleted_only_after_a_complete_download(shared_cluster, tmp_path):

@@ -18,7 +18,7 @@ from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.unpacking import progress_text
 from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_node import RULES, Node
-from tests.support.rules.archives import Item, archive
+from tests.support.rules.archives import Item, archive, seven_zip
 
 pytestmark = pytest.mark.slow
 
@@ -235,3 +235,30 @@ async def test_older_members_never_get_these_actions(tmp_path):
     for action in ("zip", "unzip", "command run=/bin/true to=a", "command run=/bin/true limit=1GiB"):
         assert "level 13" in (await node.api.refused("POST", RULES, {"name": "r", "on": ["upload"],
                                                                      "actions": [action]}))[1]
+
+
+@pytest.mark.parametrize("action", ["convert newline=lf", "unzip password=", "move to={{ext}}/",
+                                    "webhook url=https://example.com/ headers='A: {{date@UTC}}'"])
+async def test_new_formats_need_their_feature_level(node, action):
+    with pytest.raises(AssertionError, match="feature level 14"):
+        await node.rule(action)
+
+
+async def test_converted_text_is_a_result_and_a_fault_publishes_nothing(tmp_path):
+    node = Node(tmp_path, RELEASE_0_5)
+    await node.rule("convert charset=ibm273 newline=nl", "zip to=out.zip")
+    node.upload(b"bad.txt", b"a\n" * 50_000 + "€".encode())
+    event = await node.attempt()
+    assert event.state == "failed" and "line 50001, column 1 (byte offset 100000)" in event.error
+    assert list(node.files()) == ["bad.txt"]
+    node.upload(b"good.txt", "Ä\r\n".encode())
+    await node.attempt(2)
+    assert zipfile.ZipFile(io.BytesIO(node.files()["out.zip"])).read("good.converted.txt") == b"\x4a\x15"
+
+
+async def test_nothing_is_published_unless_the_last_encrypted_file_is_authentic(tmp_path):
+    node, data = Node(tmp_path, RELEASE_0_5), bytearray(seven_zip({"a": b"1", "b": b"2"}, "-mem=AES256 -psesame"))
+    data[data.index(b"PK\1\2") - 1] ^= 1
+    event = await node.unzip(bytes(data), "password=sesame")
+    assert event.state == "failed" and "b has a wrong authentication code" in event.error
+    assert list(node.files()) == ["in.zip"] and "sesame" not in str(node.machine.rules.all["r"].spec)

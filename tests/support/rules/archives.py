@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+import shutil
 import struct
+import subprocess
+import tempfile
 import zlib
+from contextlib import aclosing
 from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.features.rules.actions.zip_paths import listing_of
+from raftmft.features.rules.actions.zip_reader import ZipReader
 
 
 @dataclass
@@ -37,6 +48,33 @@ def archive(*items: Item | bytes, comment: bytes = b"") -> bytes:
                       + item.name + item.extra)
     return body + directory + struct.pack("<4s4xHHIIH", b"PK\5\6", len(items), len(items), len(directory), len(body),
                                           len(comment)) + comment
+
+
+async def unpacked(data, encoding="cp437", most=10, password=""):
+    """Maps each path to its content, or to None for a directory."""
+    async def chunks(skip):
+        for start in range(skip * CHUNK_SIZE, len(data), CHUNK_SIZE):
+            yield data[start : start + CHUNK_SIZE]
+
+    async with aclosing(ZipReader(chunks, len(data))) as reader:
+        listing = await listing_of(await reader.entries(most, password), encoding, most)
+        found = {path.decode(): None for path in listing.directories}
+        for path, entry in listing.files.items():
+            pieces = [piece async for piece in reader.read(entry)]
+            assert all(0 < len(piece) <= CHUNK_SIZE for piece in pieces)
+            found[path.decode()] = b"".join(pieces)
+        return found
+
+
+def seven_zip(files: dict[str, bytes], options: str) -> bytes:
+    """Returns the archive that 7-Zip makes of these files."""
+    if not (program := shutil.which("7zz") or shutil.which("7z")):
+        pytest.skip("7zz is missing")
+    with tempfile.TemporaryDirectory() as directory:
+        for name, data in files.items():
+            Path(directory, name).write_bytes(data)
+        subprocess.run([program, "a", "-bso0", "-mx1", *options.split(), "out.zip", *files], cwd=directory, check=True)
+        return Path(directory, "out.zip").read_bytes()
 
 
 def unicode_path(stored: bytes, name: str) -> bytes:

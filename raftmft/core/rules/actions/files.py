@@ -43,7 +43,7 @@ from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
 
 NO_FILE = "the event has no file: it is of a directory, of a download in part, or the file had been replaced"
-_ORIGINS = {"unzip": origins.UNZIP, **dict.fromkeys(("copy", "zip", "encrypt"), origins.DELIVERY)}
+_ORIGINS = {"unzip": origins.UNZIP, **dict.fromkeys(("copy", "zip", "encrypt", "convert"), origins.DELIVERY)}
 MAX_CHAIN = 4
 """The maximum number of rules in a chain that starts with one operation of a user."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -12,6 +13,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.mail.mailer import Mailer
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.forms import Form
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.config.common.spelling import flag_of
@@ -28,7 +30,10 @@ PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "addres
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""
-_PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
+DERIVED_PLACEHOLDER = re.compile(rf"\{{\{{\s*(ext|{dates.PATTERN})\s*\}}\}}")
+"""These are computed from `name` and `time`. They are not facts, so default bodies and environments omit them."""
+_PLACEHOLDER = re.compile(rf"\{{\{{\s*(\w+|{dates.PATTERN})\s*\}}\}}")
+_DOT_AND_EXTENSION = re.compile(r"(?<=[^/])\.\{\{\s*ext\s*\}\}")
 
 
 class UnknownHostKey(Failed):
@@ -127,6 +132,7 @@ class Kind:
     - `test` tries the options with a sample job, as `form.test` announces. It returns the receiver's answer or what was
       checked, and raises Failed. Without it, a test calls `perform`.
     - `replaced_by` maps an option to another one that can be given instead. It is then neither required nor allowed.
+    - `private_to` names a private result, if the default of `to` does not.
     """
 
     options: Mapping[str, str | None]
@@ -141,11 +147,29 @@ class Kind:
     test: Callable[[Options, Job], Awaitable[str]] | None = None
     destination: Callable[[Options, Facts], str] = _no_destination
     replaced_by: Mapping[str, str] = field(default_factory=dict)
+    private_to: str = ""
 
 
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:
-    """Replaces each {{name}} with its fact, escaped by `quote`. Placeholders inside a fact are not expanded."""
-    return _PLACEHOLDER.sub(lambda match: quote(str(facts[match[1]])), template)
+    """Replaces each {{name}} with its fact, escaped by `quote`. Placeholders inside a fact are not expanded.
+
+    If the file has no extension, {{ext}} is omitted together with the dot before it. Raises Failed.
+    """
+    stem, _, suffix = facts.get("name", "").rpartition(".")
+    values = {**facts, "ext": suffix if stem else ""}
+
+    def value_of(match: re.Match[str]) -> str:
+        return quote(dates.formatted(match[1], facts["time"]) if "@" in match[1] else str(values[match[1]]))
+
+    parts = [template] if values["ext"] else _DOT_AND_EXTENSION.split(template)
+    return "".join(_PLACEHOLDER.sub(value_of, part) for part in parts)
+
+
+def split_words(template: str) -> list[str]:
+    """Splits a template as a shell does, but never inside a placeholder. Raises ValueError."""
+    space = "\ud800"  # a lone surrogate, which is not valid in an argument
+    joined = _PLACEHOLDER.sub(lambda match: "{{" + match[1].replace(" ", space) + "}}", template)
+    return [word.replace(space, " ") for word in shlex.split(joined)]
 
 
 def with_file_name(template: str, facts: Facts) -> str:
@@ -162,9 +186,9 @@ def before_placeholders(template: str) -> str:
 
 def check_template(template: str) -> None:
     """Raises ValueError if the template contains an unknown placeholder."""
-    for name in _PLACEHOLDER.findall(template):
+    for name in _PLACEHOLDER.findall(DERIVED_PLACEHOLDER.sub("-", template)):
         if name not in PLACEHOLDERS:
-            raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; use one of {', '.join(PLACEHOLDERS)}")
+            raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; use one of {', '.join(PLACEHOLDERS)}, ext")
 
 
 def is_yes(options: Options, name: str) -> bool:

@@ -9,17 +9,18 @@ from collections.abc import Callable
 from urllib.parse import quote_plus
 
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
+from raftmft.features.rules.actions.formats.dates import SAMPLE_TIME
 from raftmft.features.rules.actions.forms import LINES, Input
 from raftmft.text.display import one_line
 
 OPTIONS = {"template": "", "type": "application/json"}
 INPUTS = {
-    "template": Input("Body", "If empty, the body is a JSON object that contains all placeholders.", LINES,
+    "template": Input("Body", "If empty, the body is a JSON object with the facts of the event.", LINES,
                       example='{"text": "{{name}} has arrived"}', has_placeholders=True, is_advanced=True),
     "type": Input("Content type", "application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
                   "text/plain. It determines how placeholders are escaped.", is_advanced=True),
 }
-_SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1}
+_SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1, "name": "x.x", "time": SAMPLE_TIME}
 
 
 def _in_json(text: str) -> str:

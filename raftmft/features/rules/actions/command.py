@@ -10,7 +10,17 @@ import shlex
 from contextlib import aclosing
 from dataclasses import replace
 
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Invalid, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import (
+    PLACEHOLDERS,
+    Facts,
+    Invalid,
+    Job,
+    Kind,
+    Options,
+    check_template,
+    fill,
+    split_words,
+)
 from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
 from raftmft.features.rules.actions.publishing import (
@@ -35,8 +45,7 @@ def words_of(line: str) -> list[str]:
     """Splits a command line into the program and its arguments, keeping the placeholders. Raises ValueError."""
     check_template(line)
     try:
-        # Keeps {{ name }} in one word.
-        words = shlex.split(fill(line, {name: f"{{{{{name}}}}}" for name in PLACEHOLDERS}, str))
+        words = split_words(line)
     except ValueError:
         raise ValueError("run has a quote that is not closed, or ends with a backslash") from None
     running.check_program(words[0] if words else "")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.features.rules.actions import command, files, mail, pgp, push, queues, report, webhook, zips
+from raftmft.features.rules.actions import command, convert, files, mail, pgp, push, queues, report, webhook, zips
 from raftmft.features.rules.actions.base import Kind
 
 KINDS: dict[str, Kind] = {
@@ -15,4 +15,5 @@ KINDS: dict[str, Kind] = {
     **files.KINDS,
     **pgp.KINDS,
     **zips.KINDS,
+    "convert": convert.KIND,
 }

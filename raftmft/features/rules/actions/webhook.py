@@ -13,6 +13,7 @@ from urllib.parse import quote, urlsplit
 
 from raftmft.features.rules.actions import bodies
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses, http
 from raftmft.node.egress.errors import Failed
@@ -64,6 +65,7 @@ def _check(options: Options) -> None:
     http.check_url(options["url"])
     for template in (options["url"], *headers_of(options["headers"]).values()):
         check_template(template)
+        dates.check(template)
     _signing_key(options["secret"].strip())
     if (parsed := proxy.parse(options["proxy"])) and parsed.is_socks:  # older members could not deliver its events
         raise ValueError("proxy must be an HTTP proxy; for SOCKS5, set proxy in each host's raftmft.toml instead")

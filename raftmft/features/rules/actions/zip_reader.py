@@ -14,12 +14,20 @@ import stat
 import struct
 import zlib
 from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
 from dataclasses import dataclass
 
 import trio
 
 from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.features.rules.actions.formats.zip_codecs import (
+    AES_KEY_BYTES,
+    MAC_BYTES,
+    VERIFIER_BYTES,
+    AesDecryptor,
+    Inflater64,
+)
 from raftmft.node.egress.errors import Failed
 from raftmft.text.display import clipped
 
@@ -29,8 +37,9 @@ _LOCATOR_BYTES, _MAX_COMMENT_BYTES = 20, 0xFFFF
 _CENTRAL, _LOCAL = struct.Struct("<4sxB2xHH4xIIIHHH4xII"), struct.Struct("<4s22xHH")
 _ZIP64_FIELD, _UNICODE_PATH_FIELD, _IN_ZIP64_FIELD = 0x0001, 0x7075, 0xFFFFFFFF
 _ENCRYPTED_FLAGS, _UTF8_FLAG = 0x41, 0x800
-_STORED, _DEFLATED = 0, 8
-_OTHER_METHODS = {9: "Deflate64", 12: "bzip2", 14: "LZMA", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
+_STORED, _DEFLATED, _DEFLATED_64, _AES = 0, 8, 9, 99
+_AES_FIELD, _AES_HEADER = 0x9901, struct.Struct("<H2xBH")
+_OTHER_METHODS = {12: "bzip2", 14: "LZMA", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
 _UNIX_SYSTEMS, _DOS_DIRECTORY = (3, 19), 0x10
 _MAX_FIELDS = 32
 
@@ -54,12 +63,14 @@ class Entry:
     utf8_name: bytes | None
     file_type: int
     method: int
-    crc: int
+    crc: int | None
     size: int
     packed_size: int
     offset: int
     end: int = 0
     """The offset of whatever follows the entry."""
+    salt_bytes: int = 0
+    """0 unless the entry is encrypted."""
 
     @property
     def shown(self) -> str:
@@ -73,7 +84,7 @@ class ZipReader:
     def __init__(self, chunks: Callable[[int], AsyncGenerator[bytes, None]], size: int) -> None:
         self._chunks, self._size = chunks, size
         self._stream: AsyncGenerator[bytes, None] | None = None
-        self._next = -1
+        self._next, self._password = -1, b""
         self._recent: dict[int, bytes] = {}
 
     async def aclose(self) -> None:
@@ -81,8 +92,9 @@ class ZipReader:
         if self._stream is not None:
             await self._stream.aclose()
 
-    async def entries(self, most: int) -> list[Entry]:
-        """Returns the entries in the order of their data. There may be at most `most`."""
+    async def entries(self, most: int, password: str = "") -> list[Entry]:
+        """Returns the entries in the order of their data. There may be at most `most`. `read` uses the password."""
+        self._password = password.removeprefix("\ufeff").rstrip("\r\n").encode()  # it usually comes from a file
         count, start, end = await self._find_directory()
         entries: list[Entry] = []
         position = start
@@ -110,26 +122,42 @@ class ZipReader:
             raise _damaged(f"{entry.shown} overlaps another entry")
         if signature != b"PK\3\4" or name.replace(b"\\", b"/") != entry.raw_name.replace(b"\\", b"/"):
             raise _damaged(f"the header of {entry.shown} is wrong")
-        inflater, size, crc = zlib.decompressobj(-zlib.MAX_WBITS), 0, 0
-        while position < end and not inflater.eof:
+        inflater = Inflater64() if entry.method == _DEFLATED_64 else zlib.decompressobj(-zlib.MAX_WBITS)
+        size = crc = 0
+        async with aclosing(self._decrypted(entry, position, end)) as packed:
+            async for data in packed:
+                has_more = True
+                while has_more and not inflater.eof:
+                    try:
+                        piece = data if entry.method == _STORED else await trio.to_thread.run_sync(
+                            inflater.decompress, data, CHUNK_SIZE)
+                    except (zlib.error, ValueError):
+                        raise _damaged(f"{entry.shown} cannot be decompressed") from None
+                    size, crc = size + len(piece), zlib.crc32(piece, crc)
+                    if size > entry.size:
+                        raise _damaged(f"{entry.shown} is larger than its header says")
+                    if piece:
+                        yield piece
+                    data = inflater.unconsumed_tail
+                    has_more = entry.method != _STORED and len(piece) == CHUNK_SIZE
+        if size != entry.size or entry.crc not in (crc, None):
+            raise _damaged(f"{entry.shown} has a wrong {'checksum' if size == entry.size else 'size'}")
+
+    async def _decrypted(self, entry: Entry, position: int, end: int) -> AsyncGenerator[bytes, None]:
+        """Yields an entry's compressed data. If that is encrypted, it is authenticated after the last piece."""
+        aes = None
+        if entry.salt_bytes:
+            header = await self._read(position, entry.salt_bytes + VERIFIER_BYTES)
+            aes = await trio.to_thread.run_sync(AesDecryptor, self._password, header[: entry.salt_bytes])
+            if not header.endswith(aes.verifier):
+                raise BadArchive(f"the password for {entry.shown} is wrong; correct password=, then retry the event")
+            position, end = position + len(header), end - MAC_BYTES
+        while position < end:
             data = await self._read(position, min(end - position, CHUNK_SIZE - position % CHUNK_SIZE))
             position += len(data)
-            has_more = True
-            while has_more:
-                try:
-                    piece = data if entry.method == _STORED else await trio.to_thread.run_sync(
-                        inflater.decompress, data, CHUNK_SIZE)
-                except zlib.error:
-                    raise _damaged(f"{entry.shown} cannot be decompressed") from None
-                size, crc = size + len(piece), zlib.crc32(piece, crc)
-                if size > entry.size:
-                    raise _damaged(f"{entry.shown} is larger than its header says")
-                if piece:
-                    yield piece
-                data = inflater.unconsumed_tail
-                has_more = entry.method == _DEFLATED and len(piece) == CHUNK_SIZE and not inflater.eof
-        if (size, crc) != (entry.size, entry.crc):
-            raise _damaged(f"{entry.shown} has a wrong {'checksum' if size == entry.size else 'size'}")
+            yield await trio.to_thread.run_sync(aes.decrypt, data) if aes else data
+        if aes and not aes.is_authentic(await self._read(end, MAC_BYTES)):
+            raise _damaged(f"{entry.shown} has a wrong authentication code")
 
     async def _find_directory(self) -> tuple[int, int, int]:
         """Returns the number of entries, and the offsets at which the central directory starts and ends."""
@@ -178,11 +206,26 @@ class ZipReader:
         if max(name_bytes, len(utf8_name or b"")) > MAX_NAME_BYTES:
             raise BadArchive(f"the path {entry.shown} has over {MAX_NAME_BYTES} bytes; ask the sender to shorten it")
         if flags & _ENCRYPTED_FLAGS:
-            raise BadArchive(f"{entry.shown} is encrypted; ask the sender for an archive without a password")
-        if method not in (_STORED, _DEFLATED):
+            self._read_encryption(entry, fields.get(_AES_FIELD, b""))
+        elif self._password and entry.size:  # anyone could have added it; programs do not encrypt empty entries
+            raise BadArchive(f"{entry.shown} is not encrypted; ask the sender to encrypt it, or omit password=")
+        if (method := entry.method) not in (_STORED, _DEFLATED, _DEFLATED_64):
             raise BadArchive(f"{entry.shown} is compressed with {_OTHER_METHODS.get(method, f'method {method}')}, "
                              "which is not supported; ask the sender to use Deflate")
         return entry, position + name_bytes + extra_bytes + comment_bytes
+
+    def _read_encryption(self, entry: Entry, field: bytes) -> None:
+        if entry.method != _AES or len(field) < _AES_HEADER.size:
+            raise BadArchive(f"{entry.shown} is encrypted with ZipCrypto or another unsupported method; ask the sender "
+                             "to use AES-256, as 7-Zip and WinZip offer it")
+        if not self._password:
+            raise BadArchive(f"{entry.shown} is encrypted; set password=, then retry the event")
+        version, strength, entry.method = _AES_HEADER.unpack_from(field)
+        entry.salt_bytes = AES_KEY_BYTES.get(strength, 0) // 2
+        if not 0 < entry.salt_bytes <= entry.packed_size - VERIFIER_BYTES - MAC_BYTES:
+            raise _damaged(f"the header of {entry.shown} is wrong")
+        if version == 2:  # AE-2 has only the authentication code
+            entry.crc = None
 
     async def _read(self, offset: int, count: int) -> bytes:
         if offset + count > self._size:

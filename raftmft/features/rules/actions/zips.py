@@ -90,6 +90,7 @@ _UNZIP_FORM = Form("Unpack a zip archive", "Checks the whole archive, and then s
                   help="/:FOLDER/path, /USER/path, or a path relative to the archive's directory. Enter a single dot "
                        "for that directory itself."),
     "limit": replace(RESULT_INPUTS["limit"], help="The action fails if the unpacked files are larger in total."),
+    "password": Input("Password", "For archives that are encrypted with AES. Unencrypted files are then refused."),
     "entries": Input("Maximum entries", "The action fails if the archive has more files and directories.",
                      is_advanced=True),
     "encoding": Input("Code page of names", "For names that are not UTF-8, such as cp850, cp866, cp932 or gbk.",
@@ -99,8 +100,9 @@ KINDS = {
     "zip": Kind({"to": "{{name}}.zip", **RESULT_OPTIONS}, check_result,
                 lambda options, facts: f"zip {facts['file']} {destination(options, facts)}", _zip, timeout_s=3600,
                 needs_file=True, form=_ZIP_FORM, test=probe_target, destination=destination),
-    "unzip": Kind({"to": "{{stem}}/", **RESULT_OPTIONS, "entries": "10000", "encoding": "cp437"}, _check_unzip,
+    "unzip": Kind({"to": "{{stem}}/", **RESULT_OPTIONS, "entries": "10000", "encoding": "cp437", "password": ""},
+                  _check_unzip,
                   lambda options, facts: f"unzip {facts['file']} to {directory_of(options, facts)}/", None,
-                  timeout_s=3600, needs_file=True, form=_UNZIP_FORM, test=_test_unzip,
+                  timeout_s=3600, needs_file=True, form=_UNZIP_FORM, test=_test_unzip, secrets=("password",),
                   destination=lambda options, facts: f"to {directory_of(options, facts)}/"),
 }

@@ -3,30 +3,12 @@
 import io
 import random
 import zipfile
-from contextlib import aclosing
 
 import pytest
 
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.features.rules.actions.zip_paths import listing_of
 from raftmft.features.rules.actions.zip_reader import BadArchive, ZipReader
-from tests.support.rules.archives import Item, archive, unicode_path
-
-
-async def unpacked(data, encoding="cp437", most=10):
-    """Maps each path to its content, or to None for a directory."""
-    async def chunks(skip):
-        for start in range(skip * CHUNK_SIZE, len(data), CHUNK_SIZE):
-            yield data[start : start + CHUNK_SIZE]
-
-    async with aclosing(ZipReader(chunks, len(data))) as reader:
-        listing = await listing_of(await reader.entries(most), encoding, most)
-        found = {path.decode(): None for path in listing.directories}
-        for path, entry in listing.files.items():
-            pieces = [piece async for piece in reader.read(entry)]
-            assert all(0 < len(piece) <= CHUNK_SIZE for piece in pieces)
-            found[path.decode()] = b"".join(pieces)
-        return found
+from tests.support.rules.archives import Item, archive, unicode_path, unpacked
 
 
 @pytest.mark.parametrize(("items", "encoding", "paths"), [
@@ -92,7 +74,7 @@ _REFUSED = {
     "another archive is appended": [archive(b"a") + archive(b"b")],
     "not a zip": [b"", b"a,b\n" * 50],
     "encrypted": [archive(Item(b"a", flags=1)), archive(Item(b"a", flags=1, method=99))],
-    "Deflate64": [archive(Item(b"a", method=9))],
+    "bzip2": [archive(Item(b"a", method=12))],
 }
 
 

@@ -1,0 +1,44 @@
+"""The placeholders for an event's time in a time zone: {{date:FORMAT@ZONE}}, {{date@ZONE}} and {{time@ZONE}}.
+
+The zone is required, because a rule of version 0.4.0 may contain text such as {{date:%Y}}, which must remain literal.
+A format has no quotes or backslashes, so that it is valid in every kind of template.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+from raftmft.node.egress.errors import Failed
+from raftmft.node.runtime.schedules import zone_of
+from raftmft.text.display import clipped
+
+_CODES = "YymdjHMSFTGVubaz"
+PATTERN = rf"(?:date|time)(?::(?=[^@}}]*%)(?:%[{_CODES}]|[\w ./:,+-]){{1,64}})?@[\w/+-]{{1,64}}"
+"""Matches what is between the braces."""
+EXAMPLE = "date:%Y-%m-%d@Europe/Berlin"
+SAMPLE_TIME = "2026-01-02T03:04:05.000Z"
+_INTENDED = re.compile(r"\{\{\s*((?:date|time)\s*[:@][^{}]*)\}\}", re.IGNORECASE)
+
+
+def check(template: str) -> None:
+    """Raises ValueError if a new template has something that looks like a formatted date but is not a valid one."""
+    for text in map(str.strip, _INTENDED.findall(template)):
+        if not re.fullmatch(PATTERN, text):
+            raise ValueError(f"the placeholder '{clipped(text, 64)}' needs a valid format and a time zone, like "
+                             f"{{{{{EXAMPLE}}}}}; the codes are {' '.join('%' + code for code in _CODES)}")
+        zone_of(text.partition("@")[2])
+
+
+def formatted(placeholder: str, time: str) -> str:
+    """Returns the value for a time in ISO format. Raises Failed if this host does not know the zone."""
+    head, _, zone = placeholder.partition("@")
+    try:
+        moment = datetime.fromisoformat(time).astimezone(ZoneInfo(zone_of(zone)))
+    except ValueError as error:
+        raise Failed(str(error)) from None
+    if head == "time":
+        return moment.isoformat(timespec="milliseconds")
+    names = dict(zip(("%a", "%b"), moment.ctime().split(), strict=False))  # unlike strftime, ctime ignores the locale
+    return re.sub("%.", lambda code: names.get(code[0]) or moment.strftime(code[0]), head.partition(":")[2] or "%F")

@@ -1,0 +1,131 @@
+"""Converts the character set and the line ends of a stream. The result does not depend on how the stream is split."""
+
+from __future__ import annotations
+
+import codecs
+from typing import cast
+
+from raftmft.features.rules.actions.formats.charsets import NL, Charset, charset_of
+from raftmft.node.egress.errors import Failed
+
+NEWLINES = {"keep": "", "lf": "\n", "crlf": "\r\n", "cr": "\r", "nl": NL}
+MAX_RECORD_CHARS = 32_760
+_MAX_STEP_BYTES, _MAX_PADDED_CHARS, _MAX_CHARACTER_BYTES = 64 << 10, 4 << 20, 4
+_BOMS = {codecs.BOM_UTF32_LE: "utf-32-le", codecs.BOM_UTF32_BE: "utf-32-be", codecs.BOM_UTF8: "utf-8",
+         codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+
+
+class TextConverter:
+    """Converts one file. An empty `newline` keeps the line ends, and a record length of 0 means lines.
+
+    A missing character set is UTF-8, unless the source has a byte order mark. If both are missing, the file keeps its
+    own. Callers pass at most `step_bytes` at a time, which bounds the output and the time for which the GIL is held.
+    """
+
+    def __init__(self, source: Charset | None, target: Charset | None, newline: str, source_record: int,
+                 target_record: int) -> None:
+        self._is_declared, self._keeps_charset = source is not None, not (source or target)
+        default = cast(Charset, charset_of("latin-1" if self._keeps_charset else "utf-8"))
+        self._source, self._target = source or default, target or default
+        self._newline, self._source_record, self._target_record = newline, source_record, target_record
+        self.step_bytes = min(_MAX_STEP_BYTES, _MAX_PADDED_CHARS // (target_record or 1))
+        self._has_begun, self._undecoded = False, b""
+        # The position of the next character, counted from 0.
+        self._line = self._column = self._offset = 0
+
+    def convert(self, data: bytes, is_last: bool = False) -> bytes:
+        """Returns the next part of the result. Raises Failed with the position of what cannot be converted."""
+        self._undecoded += data
+        if len(self._undecoded) < _MAX_CHARACTER_BYTES and not is_last:
+            return b""
+        bom = "" if self._has_begun else self._begin()
+        data = self._undecoded
+        try:
+            text, used = self._source.codec.decode(data)
+        except UnicodeDecodeError as error:
+            text, used = self._source.codec.decode(data[: error.start])
+        is_invalid = len(data) - used >= (1 if is_last else _MAX_CHARACTER_BYTES)
+        if text.endswith("\r") and not (is_last or is_invalid):  # it may be the first half of a line end
+            text, used = text[:-1], used - len(self._source.codec.encode("\r")[0])
+        self._check(text)
+        if is_invalid:
+            raise self._error(text, f"the byte 0x{data[used]:02X} is not valid {self._source.name}; set from= to the "
+                                    "file's character set")
+        result = self._with_line_ends(text)
+        self._line, self._column = self._position_after(text)
+        self._offset, self._undecoded = self._offset + used, data[used:]
+        if is_last and self._column:
+            if self._source_record:
+                raise self._error("", f"the last record has fewer than {self._source_record} characters; check "
+                                      "from_record=")
+            result += " " * (self._target_record - self._column)
+        return self._target.codec.encode(bom + result)[0]
+
+    def _begin(self) -> str:
+        """Consumes the source's byte order mark, and returns that of the result."""
+        self._has_begun = True
+        if bom := next(filter(self._undecoded.startswith, _BOMS), b""):
+            if self._is_declared and not _BOMS[bom].startswith(self._source.name):
+                raise self._error("", f"the byte order mark is that of {_BOMS[bom]}, not of {self._source.name}; "
+                                      "change from=")
+            self._source = cast(Charset, charset_of(f"{_BOMS[bom]}-bom"))
+            self._target = self._source if self._keeps_charset else self._target
+            self._is_declared, self._offset, self._undecoded = True, len(bom), self._undecoded[len(bom) :]
+        elif self._undecoded and (name := self._source.name) in ("utf-16", "utf-32"):
+            raise self._error("", f"the file has no byte order mark; set from={name}le or from={name}be")
+        return "\ufeff" * self._target.has_bom
+
+    def _check(self, text: str) -> None:
+        """Raises Failed for the first character that cannot be converted."""
+        faults = []
+        marked = text.replace(NL, "\n") if self._source.is_ebcdic else text
+        marked = marked.replace("\r", "\n")  # unlike _with_lf, this keeps the indexes
+        try:
+            self._target.codec.encode(marked)
+        except UnicodeEncodeError as error:
+            faults.append((error.start, f"{self._target.name} has no character U+{ord(text[error.start]):04X}; "
+                                        "correct the file, or change charset="))
+        if not self._is_declared and "\0" in text:
+            faults.append((text.index("\0"), "the file has a null byte, so it is binary or UTF-16; if it is text, set "
+                                             "from="))
+        if self._source_record:
+            if "\n" in marked:
+                faults.append((marked.index("\n"), "the record contains a line end; if the file has lines, omit "
+                                                   "from_record="))
+        elif self._target_record:
+            start = -self._column
+            for line in (" " * self._column + marked).split("\n"):
+                if len(line) > self._target_record:
+                    faults.append((start + self._target_record, f"the line has more than {self._target_record} "
+                                                                "characters; correct the file, or raise record="))
+                    break
+                start += len(line) + 1
+        if faults:
+            index, cause = min(faults)
+            raise self._error(text[:index], cause)
+
+    def _with_lf(self, text: str) -> str:
+        """Returns the next text with LF at the end of each line or record."""
+        if length := self._source_record:
+            return "\n".join(text[max(0, at) : at + length] for at in range(-self._column, len(text) + 1, length))
+        text = text.replace(NL, "\n") if self._source.is_ebcdic else text
+        return text.replace("\r\n", "\n").replace("\r", "\n")
+
+    def _with_line_ends(self, text: str) -> str:
+        if self._target_record:
+            *lines, rest = (" " * self._column + self._with_lf(text)).split("\n")
+            return ("".join(line.ljust(self._target_record) for line in lines) + rest)[self._column :]
+        if self._newline or self._source_record:
+            return self._with_lf(text).replace("\n", self._newline or "\n")
+        return text.replace(NL, "\n") if self._source.is_ebcdic and not self._target.is_ebcdic else text
+
+    def _position_after(self, text: str) -> tuple[int, int]:
+        lines = self._with_lf(text)
+        count = lines.count("\n")
+        return self._line + count, len(lines.rpartition("\n")[2]) + (0 if count else self._column)
+
+    def _error(self, before: str, cause: str) -> Failed:
+        line, column = self._position_after(before)
+        offset = self._offset + len(self._source.codec.encode(before)[0])
+        return Failed(f"{'record' if self._source_record else 'line'} {line + 1}, column {column + 1} (byte offset "
+                      f"{offset}): {cause}", final=True)
