@@ -6,7 +6,7 @@ import pytest
 
 from raftmft.cli.rules.rule import rule as rule_commands
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.rules.triggers import TRIGGERS
 from raftmft.features.rules import schema, specs
 from raftmft.features.rules.actions import forms
@@ -27,8 +27,8 @@ HOOK = "webhook url=https://example.com/in"
 def w(tmp_path):
     world = World(tmp_path)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", RELEASE_0_4))
-    world.ok(c.FeatureRaise(RELEASE_0_4))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", RELEASE_0_5))
+    world.ok(c.FeatureRaise(RELEASE_0_5))
     world.vault = Vault(world.state, world, lambda: bytes(32))
     world.api = Client(RulesApi(world.state, world, world.vault, None).operations())
     return world

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from urllib.parse import quote_plus
 
+from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
 from raftmft.features.rules.actions.formats.dates import SAMPLE_TIME
 from raftmft.features.rules.actions.forms import LINES, Input
@@ -62,4 +63,5 @@ def body(options: Options, facts: Facts) -> bytes:
     """Returns the body for an event, in UTF-8."""
     if options["template"]:
         return fill(options["template"], facts, _quote_for(options["type"])).encode()
-    return json.dumps({name: facts[name] for name in PLACEHOLDERS}).encode()
+    omitted = () if facts["failed_rule"] else FAILURE_FACTS  # a receiver may refuse unknown keys
+    return json.dumps({name: facts[name] for name in PLACEHOLDERS if name not in omitted}).encode()
