@@ -25,7 +25,7 @@ from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
-from raftmft.features.rules import push_pool
+from raftmft.features.rules.actions import push_pool
 from raftmft.features.rules.actions.base import (
     Facts,
     Job,

@@ -14,8 +14,8 @@ import pytest
 import trio
 from asyncssh import SFTPConnectionLost, SFTPFailure, SFTPPermissionDenied
 
-from raftmft.features.rules import push_pool
-from raftmft.features.rules.push_pool import PushPool
+from raftmft.features.rules.actions import push_pool
+from raftmft.features.rules.actions.push_pool import PushPool
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 from tests.support.cluster.harness import wait_for
