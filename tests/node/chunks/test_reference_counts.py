@@ -59,7 +59,7 @@ class Site:
         self.folder, self.path = folder, folder / "references.db"
         self.world, self.disk, self.numbers = World(folder / "state.db"), Disk(), count()
         for member in self.world.machine.members.list():
-            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", max(level, RELEASE_0_4)))
+            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", RELEASE_0_5))
         with first_raise.remembered(self.world.machine):
             self.world.ok(c.FeatureRaise(level))
         self.machine, self.has_space, self.used, self.published = self.world.machine, True, set(), []
