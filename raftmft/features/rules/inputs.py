@@ -61,6 +61,11 @@ def input_steps(steps: Sequence[Step], private: Collection[int] = ()) -> list[in
         latest = max((number for number in private if number <= at), default=0)
         if name in TAKES_UNUSED_RESULT and not options["file"] and latest not in _used(steps, found):
             found[at] = latest
+    unused = [step for step in private if step not in _used(steps, found)]
+    for at, (name, options) in enumerate(steps):
+        if unused and name == "delete" and not options["file"]:
+            raise Invalid(f"delete would lose the file, because no step uses the private result of step {unused[0]}; "
+                          f"add to= to that step, or file={SOURCE} to confirm", "file", at + 1)
     return found
 
 

@@ -22,8 +22,9 @@ def stored_bytes(cluster):
 
 
 def test_a_failed_event_keeps_no_clear_text_and_another_member_continues_at_the_right_file(cluster, gpg, tmp_path):
-    def run(line):
-        return json.loads(cluster.run(*line.split(), "-o", "json").stdout)
+    def delivered():
+        transfers = json.loads(cluster.run("transfer", "list", "-o", "json").stdout)["transfers"]
+        return [one for one in transfers if one["delivery"] == "done"]
 
     files = {"first": b"1", "d/large": os.urandom(LARGE), **{f"d/{number}": b"%d" % number for number in range(8)}}
     with zipfile.ZipFile(tmp_path / "in.zip", "w") as archive:
@@ -37,16 +38,16 @@ def test_a_failed_event_keeps_no_clear_text_and_another_member_continues_at_the_
     cluster.run("rule", "add", "open", "--on", "upload", "--names", "*.pgp", "--results", "private", "--attempts", "1",
                 "--do", f"decrypt key=@{tmp_path}/private", "--do", "unzip", "--do", push)
     cluster.settle()
-    cluster.sftp("n1", f"lcd {tmp_path}\nmkdir bank\nmkdir bank/d\nput public bank/d/large\nput in.zip.pgp\n")
+    cluster.sftp("n3", f"lcd {tmp_path}\nmkdir bank\nmkdir bank/d\nput public bank/d/large\nput in.zip.pgp\n")
     [event] = events(cluster, "open", "failed")
     assert event["progress"] == "at file 2 of 10 (d/large)"
     wait_for("only the source on the disks", lambda: stored_bytes(cluster) < 1.5 * LARGE)
 
     cluster.sftp("n1", "rm bank/first\nrm bank/d/large\n")
     cluster.run("rule", "set", "open", "--attempts", "100")
-    assert event["member"] == "n1"
-    cluster.kill("n1")
-    cluster.settle("n2", "n3", copies=False)
+    assert event["member"] == "n3"
+    cluster.kill("n3")
+    cluster.settle(copies=False)
     cluster.run("event", "retry", str(event["id"]))
     events(cluster, "open", "done")
     cluster.sftp("n2", f"lcd {tmp_path}\nget -r bank\nrm bank/d/large\n")
@@ -54,7 +55,6 @@ def test_a_failed_event_keeps_no_clear_text_and_another_member_continues_at_the_
     del files["first"]
     assert {str(path.relative_to(bank)): path.read_bytes() for path in bank.rglob("*") if path.is_file()} == files
     wait_for("only the source on the disks", lambda: stored_bytes(cluster) < 1.5 * LARGE)
-    [transfer] = wait_for("the delivery", lambda: [one for one in run("transfer list") if one["delivery"] == "done"])
+    [transfer] = wait_for("the delivery", delivered)
     timeline = cluster.run("transfer", "show", transfer["id"]).stdout.decode()
-    print(timeline)
     assert all(f"(file {number} of 10) succeeded" in timeline for number in range(1, 11))

@@ -240,12 +240,17 @@ async def test_a_private_result_is_inspected_before_anything_leaves(node, monkey
     (["unzip", "zip to=a/", "copy to=b/"], [0, 1, 2], ""),
     (["zip to=a/", "copy to=b/"], [0, 0], ""),
     (["unzip", PUSH, "copy to=a/"], [0, 1, 1], "publishes the private result"),
-    (["unzip", "delete"], [0, 0], "no step uses the private result of step 1"),
+    (["unzip", "delete file=source"], [0, 0], "no step uses the private result of step 1"),
     (["unzip", f"{PUSH} to=one"], [0, 1], "the same name")])
 async def test_default_inputs_and_warnings(node, actions, inputs, warning):
     await node.rule(*actions, results="private")
     assert specs.inputs_of(node.machine.rules.all["r"].spec) == inputs
     assert [warning in line for line in (await node.api.do("GET", f"{RULES}/r"))["warnings"]] == [True] * bool(warning)
+
+
+def test_a_rule_that_would_lose_both_source_and_result_is_refused():
+    with pytest.raises(ValueError, match="would lose the file"):
+        specs.inputs_of({"results": "private", "actions": [{"line": "unzip"}, {"line": "delete"}]})
 
 
 @pytest.mark.parametrize(("line", "cause"), [("zip name=a/b", "slash"), ("zip name=a to=b", "combined"),
