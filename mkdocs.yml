@@ -55,6 +55,7 @@ nav:
   - Automate and track:
       - automation/rules.md
       - automation/actions.md
+      - automation/failures.md
       - automation/inspection.md
       - automation/transform.md
       - automation/connections.md

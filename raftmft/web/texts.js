@@ -68,6 +68,7 @@ const COMMON = {
   },
   confirm: (name) => `Type ${name} to confirm`,
   gets: (file) => `    input: ${file}`,
+  blocksEvents: (count) => `Blocks ${count} later event${count === 1 ? "" : "s"}`,
   waitsFor: (what) => `Waiting for ${what}`,
   done: (what) => `Completed: ${what}`,
   percent: (part) => `${Math.round(100 * part)}%`,

@@ -67,7 +67,7 @@ def show(client: Client, output: str, number: int) -> None:
     omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
     omitted += ("progress",) * (not value.get("progress"))
     omitted += ("superseded",) * (not value.get("superseded"))
-    print_terms({**value, **facts, "owner": value["member"]}, omitted)
+    print_terms({**value, **facts, "error": value["error"], "owner": value["member"]}, omitted)
     if history := value.get("history"):  # an older node does not report it
         click.echo()
         print_table(("time", "step", "attempt", "action", "state", "answer"), [
@@ -101,7 +101,8 @@ def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
 def _remark(event: dict[str, Any]) -> str:
     if event.get("waits_for"):
         return f"waits for {event['waits_for']}"
-    return "; ".join(filter(None, (event.get("progress"), event.get("superseded"), event["error"])))
+    blocks = event.get("blocks") and f"blocks {counted(event['blocks'], 'later event')}"
+    return "; ".join(filter(None, (blocks, event.get("progress"), event.get("superseded"), event["error"])))
 
 
 def _check(which: dict[str, Any]) -> None:

@@ -73,8 +73,8 @@ _rule_options = combined(
     click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
                  help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]"),
     click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
-                 help="Number of events that each member processes concurrently. The events of one session run in "
-                      "order.  [default: 8]"),
+                 help="Number of events that each member processes concurrently. Those of one queue run one at a time; "
+                      "see --order.  [default: 8]"),
     click.option("--restorable", metavar="PERIOD",
                  help="How long a file that the rule deletes or replaces after a download stays in the trash, even "
                       "without a retention policy; 'off' leaves that to the policy.  [default: 7d]"),

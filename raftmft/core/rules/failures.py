@@ -25,6 +25,16 @@ _HANDLER = "failure_handler"
 """The fact of a failed event that has the ID of the event of part 0."""
 
 
+def failure_facts(registry: RuleRegistry, event: Event, error: str) -> Facts:
+    """Returns the facts of the events that follow a failure."""
+    action = kind_of(registry.spec_of(event.version)["actions"][event.step])
+    return {**without_list_facts(event.facts), "member": event.member, "error": error, "failed_rule": event.rule,
+            "failed_event": str(event.id), "failed_step": str(event.step + 1), "failed_action": action,
+            "detail": f"event {event.id} of rule {event.rule} failed at action {event.step + 1} ({action}): "
+                      f"{error}",
+            **({AFTER_DOWNLOAD: True} if event.facts["event"] == "download" else {})}
+
+
 class Failures:
     """Follows the failures and retries of events."""
 
@@ -37,7 +47,7 @@ class Failures:
         if self._settings.level < RELEASE_0_5 or event.version < 0 or event.rule == MAIL:
             return
         # The current failure actions apply, so that they can be added while an event is being retried.
-        rule, facts = self._registry.all[event.rule], self._facts(event, error)
+        rule, facts = self._registry.all[event.rule], failure_facts(self._registry, event, error)
         for part, spec in enumerate(failure_parts(rule.spec)):
             if spec["actions"] and (part or error != INCOMPLETE):
                 self._add(rule._replace(version=part_version(rule.version, part), spec=spec), facts,
@@ -52,14 +62,6 @@ class Failures:
         is_own = found is not None and found.facts["failed_event"] == str(event.id)  # chained events inherit facts
         if found and is_own and found.state != DONE and (not command.drop or FILES_OF in found.facts):
             self._events.delete(found)
-
-    def _facts(self, event: Event, error: str) -> Facts:
-        action = kind_of(self._registry.spec_of(event.version)["actions"][event.step])
-        return {**without_list_facts(event.facts), "member": event.member, "error": error, "failed_rule": event.rule,
-                "failed_event": str(event.id), "failed_step": str(event.step + 1), "failed_action": action,
-                "detail": f"event {event.id} of rule {event.rule} failed at action {event.step + 1} ({action}): "
-                          f"{error}",
-                **({AFTER_DOWNLOAD: True} if event.facts["event"] == "download" else {})}
 
     def _add(self, rule: Rule, facts: Facts, source: Event | None) -> None:
         number = self._settings.get("last_event", 0) + 1

@@ -31,7 +31,7 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.file_lists import BASE, without_list_facts
 from raftmft.core.rules.registry import SELECTION, SIZES, Facts, Rule, RuleRegistry, without
 from raftmft.core.rules.selection import is_scoped, selection_of
-from raftmft.core.rules.store import triggers_of
+from raftmft.core.rules.store import failure_spec, triggers_of
 from raftmft.core.rules.uploads import RENAME, UPLOAD
 from raftmft.features.base import Lookup
 from raftmft.features.connections.urls import server_of
@@ -133,7 +133,8 @@ class _Search:
             yield from (job.name for job in pulls.using(step.name))
         elif isinstance(step, RuleSet) and step.spec:
             spec = json.loads(step.spec)
-            servers = [self._server(options) for name, options in _actions(spec) if name == "push"]
+            servers = [self._server(options) for name, options in _actions(spec) + _actions(failure_spec(spec))
+                       if name == "push"]
             trees = [*(f"/:{folder}/" for folder in spec["folders"]), spec.get("path", "") + "/"]
             yield from (name for name, in pulls.rows(
                 "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value) OR "
@@ -211,6 +212,7 @@ class _Search:
         if before is not None:
             rules = [rule for rule in rules if is_scoped(rule.spec) and self._registry.unmet(rule, before)]
             rules += self._matching(RENAME, facts, job)
+        rules += [rule._replace(spec=failure_spec(rule.spec)) for rule in rules if rule.spec.get("on_failure")]
         for rule in rules:
             if ("rule", rule.name) in chain:
                 continue

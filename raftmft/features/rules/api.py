@@ -16,9 +16,11 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.events import FAILED
+from raftmft.core.rules.failures import failure_facts
 from raftmft.core.rules.file_lists import BASE
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
-from raftmft.core.rules.store import all_actions
+from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, all_actions, failure_spec
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.base import FeatureKinds, change_warnings
@@ -82,7 +84,8 @@ class RulesApi:
             Operation("DELETE", one, "Remove a rule", self._remove, {}),
             Operation("GET", f"{one}/test",
                       "Show what a rule would do for an audit record or event, without running its actions", self._test,
-                      {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str]}]}, OPERATOR, query=(
+                      {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str],
+                                  "on_failure": [str]}]}, OPERATOR, query=(
                           Field("index", "whole", "the index of the audit records to test with", low=1),
                           Field("event", "whole", "instead of index: the id of an event to test with", low=1))),
             Operation("GET", f"{V1}/rule-schema", "Describe the triggers, the kinds of action and the placeholders",
@@ -206,6 +209,8 @@ class RulesApi:
             raise BadRequest("give the index of an audit record, or the id of an event")
         if index is None:
             past = [event.facts] if (event := machine.events.get(call.query["event"])) else []
+            if event and event.state == FAILED and ACTION_FAILED in rule.spec["on"]:
+                past = [failure_facts(machine.rules, event, event.error) | {"event": ACTION_FAILED}]
         else:
             wanted = AuditQuery(after=index - 1, before=index + 1)
             records = await self._reader.scan(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
@@ -214,7 +219,12 @@ class RulesApi:
         if not past:
             raise Rejected(Code.NOT_FOUND, "no recent event or audit record that can trigger a rule has this number; "
                                            "see raftmft audit query --kind publish, or raftmft event list")
-        return {"tests": [self._simulate(rule, facts) for facts in past]}
+        return {"tests": [self._simulate(rule, facts) | {"on_failure": self._simulate_failure(rule, facts)}
+                          for facts in past]}
+
+    def _simulate_failure(self, rule: Rule, past: Facts) -> list[str]:
+        sample = {name: name.upper() for name in FAILURE_FACTS} | {"failed_rule": rule.name}
+        return list(self._simulate(rule._replace(spec=failure_spec(rule.spec)), past | sample)["actions"])
 
     def _simulate(self, rule: Rule, past: Facts) -> dict[str, Any]:
         trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)

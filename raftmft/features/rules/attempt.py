@@ -113,6 +113,7 @@ class Attempt:
             self.input_step, item = discarded.facts[MADE_FROM]
             self._event = event._replace(step=redo - 1, item=item, progress="")
         self.label, self.answer = self._name, ""
+        self.secrets = [self._options[name] for name in self._kind.secrets]
         self.on_connected: Callable[[], None] = lambda: None
         self._limit = trio.CancelScope()
         self._size_label = f"size of result {event.version}.{self._step}: "
@@ -146,7 +147,7 @@ class Attempt:
 
     def sanitized(self, text: str) -> str:
         """Returns a text about this attempt without the action's secrets, for the audit log."""
-        return sanitized(text, (self._options[name] for name in self._kind.secrets))
+        return sanitized(text, self.secrets)
 
     def _set_answer(self, text: str) -> None:
         self.answer = self.sanitized(text)

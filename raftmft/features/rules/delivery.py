@@ -24,7 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.rules.attempt import Attempt, Services
 from raftmft.features.rules.mail_attempt import MessageAttempt
 from raftmft.logs.lines import fields
-from raftmft.node.egress.answers import sanitized
+from raftmft.node.egress.answers import sanitized, without_secrets
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.backoff import delay_ms
@@ -40,6 +40,11 @@ MAX_STARTED = 1024
 LOOK_EVERY_S = 1.0
 RULES_PER_S = 2000
 """If more rules than this have waiting events, they are checked for due retries less often than every second."""
+
+
+def _is_bad_input(error: Exception) -> bool:
+    return (isinstance(error, Failed) and error.bad_input) or (
+        isinstance(error, Rejected) and error.code in (Code.BAD_NAME, Code.NAME_TOO_LONG))
 
 
 class Delivery:
@@ -133,8 +138,8 @@ class Delivery:
         attempt, answer = None, ""
         try:
             if earlier := self._machine.events.failed_before(event):
-                raise Failed(f"this empty file may be the marker of event {earlier}, which has failed; retry both "
-                             f"events, or drop event {earlier} first", final=True)
+                raise Failed(f"this {'file' if event.size else 'empty file'} may be the marker of event {earlier}, "
+                             f"which has failed; retry both events, or drop event {earlier} first", final=True)
             attempt = self._attempt_at(event)
             await attempt.run()
             return EventAttempt(event.id, event.turn, "", 0, attempt.label, attempt.answer, attempt.input_step)
@@ -142,6 +147,7 @@ class Delivery:
             text = str(error) or type(error).__name__
             answer = getattr(error, "answer", "")
             is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)
+            is_final = is_final or (_is_bad_input(error) and self._machine.events.order.is_by_sender(event.rule))
             least_ms = int(min(1000 * getattr(error, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
         except Exception as error:
             contain(error, f"event {event.id} of rule {event.rule}", index=event.facts["index"])
@@ -150,6 +156,8 @@ class Delivery:
         if attempt is not None:
             failure = replace(failure, action=attempt.label, answer=attempt.sanitized(answer or text),
                               result=attempt.input_step)
+        if isinstance(attempt, Attempt):  # failure actions pass the error on
+            failure = replace(failure, error=without_secrets(text, attempt.secrets)[:500])
         if is_final or event.attempts + 1 >= spec["attempts"]:
             log.warning("giving up on event %d of rule %s: %s", event.id, event.rule, text,
                         extra=fields(index=event.facts["index"]))

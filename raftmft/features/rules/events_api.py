@@ -28,7 +28,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
-         "due": (str, None), "waits_for": str, "progress": str, "superseded": str, "facts": None}
+         "due": (str, None), "waits_for": str, "blocks": int, "progress": str, "superseded": str, "facts": None}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
 _WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
           Field("waiting", "flag", "with rule: also select its waiting events"))
@@ -90,6 +90,7 @@ class EventsApi:
             if not drop and (errors := (await self._checks.retry([event]))[1]):
                 raise errors[0]
             return await self._epoch.value(EventRetry((body["id"],), drop, call.actor))
+        selected: list[int] = []
         for state in (WAITING, FAILED) if body.get("waiting") else (FAILED,):
             before = 1 << 62
             while page := await self._page(state=state, rule=body["rule"], before=before, limit=MAX_RETRIED):
@@ -101,8 +102,12 @@ class EventsApi:
                 if errors:
                     skipped += len(errors)
                     first_error = first_error or str(errors[0])
-                value = await self._epoch.value(EventRetry(ids, drop, call.actor))
-                count, before = count + value["events"], page[-1].id
+                selected += ids
+                before = page[-1].id
+        selected.sort(reverse=drop)  # so that a marker never runs between two entries, without its data
+        for start in range(0, len(selected), MAX_RETRIED):
+            ids = tuple(selected[start:start + MAX_RETRIED])
+            count += (await self._epoch.value(EventRetry(ids, drop, call.actor)))["events"]
         if skipped:
             total = counted(skipped + count, "event")
             raise Rejected(Code.CONFLICT, f"{skipped} of {total} not retried: {first_error}")
@@ -125,6 +130,7 @@ class EventsApi:
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
                 "due": iso(event.due_ms) if is_scheduled else None,
                 "waits_for": self._machine.events.blocker(event),
+                "blocks": self._machine.events.order.blocked_by(event) if event.attempts else 0,
                 "progress": progress_text(event) or entry_progress(self._machine, event),
                 "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
                 "facts": placeholder_values(self._machine, event.rule, event.facts)}

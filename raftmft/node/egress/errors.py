@@ -10,11 +10,13 @@ class Failed(Exception):
     but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
 
     `unavailable` means that the destination as a whole has failed, so that no other request would succeed either.
+    `bad_input` means that this file or message was rejected. That is final if it would block all of a sender's events.
     `login_refused` implies it: the server has rejected the credentials, and further attempts may lock the account.
     """
 
     def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "",
-                 unavailable: bool = False, login_refused: bool = False) -> None:
+                 unavailable: bool = False, bad_input: bool = False, login_refused: bool = False) -> None:
         super().__init__(text)
         self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
         self.unavailable, self.login_refused = unavailable or login_refused, login_refused
+        self.bad_input = bad_input

@@ -20,8 +20,9 @@ const toneOf = (event) => ({ failed: "bad", retrying: "warn" })[stateOf(event)];
 const actionsOf = ({ state }) => (state === "done" ? [] : ["eventRetry", "eventDrop"]);
 const isMail = ({ rule }) => rule === ":mail";
 const subjectOf = (one) => (isMail(one) ? one.facts.detail : one.facts.file || one.facts.user || one.facts.detail);
-const problemOf = ({ error, waits_for, progress, superseded }) =>
-  (waits_for ? T.waitsFor(waits_for) : [progress, superseded, error].filter(Boolean).join("; "));
+const problemOf = ({ error, waits_for, blocks, progress, superseded }) =>
+  (waits_for ? T.waitsFor(waits_for)
+    : [blocks && T.blocksEvents(blocks), progress, superseded, error].filter(Boolean).join("; "));
 /** Returns whether an event is about to run, as opposed to waiting for a later attempt. */
 const isRunning = ({ state, attempts }) => state === "waiting" && !attempts;
 

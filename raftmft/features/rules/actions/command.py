@@ -37,6 +37,8 @@ from raftmft.text.display import one_line
 OUTPUT_OPTIONS = {"to": "", **RESULT_OPTIONS}
 """The options for storing the program's output."""
 _SUCCESS = "exited with status 0"
+_REJECTED = range(1, os.EX_USAGE)
+"""A converter's own exit statuses. Higher ones report a problem of the host (sysexits.h), the shell or a signal."""
 _OPTION_PREFIXES = ("-", "+", "@")
 """Programs interpret an argument with one of these prefixes as an option or as a file of options."""
 
@@ -103,7 +105,7 @@ async def _run_successfully(options: Options, job: Job, sink: running.Sink | Non
         how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
         # The program's output may repeat its arguments, so it is kept out of the attempt's audit record.
         raise Failed(f"{program} {how}: {ran.last_line or 'no error message'}", final=ran.status == os.EX_DATAERR,
-                     answer=how)
+                     answer=how, bad_input=bool(options["to"]) and ran.status in _REJECTED)
 
 
 async def _test(options: Options, job: Job) -> str:

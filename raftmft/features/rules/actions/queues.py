@@ -172,6 +172,8 @@ async def _kafka(options: Options, job: Job) -> str:
                 headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode()),
                          *((name, value.encode()) for name, value in _test_headers(job).items())])
             answer = f"acknowledged at partition {stored.partition}, offset {stored.offset}"
+        except aiokafka.errors.MessageSizeTooLargeError:
+            raise Failed("the message is too large for the broker; shorten template=", bad_input=True) from None
         finally:
             await _leave(producer.stop())
 

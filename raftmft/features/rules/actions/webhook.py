@@ -21,6 +21,7 @@ from raftmft.outbound import proxy
 
 SECRET_BYTES = 32
 """The specification asks for 24 to 64."""
+_BAD_INPUT = (400, 413, 414, 415, 422, 431)
 _SECRET_PREFIX = "whsec_"
 _HEADER = re.compile(r"([A-Za-z0-9_-]+):([ -~]*)")
 _OWN_HEADERS = re.compile(r"host|connection|upgrade|transfer-encoding|content-(length|type)|idempotency-key|webhook-.*")
@@ -108,6 +109,7 @@ async def _perform(options: Options, job: Job) -> str:
                                 proxy=proxy.parse(options["proxy"]), may_forward=True)
     if answer.status // 100 != 2:
         raise Failed(_error_message(url, answer.status, answer.forwarder), final=answer.status == 410,
+                     bad_input=answer.status in _BAD_INPUT and not answer.retry_after_s,
                      retry_after_s=answer.retry_after_s, answer=answer.status_text)
     return answer.status_text
 
