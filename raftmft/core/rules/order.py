@@ -89,7 +89,9 @@ class EventOrder:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def update(self, event: Event, *, is_done: bool = False) -> None:
-        """Recomputes which events may run. Call this whenever one starts or stops waiting."""
+        """Recomputes which events may run. Call this whenever one starts or stops waiting, with its former row."""
+        if event.state == "failed" and self._queue(event)[0] is _LANE:  # it must not be mistaken for the running one
+            self._state.db.execute("UPDATE events SET blocked = 1 WHERE id = ?", (event.id,))
         self._advance(*self._queue(event), event.rule)
         if not event.lane:
             return

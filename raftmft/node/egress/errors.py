@@ -10,8 +10,9 @@ class Failed(Exception):
     but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
 
     `unavailable` means that the destination as a whole has failed, so that no other request would succeed either.
-    `bad_input` means that this file or message was rejected. That is final if it would block all of a sender's events.
     `login_refused` implies it: the server has rejected the credentials, and further attempts may lock the account.
+
+    `bad_input` means that this file or message was rejected. That is final if it would block all of a sender's events.
     """
 
     def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "",

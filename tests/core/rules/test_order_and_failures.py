@@ -58,7 +58,7 @@ def test_a_user_who_is_added_again_continues_the_queue(r):
     for _ in range(2):
         r.ok(c.UserAdd("eve"))
         send(r, "a", user="eve")
-        r.ok(c.UserRemove("eve", True))
+        r.ok(c.UserRemove("eve"))
     assert r.due() == [1] and len(r.events()) == 2
 
 

@@ -13,6 +13,7 @@ HERE = (
     "docs/operations/configuration.md",
     "docs/automation/audit.md",
     "docs/automation/expected-files.md",
+    "docs/automation/failures.md",
     "docs/accounts/import.md",
     "docs/accounts/limits.md",
     "docs/accounts/links.md",
