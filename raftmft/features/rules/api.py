@@ -236,16 +236,17 @@ class RulesApi:
         try:
             for step in range(1, len(steps) + 1):
                 name, kind, options = specs.opened_step(rule.spec, step)
-                now = files[steps[step - 1]]
+                source = files[steps[step - 1]]
+                now = {**source, BASE: ""} if step in private else source
                 lines.append(kind.describe(for_action(options, self._machine), now))
                 if step in private:
                     lines[-1] += " (private: the path only names the result)"
                 if step in private and name == "unzip":
                     files[step] = {BASE: now["file"].rpartition("/")[0],
-                                   **self._at(now, f"{directory_of(options, now)}/*")}
+                                   **self._at(source, f"{directory_of(options, now)}/*")}
                 elif name in ("move", "rename") or has_result(name, options):
                     changed = step if has_result(name, options) else steps[step - 1]
-                    files[changed] = self._at(now, target_of(options["to"], now))
+                    files[changed] = self._at(source, target_of(options["to"], now))
         except Failed as error:
             lines.append(f"fail: {error}")
         return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[:len(lines)]}

@@ -2,8 +2,9 @@
 
 import gzip
 import io
+import json
 import zipfile
-from dataclasses import replace
+from dataclasses import asdict, replace
 
 import pytest
 
@@ -20,6 +21,7 @@ from raftmft.features.rules.actions.push import NO_PIN, remote_path
 from raftmft.features.rules.model import KINDS, Action
 from raftmft.features.rules.private_results import entry_progress
 from raftmft.node.egress.errors import Failed
+from raftmft.outbound.push_link import Progress
 from tests.support.rules.action_node import RULES, Node
 from tests.support.rules.archives import Item, archive
 
@@ -47,7 +49,7 @@ class PushingNode(Node):
             self.refused.remove(path)
             raise Failed("refused", final=self.is_final)
         assert not job.progress
-        await job.save_progress(path)
+        await job.save_progress(json.dumps([path, asdict(Progress())]))
         self.sent.append((path, b"".join([piece async for piece in job.content()])))
 
     async def run(self, data, *actions, name=b"in.zip", results="private"):
@@ -125,6 +127,17 @@ async def test_an_archive_is_unpacked_again_when_its_files_become_results(node):
     assert (await node.retry(results="private")).state == "done" and node.sent == list(FILES.items())
 
 
+async def test_a_result_that_a_correction_has_superseded_is_rebuilt_from_the_right_input(node):
+    node.refused = {"out"}
+    await node.rule(GUNZIP, "command run=/bin/cat to=out exists=overwrite", f"{PUSH} to=out", results="private",
+                    names="*.gz")
+    node.upload(b"in.gz", gzip.compress(b"old"))
+    node.upload(b"out", b"newer")
+    assert (await node.attempt()).state == "failed" and node.files()["out"] == b"newer"
+    assert b"old" not in node.referenced()
+    assert (await node.retry()).state == "done" and node.sent == [("out", b"old")]
+
+
 async def test_an_interrupted_unzip_stores_each_file_once(node, monkeypatch):
     async def execute(command):
         outcome = await Node.execute(node, command)
@@ -178,6 +191,11 @@ async def test_deleting_a_private_result_leaves_a_file_with_its_name_alone(node)
     node.refused, node.is_final, data = {"in.gz"}, False, gzip.compress(b"clear")
     await node.run(data, GUNZIP, PUSH, "delete file=result", f"{PUSH} file=source", name=b"in.gz")
     assert node.sent == [("in", b"clear")] and node.referenced() == {data, b"unrelated"}
+
+
+async def test_converted_entries_keep_their_names(node):
+    await node.run(zipped({"d/a.txt": b"a\n"}), "unzip", "convert newline=crlf", PUSH)
+    assert node.sent == [("d/a.txt", b"a\r\n")]
 
 
 async def test_an_empty_archive_delivers_nothing(node):

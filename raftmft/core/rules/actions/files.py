@@ -242,6 +242,8 @@ class FileActions:
             file, step = self._with_former_name(event), command.result
             self._delete(event)
         facts = {"chain": [], **self._facts_at(file, command.target), "before": event.facts["file"]}
+        if command.verb == "write" and file_lists.MADE_FROM in facts:  # it stays as private as its input
+            facts[file_lists.MADE_FROM] = [command.result, event.item]
         self._events.set_file(file._replace(facts=facts), step)
 
     def _clear(self, event: Event, command: EventAction, parent: int, name: bytes) -> None:
