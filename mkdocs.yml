@@ -58,6 +58,7 @@ nav:
       - automation/failures.md
       - automation/inspection.md
       - automation/transform.md
+      - automation/batches.md
       - automation/connections.md
       - automation/pull-jobs.md
       - automation/selecting.md

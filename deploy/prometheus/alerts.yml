@@ -227,7 +227,7 @@ groups:
           summary: "Rule events have failed permanently or were missed because a queue was full"
           runbook: docs/operations/runbook.md#raftmfteventsundelivered
       - alert: RaftmftEventsDelayed
-        expr: max by (job) (raftmft_events_retrying + raftmft_events_overdue) > 0
+        expr: max by (job) (raftmft_events_retrying + raftmft_events_overdue) > 0 or max by (job) (raftmft_batches_overdue) > 0
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -186,6 +186,7 @@ REPAIR_RATE_KEY = "repair.rate"
 LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
 CHOSEN_LENGTH_KEY, DEFAULT_CHOSEN_LENGTH = "password.min_chosen_length", 12
 QUEUE_KEY = "rules.max_queue"
+BATCH_WAIT_KEY = "rules.batch_wait_s"
 DIRECTORIES_KEY = "quota.max_directories"
 TEMPORARY_KEY = "upload.temporary_names"
 IDLE_KEY = "panel.idle_s"
@@ -315,6 +316,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
            "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
            _whole(1, 1_000_000), level=AUTOMATION),
+    Option(BATCH_WAIT_KEY, "int", "14400", "a whole number, 1 to 31536000",
+           "seconds for which a batch may wait for its marker, or after that for its start, before status reports it",
+           _whole(1, 31_536_000), level=RELEASE_0_5),
     Option(TEMPORARY_KEY, "patterns", temporary_names.DEFAULT,
            f"patterns like *.part,!keep.part (at most {temporary_names.MAX_PATTERNS}, without a slash), or none",
            "temporary file names that clients upload to before they rename the file; the upload counts as finished "

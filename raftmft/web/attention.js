@@ -20,6 +20,7 @@ const KINDS = {
   "failed-events": ["bad", events("failed")],
   "lost-events": ["bad", oneOrAll("rule", "rules"), "operator"],
   "retrying-events": ["warn", events("waiting")],
+  "overdue-batches": ["warn", events("waiting")],
   "overdue-events": ["warn", events("waiting")],
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],

@@ -46,7 +46,7 @@ def list_events(client: Client, output: str, **query: Any) -> None:
     """
     value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
     print_list(output, value["events"], ("id", "time", "rule", "state", "of", "error"), lambda one: (
-        one["id"], second(one["facts"]["time"]), one["rule"], one["state"], subject(one["facts"]), _remark(one)))
+        one["id"], second(one["facts"]["time"]), one["rule"], one["state"], _subject(one), _remark(one)))
     if value["more"]:
         click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
     if value["missed"]:
@@ -62,12 +62,24 @@ def show(client: Client, output: str, number: int) -> None:
     ID is a number from 'raftmft event list'.
     """
     value = client.get(f"/api/v1/events/{number}")
+    while value.get("next_file"):
+        page = client.get(f"/api/v1/events/{number}", start=value["next_file"])
+        value |= {"files": value["files"] + page["files"], "next_file": page["next_file"]}
     exit_if_json(output, value)
     facts = value["facts"]
     omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
     omitted += ("progress",) * (not value.get("progress"))
     omitted += ("superseded",) * (not value.get("superseded"))
+    omitted += ("files", "next_file") + ("names",) * bool(value.get("files"))
+    if batch := value.pop("batch", None):
+        facts |= {"count": batch["count"], "size": batch["size"], "names": facts["names"].replace("\n", ", ")}
+    elif not facts.get("batch"):
+        omitted += ("batch", "count", "names")
     print_terms({**value, **facts, "error": value["error"], "owner": value["member"]}, omitted)
+    if files := value.get("files"):
+        click.echo()
+        print_table(("file", "size", "user"), [
+            (one["file"] + " (marker)" * one["marker"], one["size"], one["user"]) for one in files])
     if history := value.get("history"):  # an older node does not report it
         click.echo()
         print_table(("time", "step", "attempt", "action", "state", "answer"), [
@@ -86,6 +98,17 @@ def retry(client: Client, output: str, **which: Any) -> None:
     _ask(client, output, "retry", which, "queued for retry")
 
 
+@event.command(epilog="Example: raftmft event close 17")
+@click.argument("number", metavar="ID", type=_ID)
+def close(client: Client, output: str, number: int) -> None:
+    """Run a batch with the files that it has.
+
+    The batch with this ID stops waiting for its marker, its scheduled time or missing files. If it has a marker, that
+    is delivered too. It still follows the earlier batches of its directory.
+    """
+    _ask(client, output, "close", {"id": number}, "closed")
+
+
 @event.command(cls=PreviewedCommand, epilog="Example: raftmft event drop 17")
 @_which
 def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
@@ -96,6 +119,12 @@ def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
     _check(which)
     preview.confirm("event drop", "Drop these events?", **which)
     _ask(client, output, "drop", which, "dropped")
+
+
+def _subject(event: dict[str, Any]) -> str:
+    if batch := event.get("batch"):
+        return f"batch of {counted(batch['count'], 'file')} in {batch['directory']}"
+    return subject(event["facts"])
 
 
 def _remark(event: dict[str, Any]) -> str:

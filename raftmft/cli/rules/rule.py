@@ -192,6 +192,8 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
     exit_if_json(output, tests)
     for one in tests:
         verdict = f"no action, because it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
+        if one.get("batch") and not one["unmet"]:
+            verdict += f" {one['batch']}, and run these actions on the whole batch (shown for this file)"
         click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
         _print_steps(one)
 

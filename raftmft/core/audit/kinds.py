@@ -51,7 +51,9 @@ SKIPPED = "skipped"
 """From feature level 14, the state of an action that was not performed because its file was superseded."""
 DROPPED = "dropped"
 """If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
+FILE_ADDED, FILE_REMOVED, BATCH_CLOSED, BATCH_DONE = "file added", "file removed", "closed", "done"
 
+_BATCH = re.compile(r"batch (\d+), index (\d+): (.*)")
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
 _STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
 _UNPACKED = re.compile(r"ok: unpacked by event (\d+) of index (\d+)")
@@ -116,6 +118,24 @@ class ActionStep(NamedTuple):
             return None
         event, cause, step, steps, attempt = map(int, match.groups()[:5])
         return cls(event, cause, step, steps, attempt, match[6])
+
+
+class BatchChange(NamedTuple):
+    """The target of an `action` record that says what has happened to a batch, or to its file from index `cause`."""
+
+    event: int
+    cause: int
+    change: str
+
+    @property
+    def text(self) -> str:
+        """The record's target."""
+        return f"batch {self.event}, index {self.cause}: {self.change}"
+
+    @classmethod
+    def parse(cls, target: str) -> BatchChange | None:
+        """Reverses `text`. Returns None for a target in another format."""
+        return cls(int(match[1]), int(match[2]), match[3]) if (match := _BATCH.fullmatch(target)) else None
 
 
 class Unpacked(NamedTuple):

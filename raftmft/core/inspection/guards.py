@@ -91,6 +91,7 @@ class Guards:
         self._held.record_uploader(row.id, principal.user, target.parent, target.name)
         self._namespace.fresh.renamed(principal, row.id, row.name, target.name)
         self._inspection.check_release(row.id)
+        self._inspection.on_renamed((row.parent, row.name), (target.parent, target.name))
         return {}
 
     def _link(self, command: Link) -> Value:

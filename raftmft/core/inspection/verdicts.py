@@ -36,6 +36,7 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 Value = dict[str, Any]
+_WITHDRAWN = "removed while held"
 IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
 
 
@@ -61,6 +62,9 @@ class Inspection:
         """Called with the ID of a pending file before it is published."""
         self.on_refusal: list[Callable[[int, str], None]] = []
         """Called with the ID of a pending file and the reason before it is refused or dropped."""
+        self.on_lost: Callable[[dict[str, Any], int], None] = lambda facts, number: None
+        """Called with the facts of any file that inspection does not let through, and its ID if it was pending."""
+        self.on_renamed: Callable[[tuple[int, bytes], tuple[int, bytes]], None] = lambda source, target: None
         self.may_be_only_copy: Callable[[int], bool] = lambda session: False
         """Says that a session cannot send a file again. Its file stays pending if the inspection is inconclusive."""
         self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
@@ -207,11 +211,13 @@ class Inspection:
 
     def withdraw(self, number: int) -> None:
         """Deletes a pending file at its uploader's request. The caller has checked the rights."""
-        self.drop(self._known(number), "removed while held")
+        self.drop(self._known(number), _WITHDRAWN)
 
     def _reject(self, row: PendingFile, reason: str) -> None:
         for listener in self.on_refusal:
             listener(row.id, reason)
+        if self._settings.level >= RELEASE_0_5 and not reason.endswith(_WITHDRAWN):
+            self.on_lost(self.case_of_pending(row).facts, row.id)
         self.pending.drop(row)
 
     def _release(self, row: PendingFile) -> None:
@@ -236,6 +242,7 @@ class Inspection:
         """Records a refusal or an inconclusive result, and quarantines a refused file if its rule says so. Returns the
         value for the waiting client, which does not reveal why an inspector failed.
         """
+        self.on_lost(case.facts, 0)
         if verdict.is_doubt:
             self.record(principal, case, f"not inspected by {verdict.text}")
             return {"refused": IN_DOUBT}

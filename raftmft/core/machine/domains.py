@@ -184,6 +184,7 @@ class Domains:
         self.events = rules.events
         self.block_events = rules.block_events
         self.backlog = rules.backlog
+        self.batches = rules.batches
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts
         self.guards = inspection.guards

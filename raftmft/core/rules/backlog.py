@@ -12,6 +12,8 @@ from raftmft.core.state import State
 
 MAX_EVENTS_EXAMINED = 1000
 """How many waiting events are examined. These are the oldest, which are the first to be late."""
+_HAS_STARTED = "(file OR json_extract(facts, '$.batch') IS NULL OR json_extract(facts, '$.names') IS NOT NULL)"
+"""Omits the batches that are still waiting for files, which have a limit of their own."""
 
 
 @dataclass(slots=True)
@@ -46,7 +48,7 @@ class Backlog:
         """
         rows = self._state.db.execute(
             "SELECT rule, attempts, error, json_extract(facts, '$.time') < ? FROM events INDEXED BY events_by_state "
-            "WHERE state = 'waiting' AND rule != ? ORDER BY id LIMIT ?",
+            f"WHERE state = 'waiting' AND rule != ? AND {_HAS_STARTED} ORDER BY id LIMIT ?",
             (before_ms, MAIL, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.exist else []
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
         retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)

@@ -71,6 +71,32 @@ class EventProgress(Command):
     progress: str
 
 
+@command(915, RELEASE_0_5)
+class BatchesDue(Command):
+    """Closes some of a rule's open batches that began before the scheduled time `due_ms`. Those that began far after
+    `now_ms`, by a clock that has been set back since, count from `now_ms`. Value: {}.
+    """
+
+    rule: str
+    due_ms: int
+    now_ms: int
+
+
+@command(916, RELEASE_0_5)
+class BatchesStart(Command):
+    """Starts or fails those of these closed batches that wait for nothing. Value: {"more": whether to repeat it}."""
+
+    events: tuple[int, ...]
+
+
+@command(917, RELEASE_0_5)
+class BatchClose(Command):
+    """Lets a batch start with the files that it has. Value: {"events": 1}."""
+
+    event: int
+    actor: str = ""
+
+
 @command(134, AUTOMATION)
 class EventsTake(Command):
     """Distributes a batch of the waiting events of an unavailable member among the members in `heirs`. Value: {}."""

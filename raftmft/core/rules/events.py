@@ -21,11 +21,11 @@ from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
 from raftmft.core.rules.event import Event as Event
-from raftmft.core.rules.file_lists import ALL_LISTS, NO_LIST, FileLists, comparable_lines
+from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.markers import SOURCE, role_of
 from raftmft.core.rules.order import EventOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
-from raftmft.core.rules.store import MAIL, MAIL_RULE
+from raftmft.core.rules.store import MAIL, MAIL_RULE, is_batched
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
@@ -65,6 +65,10 @@ class Events:
         self.order = EventOrder(state, settings, registry, self.get, self.stirred)
         self.on_failed: Callable[[Event, str], None] = lambda event, error: None
         self.before_retry: Callable[[Event, EventRetry], None] = lambda event, command: None
+        self.collect: Callable[[Rule, Sequence[tuple[Facts, int]], int], None] = lambda rule, subjects, delay_ms: None
+        self.on_delay: Callable[[int, int, int | None], None] = lambda file, version, due_ms: None
+        self.on_end: Callable[[Event, bool], None] = lambda event, is_done: None
+        """These three hooks serve batches/."""
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,
@@ -171,6 +175,9 @@ class Events:
         """Like `add`, for all (facts, file) pairs of one request. One rename can cause 10,000 events, so they are
         inserted together.
         """
+        if trigger == "upload" and is_batched(rule.spec) and subjects and BATCH not in subjects[0][0]:
+            self.collect(rule, subjects, delay_ms)
+            return
         state, db = self._state, self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
         taken = subjects if rule.version < 0 else subjects[:max(0, self._options.get(QUEUE_KEY) - queued)]
@@ -236,6 +243,7 @@ class Events:
         """Deletes and returns the delayed events of a file whose upload turned out to be unfinished. Events that have
         already completed a turn remain. With `version`, only the events of that content are deleted.
         """
+        self.on_delay(file, version, None)
         events = self._provisional(file, version)
         for event in events:
             self.delete(event)
@@ -243,6 +251,7 @@ class Events:
 
     def release(self, file: int, version: int, due_ms: int) -> None:
         """Makes the delayed events of a file's content due at this time, or immediately if it is 0."""
+        self.on_delay(file, version, due_ms)
         for event in self._provisional(file, version):
             self._state.db.execute("UPDATE events SET due_ms = ? WHERE id = ?", (due_ms, event.id))
             self.stirred.add((event.member, event.rule))
@@ -251,6 +260,7 @@ class Events:
         """Keeps the delayed events of a file's content from running, because the file has a further block. If that
         block has failed, so do the events, which brings them to an administrator's attention. They can be withdrawn.
         """
+        self.on_delay(file, version, self._state.stamp_ms + HELD_MS)
         state, error = (FAILED, INCOMPLETE) if has_failed else (WAITING, "")
         for event in self._provisional(file, version):
             self._state.db.execute("UPDATE events SET state = ?, error = ?, due_ms = ?, delay_ms = ? WHERE id = ?",
@@ -371,6 +381,7 @@ class Events:
         self._state.db.execute("DELETE FROM events WHERE id = ?", (event.id,))
         self._count(event.rule, **{event.state: -1})
         self._forget_results(event, ALL_LISTS)
+        self.on_end(event, False)
         self.order.update(event)
 
     def _forget_results(self, event: Event, after_step: int) -> None:
@@ -396,6 +407,8 @@ class Events:
             if state == FAILED:
                 self.on_failed(event, columns["error"])
         self.stirred.add((event.member, event.rule))
+        if state == DONE:
+            self.on_end(event, True)
         if event.rule == MAIL:
             self.on_mail(event, state, columns.get("error", event.error))
 

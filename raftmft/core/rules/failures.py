@@ -14,7 +14,7 @@ import json
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import DONE, INCOMPLETE, Event, Events
-from raftmft.core.rules.file_lists import FILES_OF, without_list_facts
+from raftmft.core.rules.file_lists import BATCH_FACTS, FILES_OF, without_list_facts
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD
 from raftmft.core.rules.store import ACTION_FAILED, MAIL, failure_parts, kind_of, part_version
@@ -29,6 +29,7 @@ def failure_facts(registry: RuleRegistry, event: Event, error: str) -> Facts:
     """Returns the facts of the events that follow a failure."""
     action = kind_of(registry.spec_of(event.version)["actions"][event.step])
     return {**without_list_facts(event.facts), "member": event.member, "error": error, "failed_rule": event.rule,
+            **{name: event.facts[name] for name in BATCH_FACTS if name in event.facts},
             "failed_event": str(event.id), "failed_step": str(event.step + 1), "failed_action": action,
             "detail": f"event {event.id} of rule {event.rule} failed at action {event.step + 1} ({action}): "
                       f"{error}",

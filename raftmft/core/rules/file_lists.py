@@ -38,7 +38,11 @@ FORMER_NAMES = "former_names"
 """The fact with [step, previous name] for each step that has renamed the file. Rebuilding a result needs them."""
 FILES_OF = "files_of"
 """The fact of an event that works on the batch of another event, with that event's ID."""
-_LIST_FACTS = (MARKER, SUBDIRECTORY, BASE, ENTRY, MADE_FROM, LIST_BYTES, FORMER_NAMES, FILES_OF)
+BATCH = "batch"
+BATCH_FACTS = (BATCH, "count", "names")
+"""The facts of a batch's event: its directory, the number of its files and, once it has started, their first names."""
+_LIST_FACTS = (*BATCH_FACTS, MARKER, SUBDIRECTORY, BASE, ENTRY, MADE_FROM, LIST_BYTES, FORMER_NAMES, FILES_OF)
+_SHARED = (FILES_OF, *BATCH_FACTS)
 
 FOR_EACH_FILE = ("push", "command", "copy", "move", "rename", "delete", "encrypt", "decrypt", "convert", "unzip")
 _INCIDENTAL_OPTIONS = ("timeout", "overwrite", "exists", "limit", "entries", "temporary", "host_key", "key", "password",
@@ -154,7 +158,7 @@ class FileLists:
         if _owner(file, step) != file.id:
             return
         self.remove(_owner(file, step), step, file.item)
-        facts = {name: value for name, value in file.facts.items() if name != FILES_OF}
+        facts = {name: value for name, value in file.facts.items() if name not in _SHARED}
         self._rows("INSERT INTO event_files (event, step, position, facts, file, file_version, tree, size, depth, ids, "
                    "is_private) VALUES (?,?,?,?,?,?,?,?,?,?,?)", _owner(file, step), step, file.item,
                    json.dumps(facts, sort_keys=True), file.file, file.file_version, file.tree, file.size, file.depth,
@@ -199,7 +203,7 @@ class FileLists:
     def _files(self, event: Event, step: int, clause: str, *values: int) -> list[Event]:
         rows = self._rows("SELECT position, facts, file, file_version, tree, size, depth, ids FROM event_files "
                           f"WHERE event = ? AND step = ? {clause}", _owner(event, step), step, *values)
-        shared = {name: event.facts[name] for name in ("key", "event", FILES_OF, *FAILURE_FACTS) if name in event.facts}
+        shared = {name: event.facts[name] for name in ("key", "event", *_SHARED, *FAILURE_FACTS) if name in event.facts}
         return [event._replace(item=position, facts=json.loads(facts) | shared, file=file, file_version=version,
                                tree=tree, size=size, depth=depth, ids=ids)
                 for position, facts, file, version, tree, size, depth, ids in rows]

@@ -57,6 +57,8 @@ class EventOrder:
 
     def columns(self, rule: str, trigger: str, facts: Facts) -> dict[str, Any]:
         """Returns the columns that place a new event in its queue, or none if it is not ordered."""
+        if "batch" in facts and trigger != ACTION_FAILED:  # it enters its queue when it starts
+            return {"blocked": 1}
         session = facts.get("session", 0)
         if trigger == ACTION_FAILED or not (session or (facts.get("user") and self.is_by_sender(rule))):
             return {}

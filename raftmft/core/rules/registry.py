@@ -16,6 +16,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, WEB_ACCESS, Handlers
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
@@ -76,6 +77,12 @@ def arrival_of(facts: Facts) -> int:
 def sent_names_of(facts: Facts) -> list[bytes]:
     """Returns the sent names in the facts."""
     return [bytes_of(name) for name in facts.get(SENT_AS, ())]
+
+
+def is_marker(spec: dict[str, Any], facts: Facts) -> bool:
+    """Returns whether a file's name is that of the marker of a rule's batches."""
+    return bool(spec.get("batch_marker") and facts["name"]) and compiled(str(spec["batch_marker"])).fits_renamed(
+        split(facts["name"])[0], sent_names_of(facts))
 
 
 def with_sent_names(facts: Facts, sent: Sequence[bytes]) -> Facts:
@@ -174,6 +181,8 @@ class RuleRegistry:
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """Returns the name of the first condition that the facts do not match, or "" if all match."""
         spec = rule.spec
+        if "batch_marker" in spec and is_marker(spec, facts):
+            spec = without(rule, "names", *SIZES).spec
         conditions: tuple[tuple[str, Callable[[Any], object]], ...] = (
             ("users", lambda names: facts["user"] in names),
             ("folders", lambda names: facts["folder"] in names),

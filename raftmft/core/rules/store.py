@@ -118,6 +118,11 @@ def kind_of(action: Any) -> str:
     return str(action.get("line", "")).partition(" ")[0] if isinstance(action, dict) else ""
 
 
+def is_batched(spec: Mapping[str, Any]) -> bool:
+    """Returns whether a rule collects its uploads into batches."""
+    return bool(spec.get("batch_marker") or spec.get("batch_schedule"))
+
+
 def triggers_of(spec: Mapping[str, Any]) -> list[Any]:
     """Returns the triggers of a rule, or none if it is disabled."""
     return list(spec["on"]) if spec["enabled"] else []
@@ -130,7 +135,8 @@ def condition_keys(spec: Mapping[str, Any]) -> list[Key]:
     """
     triggers = [trigger for trigger in triggers_of(spec) if trigger != SCHEDULE]
     senders = [("user", name) for name in spec["users"]] or [("group", name) for name in spec["groups"]]
-    prefixes = [prefix.partition(_REPLACEMENT)[0] for prefix in literal_prefixes(spec["names"])]
+    names = "" if spec.get("batch_marker") else spec["names"]  # a marker need not match them
+    prefixes = [prefix.partition(_REPLACEMENT)[0] for prefix in literal_prefixes(names)]
     folders = list(spec["folders"])
     conditions: list[list[Any]] = [prefixes, folders, senders]
     for longest in sorted(conditions, key=len, reverse=True):

@@ -115,8 +115,30 @@ _SENDER_ORDER = (
     "CREATE INDEX held_by_user ON held (user)",
 )
 
+_BATCHES = (
+    # See batches/store.py.
+    """CREATE TABLE batches (
+        event INTEGER PRIMARY KEY, rule TEXT NOT NULL, parent INTEGER NOT NULL, directory TEXT NOT NULL,
+        since_ms INTEGER NOT NULL, state TEXT NOT NULL, marker INTEGER NOT NULL, source INTEGER NOT NULL,
+        files INTEGER NOT NULL, size INTEGER NOT NULL, used INTEGER NOT NULL, recorded INTEGER NOT NULL)""",
+    "CREATE INDEX batches_by_parent ON batches (parent, rule)",
+    "CREATE INDEX batches_by_directory ON batches (rule, directory)",
+    "CREATE INDEX batches_by_age ON batches (rule, state, since_ms)",
+    "CREATE INDEX batches_closed ON batches (event) WHERE state = 'closed'",
+    "CREATE INDEX batches_by_source ON batches (source) WHERE source > 0",
+    """CREATE TABLE batch_names (
+        event INTEGER NOT NULL, name BLOB NOT NULL, position INTEGER NOT NULL, file INTEGER NOT NULL,
+        due_ms INTEGER NOT NULL, PRIMARY KEY (event, name)) WITHOUT ROWID""",
+    "CREATE INDEX batch_names_provisional ON batch_names (file) WHERE due_ms > 0",
+    "CREATE INDEX batch_names_due ON batch_names (event, due_ms) WHERE due_ms > 0",
+    """CREATE TABLE batch_gaps (
+        event INTEGER NOT NULL, name BLOB NOT NULL, since INTEGER NOT NULL, reason TEXT NOT NULL,
+        PRIMARY KEY (event, name)) WITHOUT ROWID""",
+)
+
 _LEVEL_14 = (
     *corrections.STATEMENTS,
+    *_BATCHES,
     *_FILE_LISTS,
     "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN lane TEXT NOT NULL DEFAULT ''",
@@ -134,6 +156,7 @@ LAYOUTS = {
     RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
     RELEASE_0_5: Layout(_LEVEL_14, [
         *corrections.TABLES,
+        Table("batches", "event"), Table("batch_names", "event, name"), Table("batch_gaps", "event, name"),
         Table("event_files", "event, step, position"), Table("event_leftovers", "event"),
     ]),
 }

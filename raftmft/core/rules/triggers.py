@@ -89,6 +89,7 @@ class Triggers:
         self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
         self._fresh, self.uploads = namespace.fresh, UploadEvents(state, namespace, registry, events)
         self.find_observer: Callable[[], UploadObserver | None] = lambda: None
+        self.on_name_left: Callable[[dict[str, Any]], None] = lambda record: None
         self._synced = 0  # the ID of the upload that is being published without a CLOSE, or 0
         self.handlers: Handlers = {Happened: self.happened, RuleRewind: self._rewind}
 
@@ -138,6 +139,8 @@ class Triggers:
         if fields[2] == "login" and not self._registry.has("login"):  # the most frequent record, and it has no file
             return
         record = dict(zip(FIELDS, fields, strict=True))
+        if fields[2] in ("remove", RENAME):
+            self.on_name_left(record)
         trigger, facts = self.read(record)
         if trigger in (UPLOAD_FAILED, LINK_USED):  # no file has changed: no quota to check, no order to keep
             for rule in self._registry.matching(trigger, facts):

@@ -49,9 +49,10 @@ class UploadEvents:
         """
         if (unmet := self._registry.unmet(rule, facts)) or not self._is_temporary(facts):
             return unmet
-        asked = ",".join(pattern for pattern in rule.spec["names"].split(",")
+        asked = ",".join(pattern for pattern in f"{rule.spec['names']},{rule.spec.get('batch_marker', '!')}".split(",")
                          if not pattern.startswith("!") and self._fresh.is_temporary(pattern.encode()))
-        is_asked = asked and not self._registry.unmet(rule._replace(spec={**rule.spec, "names": asked}), facts)
+        spec = {**rule.spec, "names": asked, "batch_marker": ""}
+        is_asked = asked and not self._registry.unmet(rule._replace(spec=spec), facts)
         return "" if is_asked else "upload.temporary_names"
 
     def is_arrival(self, rule: Rule, facts: Facts) -> bool:

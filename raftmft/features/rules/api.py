@@ -30,6 +30,7 @@ from raftmft.features.rules.action_tests import ActionTester, Busy
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.actions.zips import directory_of
+from raftmft.features.rules.batches import role_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result, input_text
 from raftmft.features.rules.problems import RuleChecker
@@ -85,7 +86,7 @@ class RulesApi:
             Operation("GET", f"{one}/test",
                       "Show what a rule would do for an audit record or event, without running its actions", self._test,
                       {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str],
-                                  "on_failure": [str]}]}, OPERATOR, query=(
+                                  "on_failure": [str], "batch": str}]}, OPERATOR, query=(
                           Field("index", "whole", "the index of the audit records to test with", low=1),
                           Field("event", "whole", "instead of index: the id of an event to test with", low=1))),
             Operation("GET", f"{V1}/rule-schema", "Describe the triggers, the kinds of action and the placeholders",
@@ -220,7 +221,7 @@ class RulesApi:
             raise Rejected(Code.NOT_FOUND, "no recent event or audit record that can trigger a rule has this number; "
                                            "see raftmft audit query --kind publish, or raftmft event list")
         return {"tests": [self._simulate(rule, facts) | {"on_failure": self._simulate_failure(rule, facts)}
-                          for facts in past]}
+                          | {"batch": role_of(rule.spec, facts)} for facts in past]}
 
     def _simulate_failure(self, rule: Rule, past: Facts) -> list[str]:
         sample = {name: name.upper() for name in FAILURE_FACTS} | {"failed_rule": rule.name}

@@ -153,7 +153,9 @@ class Attempt:
         self.answer = self.sanitized(text)
 
     async def _perform(self, file: Event) -> None:
-        facts = self._facts(file)
+        # A date in a target must not spread a batch over several directories.
+        facts = self._facts(file._replace(facts=file.facts | {"time": self._event.facts["time"]})
+                            if "batch" in file.facts else file)
         if self._is_private:  # the result is named as if it were stored beside its input
             facts |= {BASE: "", SUBDIRECTORY: ""}
         # Nothing waits between this and the action's look-up of its connection, so both see the same server.

@@ -11,9 +11,10 @@ from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import EventRetry
-from raftmft.core.rules.events import DONE, FAILED, HELD_MS, INCOMPLETE, MAX_RETRIED, STATES, WAITING, Event, page_of
+from raftmft.core.rules.commands import BatchClose, EventRetry
+from raftmft.core.rules.events import DONE, FAILED, HELD_MS, MAX_RETRIED, STATES, WAITING, Event, page_of
 from raftmft.features.audit.reading import AuditReader
+from raftmft.features.rules import batches
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.history import ATTEMPT, attempts_of
 from raftmft.features.rules.private_results import entry_progress
@@ -22,13 +23,15 @@ from raftmft.features.rules.unpacking import progress_text
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.config.view import read_view
+from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
-         "due": (str, None), "waits_for": str, "blocks": int, "progress": str, "superseded": str, "facts": None}
+         "due": (str, None), "waits_for": str, "blocks": int, "progress": str, "superseded": str, "facts": None,
+         "batch": (batches.SUMMARY, None)}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
 _WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
           Field("waiting", "flag", "with rule: also select its waiting events"))
@@ -51,7 +54,10 @@ class EventsApi:
                           Field("state", "text", "only events in this state", choices=STATES), _RULE,
                           Field("before", "whole", "only events before this id"), limit_field("events", 100))),
             Operation("GET", f"{events}/{{id}}", "Show an event and its attempts", self._show,
-                      {**EVENT, "history": [ATTEMPT]}, where=(_ID,)),
+                      {**EVENT, "history": [ATTEMPT], "files": [batches.FILE], "next_file": (int, None)}, where=(_ID,),
+                      query=(Field("start", "whole", "list a batch's files from this position", high=1 << 53),)),
+            Operation("POST", f"{events}/close", "Run a batch with the files that it has", self._close,
+                      {"events": int}, OPERATOR, body=(Field("id", "whole", "the event's id", required=True, low=1),)),
             Operation("POST", f"{events}/retry", "Retry events immediately, using the current version of their rule",
                       partial(self._retry, False), {"events": int}, OPERATOR, body=_WHICH),
             Operation("POST", f"{events}/drop", "Drop events permanently, without running their remaining actions",
@@ -73,20 +79,29 @@ class EventsApi:
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
         event = self._known(call.path["id"])
-        shown = {**self._shown(event), "history": []}
+        shown = {**self._shown(event), "history": [],
+                 **batches.listed(self._machine, event, call.query.get("start", 0))}
         if self._reader is not None and event.turn and self._machine.settings.level >= EXPECTED_FILES:
             with suppress(PackUnreadable):  # the event itself is still worth showing
                 shown["history"] = await self._reader.read(lambda audit: attempts_of(audit, event))
         return shown
 
+    async def _close(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return await self._epoch.value(BatchClose(self._known(call.body["id"]).id, call.actor))
+
     async def _retry(self, drop: bool, call: Call) -> Any:
         body, count, skipped, first_error = call.body, 0, 0, ""
+        is_unstarted = self._machine.batches.store.unstarted
         if ("id" in body) == ("rule" in body):
             raise BadRequest("give either an event's id or a rule")
         await self._check_rule(body)
         if "id" in body:
             if (event := self._known(body["id"])).state == DONE:
                 raise Rejected(Code.CONFLICT, f"event {body['id']} is done")
+            if not drop and is_unstarted(event.id):
+                raise Rejected(Code.CONFLICT, f"event {event.id} is a batch that has not started; to run it with the "
+                                              f"files that it has, use raftmft event close {event.id}")
             if not drop and (errors := (await self._checks.retry([event]))[1]):
                 raise errors[0]
             return await self._epoch.value(EventRetry((body["id"],), drop, call.actor))
@@ -94,11 +109,12 @@ class EventsApi:
         for state in (WAITING, FAILED) if body.get("waiting") else (FAILED,):
             before = 1 << 62
             while page := await self._page(state=state, rule=body["rule"], before=before, limit=MAX_RETRIED):
-                whole = [event for event in page if not event.is_provisional]  # a fragment is delivered only by its id
+                # A fragment or an incomplete batch is delivered only by its id.
+                whole = [event for event in page if not event.is_provisional and not is_unstarted(event.id)]
                 ids, errors = (tuple(event.id for event in page), []) if drop else await self._checks.retry(whole)
                 if not drop and state == FAILED and len(whole) < len(page):
                     skipped += len(page) - len(whole)
-                    first_error = first_error or INCOMPLETE
+                    first_error = first_error or next(event.error for event in page if event not in whole)
                 if errors:
                     skipped += len(errors)
                     first_error = first_error or str(errors[0])
@@ -133,4 +149,5 @@ class EventsApi:
                 "blocks": self._machine.events.order.blocked_by(event) if event.attempts else 0,
                 "progress": progress_text(event) or entry_progress(self._machine, event),
                 "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
-                "facts": placeholder_values(self._machine, event.rule, event.facts)}
+                "facts": placeholder_values(self._machine, event.rule, event.facts),
+                **batches.shown(self._machine, event, now_ms())}

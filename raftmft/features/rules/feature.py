@@ -11,7 +11,7 @@ from raftmft.features.base import Feature, Node
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.mail.attention import DELAYED as DELAYED_MAIL
 from raftmft.features.mail.feature import MailFeature
-from raftmft.features.rules import attention, document, impact, mail_servers
+from raftmft.features.rules import attention, batches, document, impact, mail_servers
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
@@ -36,6 +36,7 @@ GAUGES = {
     "events_missed": "Events that were discarded because the queue of their rule was full",
     "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest; also delayed mail",
     "events_overdue": "Events that have waited for more than 15 minutes without an error, among the 1,000 oldest",
+    "batches_overdue": "Batches that have waited for their marker or their start for longer than rules.batch_wait_s",
     "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
     "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
     "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
@@ -45,7 +46,7 @@ COUNTERS = {
     "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
 }
 _FROM_ATTENTION = {"events_overdue": "overdue-events", "inspections_stuck": "stuck-inspections",
-                   "inspectors_failing": "failing-inspectors"}
+                   "inspectors_failing": "failing-inspectors", "batches_overdue": "overdue-batches"}
 """The metrics whose value is the count of an entry of `attention`, with that entry's kind."""
 
 
@@ -97,7 +98,8 @@ class RulesFeature(Feature):
         return sorted(self.checks.problems().values(), key=lambda rule: not rule.affects_inspection)
 
     def attention(self, now_ms: int) -> list[Entry]:
-        return attention.entries(self._machine, self._node.outages, self.broken(), now_ms)
+        return [*attention.entries(self._machine, self._node.outages, self.broken(), now_ms),
+                *batches.overdue(self._machine, now_ms)]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {**{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},

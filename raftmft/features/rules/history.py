@@ -20,8 +20,8 @@ MAX_SEARCHED_ENTRIES = 100_000
 def attempts_of(audit: AuditLog, event: Event) -> list[dict[str, Any]]:
     """Returns the event's latest attempts, oldest first. This blocks. Raises PackUnreadable."""
     cause = event.facts["index"]
-    recent = max(cause, audit.last_index - MAX_SEARCHED_ENTRIES)
-    ranges = [(recent, END), (cause, min(cause + MAX_SEARCHED_ENTRIES, recent + 1))]
+    recent = max(cause - 1, audit.last_index - MAX_SEARCHED_ENTRIES)
+    ranges = [(recent, END), (cause - 1, min(cause + MAX_SEARCHED_ENTRIES, recent + 1))]
     records = (record for after, before in ranges for record in audit.records(AuditQuery(
         f"rule:{event.rule}", ACTION, contains=f"event {event.id} of index ", after=after, before=before),
         backward=True))

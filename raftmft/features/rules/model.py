@@ -5,6 +5,7 @@ specs.py turns a rule into the form that the state keeps, with its secrets encry
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -13,10 +14,12 @@ from typing import Annotated, ClassVar, Literal, NamedTuple
 from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.access.fields import FOLDER, owner_of
+from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.protocols import ALL, SESSION_PROTOCOLS
 from raftmft.core.retention.enforcement.policies import period_text
 from raftmft.core.rules.restorable import DEFAULT_PERIOD, NO_PERIOD
+from raftmft.core.rules.store import ACTION_FAILED, is_batched
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.features.rules.actions.base import Invalid, Kind, check_template
 from raftmft.features.rules.actions.formats import dates
@@ -34,6 +37,7 @@ from raftmft.text.schedules import FORMS
 
 KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
+_BATCH_PLACEHOLDER = re.compile(r"\{\{\s*(batch|count|names)\s*\}\}")
 MAX_RULE_BYTES = 128 << 10
 _CONDITIONS = ("users", "groups", "folders", "path", "names", "exclude", "min_bytes", "max_bytes", "networks",
                "protocols")
@@ -222,6 +226,14 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
         raise Invalid(f"a rule needs one or more of the triggers {', '.join(TRIGGERS)}", "on")
     if (SCHEDULE in spec["on"]) != bool(spec["schedule"]):
         raise Invalid("--on schedule and --schedule must be used together", "schedule")
+    for field in ("batch_marker", "batch_schedule"):
+        if spec.get(field) and spec["on"] != ["upload"]:
+            raise Invalid(f"--{field.replace('_', '-')} works only with --on upload and no other trigger", field)
+    for step, action in enumerate(actions, 1):
+        if (found := _BATCH_PLACEHOLDER.search(action.line)) and not is_batched(spec) and spec["on"] != [ACTION_FAILED]:
+            raise Invalid(f"the placeholder {found[1]} needs --batch-marker or --batch-schedule", step=step)
+    if spec.get("batch_marker") and "*" in compiled(spec["batch_marker"]).allowing:
+        raise Invalid("--batch-marker must say which names are markers, like '*.done'", "batch_marker")
     if 0 < spec["max_bytes"] < spec["min_bytes"]:
         raise Invalid("the minimum size is larger than the maximum size", "min_bytes")
     for text, field in selection.contradictions(spec, [f"/:{folder}" for folder in spec["folders"]]):

@@ -25,6 +25,7 @@ from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWOUND, SCHEDULE
 from raftmft.features.backup.health import PROBLEMS, health_of
+from raftmft.features.rules.batches import BatchScheduler
 from raftmft.node.members.paused import time_text
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -58,6 +59,7 @@ class RuleScheduler:
         self._machine, self._epoch, self._driver, self._dead, self._ends_s = machine, epoch, driver, dead, ends_s
         self._ends_at = float("-inf")
         self._is_distant = is_distant
+        self._batches = BatchScheduler(machine, epoch)
         self._timetable = Timetable(machine.rules.all.changed_since)
 
     def tasks(self) -> list[Task]:
@@ -86,6 +88,7 @@ class RuleScheduler:
         else:
             self._timetable.clear()
         await self._report([*self._deaths(dead_members(self._dead())), *self._backup_problems(now)], Walk())
+        await self._batches.look(now)
 
     async def _until_expiries_are_due(self) -> None:
         await trio.sleep_until(self._ends_at)

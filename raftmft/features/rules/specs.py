@@ -27,7 +27,7 @@ from raftmft.core.levels import (
 )
 from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.file_lists import has_private_results
-from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS, all_actions, failure_spec
+from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS, all_actions, failure_spec, is_batched
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs
@@ -190,6 +190,8 @@ def opened_step(spec: Spec, step: int, vault: Sealer | None = None) -> tuple[str
     name, kind, options = opened(spec["actions"][step - 1], vault)
     if kind.private_to and step in private_steps(spec):
         options["to"] = options["name"] or kind.private_to
+    if name == "zip" and is_batched(spec) and (options["to"] == "{{name}}.zip" or options["to"].endswith("/")):
+        options["to"] = options["to"].removesuffix("{{name}}.zip") + "{{stem}}.zip"  # without the marker's extension
     return name, kind, options
 
 

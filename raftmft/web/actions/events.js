@@ -7,6 +7,7 @@ const ofRule = [needed("rule", "--rule {}", picker("rules")), field("waiting", "
 
 export const EVENT_ACTIONS = {
   eventRetry: operator("POST /events/retry", "event retry", { fields: [id] }),
+  eventClose: operator("POST /events/close", "event close", { fields: [id] }),
   eventDrop: admin("POST /events/drop", "event drop", { fields: [id], impact: "event-drop?id" }),
   eventRetryAll: operator("POST /events/retry", "event retry", { fields: ofRule }),
   eventDropAll: admin("POST /events/drop", "event drop", { fields: ofRule, impact: "event-drop?rule&waiting" }),

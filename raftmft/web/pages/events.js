@@ -17,14 +17,16 @@ import { transfersOf } from "./transfers.js";
 const WORDS = T.events;
 const stateOf = ({ state, attempts }) => (state === "waiting" && attempts ? "retrying" : state);
 const toneOf = (event) => ({ failed: "bad", retrying: "warn" })[stateOf(event)];
-const actionsOf = ({ state }) => (state === "done" ? [] : ["eventRetry", "eventDrop"]);
+const isUnstarted = ({ batch }) => batch && batch.state !== "started";
+const actionsOf = (one) => (one.state === "done" ? [] : [isUnstarted(one) ? "eventClose" : "eventRetry", "eventDrop"]);
 const isMail = ({ rule }) => rule === ":mail";
 const subjectOf = (one) => (isMail(one) ? one.facts.detail : one.facts.file || one.facts.user || one.facts.detail);
+const titleOf = (one) => (one.batch ? WORDS.batch(one.batch) : `${one.facts.event} ${subjectOf(one)}`);
 const problemOf = ({ error, waits_for, blocks, progress, superseded }) =>
   (waits_for ? T.waitsFor(waits_for)
     : [blocks && T.blocksEvents(blocks), progress, superseded, error].filter(Boolean).join("; "));
 /** Returns whether an event is about to run, as opposed to waiting for a later attempt. */
-const isRunning = ({ state, attempts }) => state === "waiting" && !attempts;
+const isRunning = ({ state, attempts, batch }) => state === "waiting" && !attempts && batch?.state !== "open";
 
 export function Events({ query: { rule, state, before } }) {
   const seesRules = mayDo(useContext(Panel).role, "operator");
@@ -37,7 +39,7 @@ export function Events({ query: { rule, state, before } }) {
       tone=${toneOf} searched=${!!(rule || state || before)} empty=${emptyState(...WORDS.none, toRules)}
       select=${{ key: ({ id }) => id, about: ({ id }) => WORDS.about(id), actions: actionsOf }}
       primary=${["what", "state"]} columns=${{
-        what: (_, one) => `${one.facts.event} ${subjectOf(one)}`,
+        what: (_, one) => titleOf(one),
         state: (_, one) => badge(stateOf(one)),
         time: (_, one) => when(one.facts.time),
         rule: null,
@@ -56,35 +58,43 @@ export function Events({ query: { rule, state, before } }) {
 }
 
 /** Loads an event, and then its attempts from the timeline of its file, which the page can do without. */
-async function loadEvent(id) {
+async function loadEvent(id, start) {
   const path = `/events/${encodeURIComponent(id)}`;
-  const event = await ask("GET", path);
+  const event = await ask("GET", start ? `${path}?start=${encodeURIComponent(start)}` : path);
   const { transfer } = await ask("GET", `${path}/transfer`).catch(() => ({}));
   const { timeline = [] } = transfer ? await ask("GET", `/transfers/${transfer}`).catch(() => ({})) : {};
   return { ...event, transfer, steps: timeline.filter((step) => step.event === event.id) };
 }
 
-export function Event({ query: { id = "?" } }) {
+export function Event({ query: { id = "?", start } }) {
   const seesRules = mayDo(useContext(Panel).role, "operator");
-  const state = useLoaded(`event ${id}`, () => loadEvent(id));
+  const state = useLoaded(`event ${id} ${start}`, () => loadEvent(id, start));
   useFollowing(state, state.value?.state === "waiting");
   const show = (one) => {
     const { event, time, user, file, address, detail, size: bytes } = one.facts;
     const toRule = isMail(one) ? link(one.rule, "mail") : link(one.rule, "rule", { name: one.rule });
     const values = {
       rule: seesRules ? toRule : one.rule, trigger: event, time: when(time), user,
-      path: file, size: file && size(bytes), client_address: address, what: detail, member: one.member,
+      path: file, size: file && size(one.batch?.size ?? bytes), client_address: address, what: detail, member: one.member,
       actions_done: String(one.actions_done), failed_attempts: one.attempts, next_attempt: one.due && when(one.due),
-      id: String(one.id),
+      id: String(one.id), files: !one.files?.length && one.facts.names?.replaceAll("\n", ", "),
     };
     const toFile = one.transfer ? link(WORDS.toTransfer, "transfer", { id: one.transfer })
       : file && link(WORDS.toTransfers, "transfers", transfersOf(file));
     return html`
       ${pageActions(buttons(actionsOf(one), { id: one.id }, WORDS.about(one.id)))}
-      <h2 class="subject">${text(`${event} ${subjectOf(one)}`)} <span>${badge(stateOf(one))}</span></h2>
+      <h2 class="subject">${text(titleOf(one))} <span>${badge(stateOf(one))}</span></h2>
       ${problemOf(one) && html`<p class="notice ${toneOf(one) ?? ""}">${text(problemOf(one))}</p>`}
       ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}
-      <p class="links">${toFile}</p>
+      <p class="links">${!one.batch && toFile}</p>
+      ${one.files?.length > 0 && html`
+        ${section(WORDS.files)}
+        <${Table} label=${WORDS.files} rows=${one.files} sort=${false} columns=${{
+          path: (_, row) => link(row.marker ? WORDS.marker(row.file) : row.file, "transfers", transfersOf(row.file)),
+          size: (value) => size(value),
+          user: null,
+        }} />
+        ${pager("start", one.next_file)}`}
       ${one.steps.length > 0 && html`
         ${section(WORDS.attempts)}
         <${Timeline} label=${WORDS.attempts} steps=${one.steps} shown=${one.transfer} />`}`;

@@ -15,6 +15,7 @@ export const OVERVIEW = {
   },
   actions: {
     eventRetry: action("Retry", `Runs the event again now. ${CURRENT_ACTIONS}`),
+    eventClose: action("Close batch", "Runs the batch with the files that it has, even if it is incomplete."),
     eventDrop: action("Drop", "The event's remaining actions never run."),
     eventRetryAll: action("Retry all failed", `Runs all failed events of a rule again. ${CURRENT_ACTIONS}`),
     eventDropAll: action("Drop all failed", "Drops all failed events of a rule. Their remaining actions never run."),
@@ -35,6 +36,7 @@ export const OVERVIEW = {
     directory: ["LDAP", "Test the directory"], syslog: ["Syslog", "Show forwarding"],
     "failing-tasks": ["Background tasks"],
     "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
+    "overdue-batches": ["Overdue", "Show waiting events"],
     "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
     "banned-proxies": ["Reverse proxy", "Show the options"],
     "growing-copy-lag": ["Lagging copies", "Show storage health"],
@@ -74,6 +76,8 @@ export const OVERVIEW = {
   events: {
     none: ["No events", "An event is created each time a rule's trigger and conditions match."],
     toRules: "Go to Rules", about: (id) => `event ${id}`, attempts: "Attempts",
+    batch: ({ count, directory }) => `batch of ${counted(count, "file", "files")} in ${directory}`,
+    files: "Files", marker: (file) => `${file} (marker)`,
     toTransfer: "Show the file's timeline", toTransfers: "Find the file in Transfers",
     lost: (count) => `${counted(count, "event has", "events have")} been lost so far because a queue was full.`,
   },

@@ -46,6 +46,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.PlanStartStaged("p", 2, 9, "root"),
     c.PlanStart("p", 1, b"[]", "root"), c.PlanStep("p", True), c.TrashEvict(-1001, (4, 1 << 52)),
     c.TreeRecreate("user", "u", 1001, "b", "s", "root"), c.TreeRestored("folder", "f", -7, True, "b", "s", "root"),
+    c.BatchesDue("r", 1, 2), c.BatchesStart((1, 2)), c.BatchClose(1, "root"),
     c.MemberWrites("m"), c.HeldVerdict(1, c.Verdict((1,), "r", "no", True)), c.HeldDecide(1, True, "root"),
     c.ScreenedPublish(1, 2, Manifest(0), 3, "d", c.Attrs(), 4, True, c.Verdict()),
     c.ScreenedRename(1, (b"a",), (b"b",), True, 2, c.Verdict()),

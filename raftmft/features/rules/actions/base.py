@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.rules.file_lists import SUBDIRECTORY
+from raftmft.core.rules.file_lists import BATCH_FACTS, SUBDIRECTORY
 from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules.actions.formats import dates
@@ -26,7 +26,8 @@ Options = Mapping[str, str]
 Facts = Mapping[str, Any]
 File = tuple[Facts, Callable[[], AsyncGenerator[bytes, None]]]
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
-                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_FACTS)
+                "name", "stem", "before", "size", "digest", "detail", "protocol", "sent_name", *FAILURE_FACTS,
+                *BATCH_FACTS)
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from urllib.parse import quote_plus
 
+from raftmft.core.rules.file_lists import BATCH_FACTS
 from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
 from raftmft.features.rules.actions.formats.dates import SAMPLE_TIME
@@ -21,7 +22,8 @@ INPUTS = {
     "type": Input("Content type", "application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
                   "text/plain. It determines how placeholders are escaped.", is_advanced=True),
 }
-_SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1, "name": "x.x", "time": SAMPLE_TIME}
+_SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1, "count": 1,
+                  "name": "x.x", "time": SAMPLE_TIME}
 
 
 def _in_json(text: str) -> str:
@@ -63,5 +65,6 @@ def body(options: Options, facts: Facts) -> bytes:
     """Returns the body for an event, in UTF-8."""
     if options["template"]:
         return fill(options["template"], facts, _quote_for(options["type"])).encode()
-    omitted = () if facts["failed_rule"] else FAILURE_FACTS  # a receiver may refuse unknown keys
+    # A receiver may refuse unknown keys.
+    omitted = FAILURE_FACTS * (not facts["failed_rule"]) + BATCH_FACTS * (not facts["batch"])
     return json.dumps({name: facts[name] for name in PLACEHOLDERS if name not in omitted}).encode()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import stat
 import zipfile
+from collections import Counter
 from contextlib import aclosing
 from dataclasses import replace
 from datetime import datetime
@@ -13,6 +14,7 @@ from typing import IO, cast
 import trio
 
 from raftmft.core.names import bytes_of
+from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
 from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
@@ -40,18 +42,32 @@ class _Output(bytearray):
 
 
 async def _zip(options: Options, job: Job) -> None:
-    # Most programs that unpack an archive take a backslash for a directory separator.
-    name = bytes_of(job.facts["name"]).decode(errors="replace").replace("\\", "_")
-    info = zipfile.ZipInfo(name, max(_FIRST_DOS_TIME, datetime.fromisoformat(job.facts["time"]).timetuple()[:6]))
-    info.compress_type, info.external_attr = zipfile.ZIP_DEFLATED, (stat.S_IFREG | 0o644) << 16
-    info.file_size = job.facts["size"]  # zipfile decides by this whether the entry needs Zip64
-    output = _Output()
-    async with aclosing(job.content()) as content, publishing(options, job) as result:
-        with zipfile.ZipFile(cast(IO[bytes], output), "w") as archive, archive.open(info, "w") as entry:
-            async for piece in content:
-                await trio.to_thread.run_sync(entry.write, piece)
-                await result(output.take())
+    output, taken = _Output(), Counter[str]()
+    async with aclosing(job.files()) as files, publishing(options, job) as result:
+        with zipfile.ZipFile(cast(IO[bytes], output), "w") as archive:
+            async for facts, read in files:
+                async with aclosing(read()) as content:
+                    with archive.open(_entry(facts, taken), "w") as entry:
+                        async for piece in content:
+                            await trio.to_thread.run_sync(entry.write, piece)
+                            await result(output.take())
+            await trio.to_thread.run_sync(archive.close)  # this writes the list of all entries
         await result(output.take())
+
+
+def _entry(facts: Facts, taken: Counter[str]) -> zipfile.ZipInfo:
+    """Describes a file's entry. It gets a number if its name is already `taken`."""
+    path = posixpath.join(facts.get(SUBDIRECTORY, ""), facts["name"])
+    # Most programs that unpack an archive take a backslash for a directory separator.
+    name = bytes_of(path).decode(errors="replace").replace("\\", "_")
+    while number := taken[name]:
+        taken[name] += 1
+        name = f"-{number}".join(posixpath.splitext(name))
+    taken[name] = 1
+    info = zipfile.ZipInfo(name, max(_FIRST_DOS_TIME, datetime.fromisoformat(facts["time"]).timetuple()[:6]))
+    info.compress_type, info.external_attr = zipfile.ZIP_DEFLATED, (stat.S_IFREG | 0o644) << 16
+    info.file_size = facts["size"]  # zipfile decides by this whether the entry needs Zip64
+    return info
 
 
 def directory_of(options: Options, facts: Facts) -> str:

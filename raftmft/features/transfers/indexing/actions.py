@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
-from raftmft.core.audit.kinds import GAVE_UP, ON_FAILURE, SKIPPED, SUCCEEDED, ActionResult, ActionStep
+from raftmft.core.audit.kinds import (
+    BATCH_CLOSED,
+    BATCH_DONE,
+    FILE_ADDED,
+    FILE_REMOVED,
+    GAVE_UP,
+    ON_FAILURE,
+    SKIPPED,
+    SUCCEEDED,
+    ActionResult,
+    ActionStep,
+    BatchChange,
+)
+from raftmft.features.transfers.indexing.batches import BatchMembers
 from raftmft.features.transfers.indexing.places import next_move
 from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED
 from raftmft.features.transfers.indexing.writer import Record, Writer
 
 MAX_MOVES_FOLLOWED = 16
 _RUNNING = ""
+_OUTCOMES = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED}
 _WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
 
 
@@ -17,18 +31,26 @@ class Actions:
 
     def __init__(self, writer: Writer) -> None:
         self._writer, self._db = writer, writer.db
+        self._batches = BatchMembers(writer.db)
 
     def attempted(self, record: Record) -> None:
         """Handles `action`."""
         if (step := ActionStep.parse(record.target or "")) is None or not record.path:
+            if record.path and (change := BatchChange.parse(record.target or "")):
+                self._batch_changed(record, record.path, change)
+            return
+        if self._batches.of(step.event, 1):
+            self._batch_attempted(record, record.path, step)
             return
         owner, transfer = self.transfers_of(step.event, record.path, step.cause)
+        if step.action.startswith(ON_FAILURE) and self._batches.caused_by(step.cause) is not None:
+            owner = transfer = self._file_of_batch(record.path, step.cause) or owner
         if not owner:
             return
         result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
         self._claim_copy(record, owner)
         self._writer.attach_scan(owner, record, record.path)
-        outcome = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED}.get(result.state, RETRYING)
+        outcome = _OUTCOMES.get(result.state, RETRYING)
         self._writer.step(owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result),
                           event=step.event)
         state = outcome if outcome in (FAILED, RETRYING) else DONE if step.is_last else _RUNNING
@@ -40,8 +62,46 @@ class Actions:
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
         self._update_delivery(transfer)
 
+    def _batch_changed(self, record: Record, path: str, batch: BatchChange) -> None:
+        event, rule, detail = batch.event, record.user.removeprefix("rule:"), ActionResult.parse(record.outcome).answer
+        if batch.change == BATCH_CLOSED:
+            self._batches.close(event, batch.cause)
+        elif batch.change == BATCH_DONE:
+            for transfer in self._batches.set_state(event, DONE):
+                self._update_delivery(transfer)
+        elif batch.change in (FILE_ADDED, FILE_REMOVED) and (owner := self.transfers_of(0, path, batch.cause)[0]):
+            is_added = batch.change == FILE_ADDED
+            if is_added:
+                self._batches.add(event, owner, batch.cause)
+            else:
+                self._batches.remove(event, owner)
+            text = f"added to batch {event}" if is_added else f"removed from batch {event}, because {detail}"
+            self._writer.step(owner, record, "action ok", path, detail=f"Rule {rule}: {text}", event=event)
+            self._update_delivery(owner)
+
+    def _batch_attempted(self, record: Record, path: str, step: ActionStep) -> None:
+        """All files of a batch get its failure and the steps that concern them all, but only the first retry."""
+        result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
+        outcome = _OUTCOMES.get(result.state, RETRYING)
+        text, is_whole = _sentence(rule, step, result), self._batches.is_whole(step.event, step.cause)
+        own = 0 if is_whole else self._file_of_batch(path, step.cause)
+        if own:
+            self._claim_copy(record, own)
+            self._writer.attach_scan(own, record, path)
+        is_for_all = outcome == FAILED or (is_whole and (outcome != RETRYING or step.attempt == 1))
+        for owner in self._batches.of(step.event) if is_for_all else (own,):
+            self._writer.step(owner, record, f"action {outcome}", path, event=step.event,
+                              detail=text if is_whole or owner == own else f"{text} (for {path} of the same batch)")
+        for transfer in self._batches.set_state(step.event, outcome if outcome in (FAILED, RETRYING) else _RUNNING):
+            self._update_delivery(transfer)
+
+    def _file_of_batch(self, location: str, cause: int) -> int:
+        return self._batches.caused_by(cause) or self.transfers_of(0, location, cause)[0]
+
     def transfers_of(self, event: int, location: str, cause: int) -> tuple[int, int]:
         """Returns the transfer whose timeline has the file, and the transfer that caused the event. Both may be 0."""
+        if event and self._batches.of(event, 1):
+            return (owner := self._file_of_batch(location, cause)), owner
         if known := self._db.execute("SELECT owner, transfer FROM events WHERE id = ?", (event,)).fetchone():
             return known[0], known[1]
         report = self._db.execute("SELECT no FROM reports WHERE idx = ? AND location = ?", (cause, location)).fetchone()
@@ -79,8 +139,8 @@ class Actions:
             self._writer.places.update(place._replace(upload=owner))
 
     def _update_delivery(self, transfer: int) -> None:
-        worst = next(state for state in _WORST_FIRST if self._db.execute(
-            "SELECT 1 FROM events WHERE transfer = ? AND state = ? LIMIT 1", (transfer, state)).fetchone())
+        worst = next((state for state in _WORST_FIRST if self._db.execute(
+            "SELECT 1 FROM events WHERE transfer = ? AND state = ? LIMIT 1", (transfer, state)).fetchone()), _RUNNING)
         if self._writer.columns(transfer, "delivery") != (worst,):
             self._writer.change(transfer, delivery=worst)
 

@@ -1,0 +1,243 @@
+"""Assigns each upload to one batch, and follows what happens to it until that batch is closed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from raftmft.core.fs.namespace import FILE_MODE, Namespace
+from raftmft.core.names import bytes_of, text_of
+from raftmft.core.rules.batches.store import (
+    MARKER_POSITION,
+    MAX_FILES,
+    MAX_GAPS,
+    OPEN,
+    Batch,
+    BatchStore,
+    Entry,
+    beside,
+)
+from raftmft.core.rules.events import DONE, Events
+from raftmft.core.rules.file_lists import MARKER
+from raftmft.core.rules.registry import SIZES, Facts, Rule, RuleRegistry, is_marker, without
+from raftmft.core.rules.restorable import period_ms
+from raftmft.core.rules.store import is_batched
+from raftmft.core.rules.uploads import UPLOAD, UploadEvents
+from raftmft.core.state import State
+
+MAX_EXAMINED = 100
+"""How many of a directory's newest batches can still get a late file."""
+QUEUE_WAS_FULL = "files were missed while the rule's queue was full"
+NOT_COLLECTED = "arrived while the rule did not apply to it"
+Files = Sequence[tuple[Facts, int]]
+
+
+class Collector:
+    """Takes the place of `Events.add_all` for the rules that have batches. Nothing here raises Refuse."""
+
+    def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events,
+                 uploads: UploadEvents, store: BatchStore) -> None:
+        self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
+        self._uploads, self._store = uploads, store
+        self.max_files = MAX_FILES
+
+    def may_select(self, rule: Rule, facts: Facts, name: bytes, user: str) -> bool:
+        """Returns whether a user's unfinished upload beside the file with these facts could join the rule's batch."""
+        unknown = (*SIZES, "networks", "protocols", *("names",) * self._namespace.fresh.is_temporary(name))
+        return not self._registry.unmet(without(rule, *unknown),
+                                        {**beside(facts, text_of(name)), "user": user, "folder": facts["folder"]})
+
+    def add(self, rule: Rule, subjects: Files, delay_ms: int) -> None:
+        """Adds the files of one request to the batches of their directories, with the markers last."""
+        directories: dict[str, tuple[list[Any], list[Any]]] = {}
+        for facts, file in subjects:
+            if file:
+                both = directories.setdefault(facts["file"].rpartition("/")[0], ([], []))
+                both[is_marker(rule.spec, facts)].append((facts, file))
+        for files, markers in directories.values():
+            for group in filter(None, (files, *([(facts | {MARKER: True}, file)] for facts, file in markers))):
+                self._add(rule, group, delay_ms and self._state.stamp_ms + delay_ms)
+
+    def refused(self, facts: Facts, sequence: int = 0) -> None:
+        """Notes that inspection has not let a file through. `sequence` is its ID if it was pending."""
+        if (where := self._namespace.sent_names.locate(facts["file"])) is None:
+            return
+        facts = facts | {"sequence": sequence or self._state.index}
+        for rule in self._registry.candidates(UPLOAD, facts, any_name=True):
+            if (rule.spec.get("batch_marker") and rule.name not in facts.get("chain", ())
+                    and not is_marker(rule.spec, facts) and self.may_select(rule, facts, where[1], facts["user"])
+                    and (batch := self._batch_for(rule, where[0], facts))):
+                self._store.add_gap(batch, where[1], reason="did not pass inspection")
+
+    def left(self, record: dict[str, Any]) -> None:
+        """Follows the audit record of a removal or a rename. Only its sender can take a file out of a batch."""
+        store, user, is_rename = self._store, record["user"] or "", record["kind"] == "rename"
+        if not (store.select("1") and record["path"] and record["outcome"].startswith("ok")):
+            return
+        old, new = (self._registry.facts(user=user, path=path or "", file="" if record["address"] else path or "")
+                    for path in (record["path"], is_rename and record["target"]))
+        where, target = (self._namespace.sent_names.locate(facts["file"]) for facts in (old, new))
+        if where is None or (record["address"] and self._namespace.lookup(*where)):  # a rule records first
+            return
+        if target:
+            self.renamed(where, target)
+        for batch in store.select("parent = ? AND state != 'started'", where[0], limit=MAX_GAPS):
+            rule = self._registry.all[batch.rule]
+            for entry in store.entries(batch, "name = ?", where[1]):
+                if batch.state != OPEN or entry.facts["user"] != user:
+                    store.detach(batch, entry.name)
+                    continue
+                store.remove(batch, entry, f"its sender has {'renamed' if is_rename else 'deleted'} it")
+                moved = entry.facts | {key: new[key] for key in ("path", "file", "name", "folder")}
+                moved |= {"sent_as": [], "sequence": self._state.index}
+                if (target and old["folder"] == new["folder"] and is_batched(rule.spec)
+                        and not self._uploads.unmet(rule, moved)):  # otherwise the rename is an upload, or no match
+                    self.add(rule, [(moved, entry.file)], 0)
+                self._discard_if_empty(batch)
+
+    def renamed(self, source: tuple[int, bytes], target: tuple[int, bytes]) -> None:
+        """Follows the rename of a file that a batch may be waiting for. Each end is a directory and a name."""
+        for batch in self._store.select("parent = ? AND state != 'started'", source[0], limit=MAX_GAPS):
+            if self._fill_gap(batch, source[1]) and target[0] == source[0]:
+                self._store.add_gap(batch, target[1])
+
+    def delayed(self, file: int, version: int, due_ms: int | None) -> None:
+        """Follows a provisional upload: it is final at `due_ms` or, with None, its events are withdrawn."""
+        store = self._store
+        for number, name in store.rows("SELECT event, name FROM batch_names WHERE file = ? AND due_ms > 0 "
+                                       "ORDER BY event, name", file):
+            (batch,) = store.select("event = ?", number)
+            for entry in store.entries(batch, "name = ? AND ? IN (0, file_version)", name, version):
+                if due_ms is not None:
+                    store.rows("UPDATE batch_names SET due_ms = ? WHERE event = ? AND name = ?", due_ms, number, name)
+                elif version:
+                    store.remove(batch, entry, "it was only a part of the upload")
+                    store.add_gap(batch, name, self._state.index)
+                elif entry.due_ms > self._state.stamp_ms and not store.select(
+                        "parent = ? AND rule = ? AND event > ?", batch.parent, batch.rule, number):
+                    store.add_gap(batch, name)
+
+    def _add(self, rule: Rule, files: Files, due_ms: int) -> None:
+        store, facts = self._store, files[0][0]
+        parent = (self._namespace.sent_names.locate(facts["file"]) or (0,))[0]
+        if (batch := self._batch_for(rule, parent, facts)) is None:
+            store.miss(rule, len(files) - 1)
+            return
+        if batch.used or batch.state != OPEN or store.rows("SELECT 1 FROM batch_gaps WHERE event = ?", batch.event):
+            files = [(one, file) for one, file in files if self._make_way(batch, one, file)]
+        if MARKER not in facts and batch.files + len(files) > self.max_files and rule.spec.get("batch_marker"):
+            store.miss(rule, len(files))
+            store.add_gap(batch, b"", reason=f"it has more than {self.max_files} files")
+        elif files:
+            store.append(batch, files, due_ms)
+            if batch.state == OPEN and MARKER in facts:
+                self._close(rule, batch, facts)
+            elif batch.state == OPEN and batch.files + len(files) >= self.max_files and (
+                    not rule.spec.get("batch_marker")):
+                store.close(batch)
+
+    def _make_way(self, batch: Batch, facts: Facts, file: int) -> bool:
+        """Removes what a new file replaces in its batch. Returns False if the batch already has this file."""
+        self._fill_gap(batch, name := bytes_of(facts["name"]))
+        for entry in self._store.entries(batch, "name = ?", name):
+            if entry.file == file and self._namespace.is_current(file, entry.version):
+                return False
+            if entry.facts["user"] == facts["user"] or MARKER in facts:
+                self._store.remove(batch, entry, f"a newer upload has replaced it{self._keep(batch, entry, facts)}")
+        return True
+
+    def _keep(self, batch: Batch, entry: Entry, newer: Facts) -> str:
+        """Puts replaced content into the trash, like any other that is superseded. Returns a clause that says so."""
+        _, tree, path = newer["file"].split("/", 2)
+        old = self._events.files.first(self._store.event_of(batch), 0, entry.position)
+        if not (old and old.size and (root := self._namespace.sent_names.locate(f"/{tree}/_"))):
+            return ""
+        version = self._namespace.gate.protect_content(
+            root[0], f"/{path}", old.file_version, old.content, old.facts["digest"], FILE_MODE,
+            old.facts["time"] // 1000, max(period_ms(self._registry.all[batch.rule].spec), period_ms({})))
+        return f"; the trash has it as version {version}"
+
+    def _fill_gap(self, batch: Batch, name: bytes) -> bool:
+        return bool(self._state.db.execute(
+            "DELETE FROM batch_gaps WHERE event = ? AND name = ? AND (reason = '' OR ?)",
+            (batch.event, name, batch.state == OPEN)).rowcount)
+
+    def _batch_for(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
+        """Returns the batch to which a file belongs, or None if that is new and the rule's queue is full."""
+        store, sequence = self._store, facts.get("sequence") or self._state.index
+        batches = [Batch(*row) for row in store.rows(
+            "SELECT * FROM batches WHERE parent = ? AND rule = ? AND state != 'started' ORDER BY event DESC LIMIT ?",
+            parent, rule.name, MAX_EXAMINED)][::-1]
+        for batch in batches:
+            if batch.state != OPEN and self._is_late_for(batch, facts, sequence, is_last=batch is batches[-1]):
+                return batch
+        current = batches[-1] if batches and batches[-1].state == OPEN else self._open(rule, parent, facts)
+        # A marker that is pending inspection has ended its batch, even if this file was inspected sooner.
+        for number, name, user in store.rows(
+                "SELECT id, name, user FROM held WHERE +parent = ? AND id > ? AND id < ? ORDER BY id", parent,
+                max((batch.marker for batch in batches), default=0), sequence) if rule.spec.get("batch_marker") else ():
+            if current and is_marker(rule.spec, {"name": text_of(name)}) and self.may_select(rule, facts, name, user):
+                self._close(rule, current, facts | beside(facts, text_of(name)) | {"sequence": number, "user": user})
+                store.add_gap(current, name, number)
+                current = self._open(rule, parent, facts)
+        return current
+
+    def _is_late_for(self, batch: Batch, facts: Facts, sequence: int, *, is_last: bool) -> bool:
+        """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a placeholder.
+        """
+        store, name = self._store, bytes_of(facts["name"])
+        same = store.entries(batch, "name = ?", name)
+        if MARKER in facts and not any(entry.position == MARKER_POSITION for entry in same) and store.rows(
+                "SELECT 1 FROM event_files WHERE event = ? AND step = 0 AND position = ?", batch.event,
+                MARKER_POSITION):
+            return False
+        if sequence <= batch.marker or store.rows(
+                "SELECT 1 FROM batch_gaps WHERE event = ? AND name = ? AND reason = ''", batch.event, name):
+            return True
+        return is_last and any(MARKER in facts or (
+            facts["size"] and not entry.size and entry.due_ms > self._state.stamp_ms) for entry in same)
+
+    def _open(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
+        batch, subject = self._store.open(rule, parent, facts), f"batch missed {parent}"
+        if batch and self._events.mark(rule.name, subject):
+            self._store.add_gap(batch, b"", reason=QUEUE_WAS_FULL)
+        self._events.set_mark(rule.name, subject, int(batch is None and MARKER not in facts))
+        return batch
+
+    def _close(self, rule: Rule, batch: Batch, marker: Facts) -> None:
+        """Closes a batch at its marker, and notes the files that should have preceded that."""
+        store, event, subject = self._store, self._store.event_of(batch), f"batch interrupted {batch.parent}"
+        sequence = marker.get("sequence") or self._state.index
+        store.close(batch, marker)
+        interrupted = store.rows(
+            "SELECT a.name, u.name, a.id, '' FROM attempts a JOIN users u USING (uid) WHERE parent = ? AND +a.id > ? "
+            "AND +a.id < ? ORDER BY 1, 3 LIMIT ?", batch.parent,
+            max(event.version, self._events.mark(rule.name, subject)), sequence, MAX_GAPS)
+        absent = [row for row in interrupted if not self._namespace.fresh.is_temporary(row[0])]
+        absent += store.rows(
+            "SELECT p.name, u.name, p.id * (file = 0 OR truncate), '' FROM uploads p JOIN users u USING (uid) WHERE "
+            "parent = ?1 AND base >= 0 AND p.id < ?2 UNION ALL SELECT r.name, u.name, r.id, '' FROM resumable r JOIN "
+            "users u USING (uid) WHERE parent = ?1 AND NOT is_complete AND r.id < ?2 ORDER BY 1, 3",
+            batch.parent, sequence)
+        if rule.version != event.version:
+            absent += [(name, marker["user"], 0, NOT_COLLECTED) for name, size in store.rows(
+                "SELECT name, size FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) d "
+                "JOIN inodes ON id = inode WHERE version > ? AND version < ? AND NOT EXISTS (SELECT 1 FROM "
+                "batch_names WHERE event = ? AND name = d.name) ORDER BY name LIMIT ?", batch.parent, MAX_FILES,
+                event.facts["index"], rule.version, batch.event, MAX_GAPS)
+                if not self._uploads.unmet(rule, marker | beside(marker, text_of(name)) | {"size": size})]
+        for name, user, since, reason in absent:
+            if (not is_marker(rule.spec, {"name": text_of(name)}) and self.may_select(rule, marker, name, user)
+                    and not (since and store.entries(batch, "name = ? AND file_version >= ?", name, since))):
+                store.add_gap(batch, name, since, reason)
+                self._events.set_mark(rule.name, subject, sequence)  # so that the next batch ignores this attempt
+        # The key of a delivered file ends with the ID of the event that has delivered it.
+        source = self._events.get(int(marker["key"].rpartition("-")[2])) if marker.get("chain") else None
+        if source and source.state != DONE and source.rule != rule.name and any(
+                action["line"].startswith("unzip") for action in self._registry.spec_of(source.version)["actions"]):
+            store.update(batch, source=source.id)
+
+    def _discard_if_empty(self, batch: Batch) -> None:
+        if self._store.select("event = ?1 AND state = 'open' AND files = 0 AND NOT EXISTS (SELECT 1 FROM batch_gaps "
+                              "WHERE event = ?1)", batch.event):
+            self._events.delete(self._store.event_of(batch))

@@ -1,0 +1,232 @@
+"""Every file is in exactly one batch, and no marker announces an incomplete one."""
+
+import pytest
+
+from raftmft.core import commands as c
+from raftmft.core.command import Verdict
+from raftmft.core.outcome import Code
+from raftmft.features.rules import batches
+from tests.support.core.ftp_sessions import login
+from tests.support.core.machine_world import content, path
+
+pytestmark = pytest.mark.slow
+
+HOUR_MS = 3_600_000
+BAD = Verdict((), "scan", "bad")
+MARKED = {"batch_marker": "*.done", "folders": ["f"]}
+
+
+def send(r, names, size=10, session=None):
+    for name in names.split():
+        r.put(session or r.ann, f"f/{name}", size)
+
+
+def look(r):
+    """Starts what can start. Returns each unfinished batch's names, and its error or what it waits for."""
+    machine, found = r.machine, []
+    while r.ok(c.BatchesStart(tuple(one.event for one in machine.batches.store.select("1", limit=100))))["more"]:
+        pass
+    for event in map(machine.batches.store.event_of, machine.batches.store.select("1", limit=100)):
+        waits_for = batches.shown(machine, event, r.now_ms)["waits_for"] if event.blocked else ""
+        why = event.error.partition(";")[0] or waits_for
+        assert (event.id in r.due()) == (not why)
+        found.append(" ".join(one.facts["name"] for one in machine.events.files.page(event, 0)) + (why and f": {why}"))
+    return found
+
+
+def sizes(r, number=1):
+    return [one.size for one in r.machine.events.files.page(r.machine.events.get(number), 0)]
+
+
+def end(r, number, error=""):
+    r.ok(c.EventStep(number, r.machine.events.get(number).turn, error))
+
+
+def inspected(r, name, verdict=None):
+    upload = r.begin(r.ann, f"f/{name}", truncate=True)["upload"]
+    r.ok(c.ScreenedPublish(r.ann, upload, content(5), r.placement, "d", c.Attrs(), 0, False, verdict or Verdict()))
+    return r.index
+
+
+def test_each_directory_has_a_batch_and_conditions_on_names_and_sizes_spare_the_marker(r):
+    r.rule(**MARKED, names="p*", min_bytes=5)
+    send(r, "p2 d/p3 other p1.part")
+    r.ok(r.move("f/p1.part", "f/p1"))
+    send(r, "p4 x.done", 1)
+    assert look(r) == ["p2 p1 x.done", "p3: the marker *.done"]
+    assert {"count": 2, "size": 20, "names": "p2\np1"}.items() <= r.machine.events.get(1).facts.items()
+
+
+def test_batches_with_the_same_names_never_interleave(r):
+    r.rule(**MARKED)
+    for size in (1, 2):
+        send(r, "a b", size)
+        send(r, "x.done x.done", 0)
+    assert look(r) == ["a b x.done: the end of the upload of x.done"] * 2
+    r.now_ms += 6000
+    assert look(r) == ["a b x.done", "a b x.done: event 1, an earlier batch"]
+    assert (sizes(r), sizes(r, 2)) == ([1, 1, 0], [2, 2, 0])
+    end(r, 1, "no")
+    r.ok(c.EventRetry((2,)))
+    assert look(r)[1].endswith("that has failed")
+    r.ok(c.EventRetry((1,), True))
+    assert look(r) == ["a b x.done"]
+    end(r, 2)
+    send(r, "x.done")
+    assert look(r) == ["x.done"]
+
+
+def test_only_the_sender_changes_an_open_batch(r):
+    r.rule(**MARKED)
+    send(r, "a b c e g")
+    send(r, "a", 3)
+    for command in (r.move("f/b", "f/b2"), c.Remove(r.ann, path("f/c")), c.Remove(r.bob, path("f/e")),
+                    r.move("f/g", "f/d/g"), c.Remove(r.ann, path("f/d/g"))):
+        r.ok(command)
+    send(r, "e x.done", 4)
+    r.ok(c.Remove(r.ann, path("f/a")))
+    assert (look(r), sizes(r)) == (["e a b2 e x.done"], [10, 3, 10, 4, 4])
+    assert r.kept("/:f/a") == [10]
+
+
+def test_placeholders_are_filled_after_the_marker(r):
+    r.rule(**MARKED)
+    send(r, "a x.done", 0)
+    upload = r.begin(r.ann, "f/a")["upload"]
+    send(r, "x.done", 2)
+    r.now_ms += HOUR_MS
+    assert look(r) == ["a x.done: the upload of a"]
+    r.publish(r.ann, upload, 7)
+    assert (look(r), sizes(r)) == (["a x.done"], [7, 2])
+
+
+@pytest.mark.parametrize("name", ["a", "a.part"])
+def test_a_marker_waits_for_an_upload_in_progress(r, name):
+    r.rule(**MARKED)
+    upload = r.begin(r.ann, f"f/{name}")["upload"]
+    send(r, "x.done next")
+    assert look(r)[0] == f"x.done: the upload of {name}"
+    r.publish(r.ann, upload)
+    if name != "a":
+        assert look(r)[0] == f"x.done: the upload of {name}"
+        r.ok(r.move(f"f/{name}", "f/a"))
+    assert look(r) == ["a x.done", "next: the marker *.done"]
+
+
+@pytest.mark.parametrize("is_before", [True, False])
+def test_an_interrupted_upload_fails_its_batch_until_that_is_closed_by_hand(r, is_before):
+    r.rule(**MARKED)
+    r.checkpoint(r.ann, upload := r.begin(r.ann, "f/a", truncate=True)["upload"], 5)
+    send(r, "b" if is_before else "b x.done")
+    r.ok(c.EndUpload(r.ann, upload, True))
+    send(r, "x.done" * is_before)
+    for _ in range(2):
+        r.ok(c.EventRetry((1,)))
+        assert look(r) == ["b x.done: the batch is incomplete: a was not uploaded completely"]
+    r.ok(c.BatchClose(1))
+    assert look(r) == ["b x.done"] and r.refused(c.BatchClose(1)) == Code.CONFLICT
+    end(r, 1)
+    send(r, "c x.done")
+    assert look(r) == ["c x.done"]
+
+
+def test_the_blocks_of_an_ftp_upload_are_one_file(r):
+    r.rule(**MARKED)
+    send(r, "a", session=(ftp := login(r)))
+    send(r, "x.done")
+    upload = r.begin(ftp, "f/a", append=True)["upload"]
+    r.now_ms += HOUR_MS
+    assert look(r) == ["a x.done: the end of the upload of a"]
+    r.publish(ftp, upload, 20)
+    r.ok(c.Logout(ftp, "closed"))
+    assert (look(r), sizes(r)) == (["a x.done"], [20, 10])
+
+
+@pytest.mark.parametrize("is_accepted", [True, False])
+def test_pending_files_keep_their_batches_in_any_order_of_verdicts(r, is_accepted):
+    good = r.rule("scan", on=["inspect"], hold=True)
+    r.rule(**MARKED)
+    first, *others = [inspected(r, name) for name in ("a", "1.done", "b", "2.done", "c")]
+    for number in reversed(others):
+        r.ok(c.HeldVerdict(number, good))
+    assert look(r)[0] == "1.done: the inspection of a"
+    r.ok(c.HeldVerdict(first, good if is_accepted else BAD))
+    assert look(r)[0] == ("a 1.done" if is_accepted else "1.done: the batch is incomplete: a did not pass inspection")
+    assert [one.partition(":")[0] for one in look(r)[1:]] == ["b 2.done", "c"]
+
+
+def test_a_refused_file_must_be_sent_again_before_the_marker(r):
+    good = r.rule("scan", on=["inspect"], names="a")
+    r.rule(**MARKED)
+    for name, verdict in (("a", BAD), ("a", good), ("d/a", BAD)):
+        inspected(r, name, verdict)
+    send(r, "x.done d/x.done")
+    assert look(r) == ["a x.done", "x.done: the batch is incomplete: a did not pass inspection"]
+
+
+def test_a_moved_directory_is_one_batch_although_its_marker_is_oldest(r):
+    r.rule(**MARKED, path="ready")
+    send(r, "d/0.done d/a d/b")
+    r.ok(r.move("f/d", "f/ready"))
+    assert look(r) == ["a b 0.done"]
+
+
+def test_a_full_queue_leaves_no_silent_gap(r):
+    r.ok(c.ConfigSet("rules.max_queue", "1"))
+    r.rule(**MARKED)
+    send(r, "d/a d/b a")
+    r.ok(c.EventRetry((1,), True))
+    send(r, "b x.done")
+    assert "queue was full" in look(r)[0] and r.machine.rules.counts("r")["missed"] == 1
+
+
+def test_a_changed_rule_applies_and_a_disabled_one_leaves_no_silent_gap(r):
+    r.rule(**MARKED)
+    send(r, "a d/a")
+    r.rule(**MARKED, enabled=False)
+    send(r, "b")
+    (version,) = r.rule(**MARKED).passed
+    send(r, "x.done d/x.done")
+    assert "b arrived while" in look(r)[0] and r.machine.events.get(2).version == version
+    assert r.refused(c.RuleSet("r", "", version)) == Code.CONFLICT
+
+
+def test_a_schedule_closes_only_older_batches_and_survives_a_rewind(r):
+    r.rule(batch_schedule="daily")
+    send(r, "a")
+    past = r.now_ms - 2 * HOUR_MS
+    r.ok(c.BatchesDue("r", past - 1, past))
+    send(r, "d/b")
+    assert look(r) == ["a: the schedule daily", "b: the schedule daily"]
+    r.ok(c.BatchesDue("r", past + HOUR_MS, r.now_ms))
+    send(r, "c")
+    assert look(r) == ["a", "b: the schedule daily", "c: the schedule daily"]
+
+
+def test_only_a_batch_that_waits_too_long_for_its_marker_needs_attention(r):
+    r.rule(**MARKED)
+    r.rule("daily", batch_schedule="daily")
+    send(r, "a")
+    assert not any(one.by_rule for one in r.machine.backlog.delayed(3, r.now_ms + HOUR_MS))
+    assert [[entry.count for entry in batches.overdue(r.machine, r.now_ms + hours * HOUR_MS)]
+            for hours in (3, 5)] == [[], [1]]
+
+
+def test_the_batches_of_a_sender_run_in_order_across_directories(r):
+    r.rule(**MARKED, order="sender")
+    send(r, "a d/a d/x.done x.done")
+    r.ok(c.BatchesStart((1, 2)))
+    assert r.due() == [2]
+    end(r, 2)
+    assert r.due() == [1]
+
+
+def test_a_new_user_does_not_continue_the_batch_of_a_removed_one(r):
+    r.rule(batch_marker="*.done")
+    r.user("eve")
+    r.put(r.login("eve"), "a")
+    r.ok(c.UserRemove("eve"))
+    r.user("eve")
+    r.put(r.login("eve"), "b")
+    r.ok(c.BatchClose(1))
+    assert look(r) == ["a", "b: the marker *.done"]
