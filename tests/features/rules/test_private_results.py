@@ -277,3 +277,17 @@ def test_an_unusable_name_is_refused(line, cause):
     with pytest.raises(ValueError, match=cause):
         Action.parse(line).check()
         specs.check_level(Action.parse(line), RELEASE_0_4)
+
+
+@pytest.mark.parametrize("packs", [False, True])
+async def test_a_batch_keeps_its_names_when_it_is_retried_from_the_error_folder(node, packs):
+    node.refused = {"all.zip" if packs else "b"}
+    await node.rule(*["convert newline=crlf", "zip name=all.zip"] * packs, PUSH, results="private",
+                    batch_marker="*.done", on_failure=["move to=errors/{{name}}.bad"])
+    for name in (b"a", b"b", b"all.done"):
+        node.upload(name, b"text\n")
+    assert (await node.attempt()).state == "failed" and (await node.attempt(2)).state == "done"
+    assert set(node.files()) == {"errors", "errors/a.bad", "errors/b.bad", "errors/all.done.bad"}
+    assert (await node.retry()).state == "done" and node.sent.pop() == ("all.done", b"text\n")
+    names = zipfile.ZipFile(io.BytesIO(node.sent[0][1])).namelist() if packs else [path for path, _ in node.sent]
+    assert names == ["a", "b"]
