@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
 from raftmft.core.layout import Layout, Logged, Table, log_triggers
-from raftmft.core.rules.corrections import tables as corrections
 
 RESULT_POSITION = "max(file_version, 1)"
 """The SQL for a result's position. An unpublished result has no version, so a walk visits it first
@@ -136,8 +135,30 @@ _BATCHES = (
         PRIMARY KEY (event, name)) WITHOUT ROWID""",
 )
 
+_CORRECTIONS = (
+    """CREATE TABLE deliveries (
+        place BLOB NOT NULL, arrival INTEGER NOT NULL, event INTEGER NOT NULL, step INTEGER NOT NULL,
+        size INTEGER NOT NULL, stage INTEGER NOT NULL, version INTEGER NOT NULL, turn INTEGER, temporary TEXT NOT NULL,
+        PRIMARY KEY (place, arrival, event)) WITHOUT ROWID""",
+    "CREATE INDEX deliveries_by_arrival ON deliveries (arrival)",
+    "CREATE INDEX deliveries_by_event ON deliveries (event, turn, step)",
+    "CREATE TABLE delivery_totals (one INTEGER PRIMARY KEY, records INTEGER NOT NULL, horizon INTEGER NOT NULL)",
+    "INSERT INTO delivery_totals VALUES (1, 0, 0)",
+    "CREATE TRIGGER delivery_added AFTER INSERT ON deliveries BEGIN "
+    "UPDATE delivery_totals SET records = records + 1; END",
+    "CREATE TRIGGER delivery_deleted AFTER DELETE ON deliveries BEGIN "
+    "UPDATE delivery_totals SET records = records - 1; END",
+    # Steps count from 1. In the row of step 0, `files` is the position up to which a batch is kept in the trash.
+    """CREATE TABLE superseded (
+        event INTEGER NOT NULL, step INTEGER NOT NULL, files INTEGER NOT NULL, reason TEXT NOT NULL,
+        PRIMARY KEY (event, step)) WITHOUT ROWID""",
+    "CREATE TRIGGER superseded_deleted AFTER DELETE ON events BEGIN DELETE FROM superseded WHERE event = old.id; END",
+    "CREATE TRIGGER superseded_repeated AFTER UPDATE OF step ON events WHEN new.step < old.step BEGIN "
+    "DELETE FROM superseded WHERE event = new.id AND step > new.step; END",
+)
+
 _LEVEL_14 = (
-    *corrections.STATEMENTS,
+    *_CORRECTIONS,
     *_BATCHES,
     *_FILE_LISTS,
     "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
@@ -155,7 +176,8 @@ LAYOUTS = {
     SAFE_TRASH: Layout(_LEVEL_7),
     RELEASE_0_4: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
     RELEASE_0_5: Layout(_LEVEL_14, [
-        *corrections.TABLES,
+        Table("deliveries", "place, arrival, event"), Table("delivery_totals", "one"),
+        Table("superseded", "event, step"),
         Table("batches", "event"), Table("batch_names", "event, name"), Table("batch_gaps", "event, name"),
         Table("event_files", "event, step, position"), Table("event_leftovers", "event"),
     ]),

@@ -7,10 +7,9 @@ arrival whose record was deleted. For an older one, a missing record proves noth
 
 from __future__ import annotations
 
+import hashlib
 import json
 from typing import NamedTuple
-
-from blake3 import blake3
 
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.fs.namespace import Namespace
@@ -25,7 +24,7 @@ WRITING, SENT, DELIVERED = range(3)
 
 def place_of(*parts: object) -> bytes:
     """Returns the key for a location, or for the values that identify a server and a path."""
-    return blake3(json.dumps(parts).encode()).digest(16)
+    return hashlib.sha256(json.dumps(parts).encode()).digest()[:16]
 
 
 class Record(NamedTuple):
