@@ -5,7 +5,6 @@ from __future__ import annotations
 import codecs
 import re
 from contextlib import suppress
-from functools import cache
 from typing import NamedTuple
 
 NL = "\x85"
@@ -52,7 +51,6 @@ def _charset(spelling: str) -> Charset:
     return Charset(name, codec)
 
 
-@cache
 def _ebcdic(name: str, page: codecs.CodecInfo) -> Charset:
     """The library's pages disagree about 0x15 and 0x25. This maps them to NL and LF in every page, as iconv does."""
     characters = list(page.decode(bytes(range(256)), "replace")[0].replace("\ufffd", "\ufffe"))  # U+FFFE is undefined
