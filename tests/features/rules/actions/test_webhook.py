@@ -16,11 +16,14 @@ import standardwebhooks
 import trio
 
 from raftmft.core.names import text_of
+from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.rules.actions import bodies, webhook
 from raftmft.node.egress import http
 from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, server_tls
 from tests.support.rules.webhook_receiver import receiver
+
+BODY = {name: value for name, value in job().facts.items() if name not in FAILURE_FACTS}
 
 
 @pytest.mark.parametrize("secret", ["sesame\n", "whsec_c2VzYW1l"])
@@ -28,7 +31,7 @@ async def test_the_facts_come_signed_and_with_their_key(nursery: trio.Nursery, s
     url, got = await receiver(nursery)
     assert await do("webhook", job(), url=url, secret=secret) == "HTTP 204 OK"
     [(_, headers, body)] = got
-    assert json.loads(body) == job().facts and headers["idempotency-key"] == headers["webhook-id"] == "k-7"
+    assert json.loads(body) == BODY and headers["idempotency-key"] == headers["webhook-id"] == "k-7"
     mac = hmac.digest(b"sesame", f"k-7.{headers['webhook-timestamp']}.".encode() + body, "sha256")
     assert headers["webhook-signature"] == "v1," + base64.b64encode(mac).decode()
 
@@ -38,7 +41,7 @@ async def test_the_official_library_verifies_a_generated_secret(nursery: trio.Nu
     secret = webhook.new_secret()
     await do("webhook", job(), url=url, secret=secret + "\n")
     [(_, headers, body)] = got
-    assert standardwebhooks.Webhook(secret).verify(body, headers) == job().facts
+    assert standardwebhooks.Webhook(secret).verify(body, headers) == BODY
     assert len(base64.b64decode(secret.removeprefix("whsec_"))) == 32 and secret != webhook.new_secret()
     for harmless in (secret, ""):
         assert webhook.KIND.warnings(checked("webhook", url=url, secret=harmless)) == []
