@@ -16,6 +16,7 @@ import standardwebhooks
 import trio
 
 from raftmft.core.names import text_of
+from raftmft.core.rules.file_lists import BATCH_FACTS
 from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.rules.actions import bodies, webhook
 from raftmft.node.egress import http
@@ -23,7 +24,7 @@ from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, server_tls
 from tests.support.rules.webhook_receiver import receiver
 
-BODY = {name: value for name, value in job().facts.items() if name not in FAILURE_FACTS}
+BODY = {name: value for name, value in job().facts.items() if name not in FAILURE_FACTS + BATCH_FACTS}
 
 
 @pytest.mark.parametrize("secret", ["sesame\n", "whsec_c2VzYW1l"])
