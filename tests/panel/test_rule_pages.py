@@ -25,6 +25,20 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
 
 
 @SHARED_TAB
+def test_an_open_batch_lists_its_files_and_is_closed_by_hand(page, cluster):
+    cluster.run("rule", "add", "batch", "--on", "upload", "--names", "*.pay", "--batch-marker", "*.done",
+                "--do", "delete")
+    cluster.sftp("n1", f"put {__file__} a.pay\nput {__file__} b.pay\n")
+    visit(page, "events?rule=batch")
+    page.get_by_role("link", name="batch of 2 files in /demo").click()
+    expect(row(page, "/demo/b.pay")).to_be_visible()
+    assert not faults(page)
+    page.get_by_role("button", name="Close batch").click()
+    page.get_by_role("dialog").get_by_role("button", name="Close batch").click()
+    expect(page.get_by_text("a.pay, b.pay")).to_be_visible()
+
+
+@SHARED_TAB
 def test_the_period_of_downloaded_files_is_edited_and_ends_without_a_policy(page, cluster, tmp_path):
     cluster.run("rule", "add", "collected", "--on", "download", "--do", "delete", "--restorable", "off")
     visit(page, "rule?name=collected")

@@ -21,6 +21,7 @@ from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rules.registry import Rule, RuleRegistry
 from raftmft.core.rules.selection import SCOPED, Selection, selection_of
+from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.triggers import INSPECT, UPLOAD, Triggers
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -32,6 +33,10 @@ ORDINARY_PATH_BYTES, PATH_BYTE_NS = 256, 100
 """Both operations cost an additional PATH_BYTE_NS for each byte by which a path exceeds ORDINARY_PATH_BYTES."""
 SCOPED_NS, EXPECTATION_NS = 15_000, 25_000
 """The cost per file of matching a path, excluding the exclusions, and of counting the file for one expectation."""
+BATCH_NS, MARKER_NS = 250_000, 1_500_000
+"""The cost per directory of opening a batch, and per marker of closing one."""
+_NAMES = """WITH RECURSIVE below (id, name) AS (SELECT ?, x'' UNION ALL SELECT inode, d.name FROM below JOIN dentries d
+    ON parent = id LIMIT ?) SELECT name FROM below"""
 _BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes, depth) AS (SELECT ?, 0, 0, 0, 0 UNION ALL
     SELECT inode, d.kind, length(name), path_bytes + length(name) + 1, depth + 1 FROM below JOIN dentries d
     ON parent = id LIMIT ?) SELECT kind, name_bytes, path_bytes, depth FROM below"""
@@ -71,6 +76,7 @@ class MoveBudget:
         self._moves.check(principal, source, target, replace=command.replace)
         rows = self._state.db.execute(_BELOW, (source.inode, MAX_MOVED + 1)).fetchall()
         work_ns = self._work_ns(principal, source, target, rows, rules)
+        work_ns += self._batches_ns(source, rows, rules) if work_ns <= MAX_WORK_NS else 0
         if scoped:
             if len(rows) > MAX_MOVED:
                 raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")
@@ -79,9 +85,16 @@ class MoveBudget:
             raise Refuse(Code.LIMIT, f"too many name patterns and rules apply to move {len(rows) - 1} names at once; "
                                      f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time")
 
+    def _batches_ns(self, source: Resolved, rows: Rows, rules: list[Rule]) -> int:
+        work_ns = sum(is_batched(rule.spec) for rule in rules) * sum(row[0] == DIRECTORY for row in rows) * BATCH_NS
+        for patterns in filter(None, (rule.spec.get("batch_marker") for rule in rules)):
+            names = self._state.db.execute(_NAMES, (source.inode, len(rows)))
+            work_ns += sum(compiled(patterns).fits(name) for name, in names) * MARKER_NS
+        return work_ns
+
     def _work_ns(self, principal: Principal, source: Resolved, target: Resolved, rows: Rows, rules: list[Rule]) -> int:
         lists, is_kept = self._namespace.profiles.of(principal.user).each("names"), False
-        lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
+        lists += [rule.spec[key] for rule in rules for key in ("names", "batch_marker") if rule.spec.get(key)]
         if source.tree != target.tree:
             is_kept = (policy := self._namespace.gate.policies.get(source.tree)) is not None and policy.trash_ms > 0
         names = [name_bytes for kind, name_bytes, *_ in rows if kind != DIRECTORY]

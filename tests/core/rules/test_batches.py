@@ -171,6 +171,22 @@ def test_a_moved_directory_is_one_batch_although_its_marker_is_oldest(r):
     assert look(r) == ["a b 0.done"]
 
 
+def test_a_move_that_would_close_too_many_batches_is_refused(r):
+    send(r, " ".join(f"d/{number}.done" for number in range(300)))
+    r.rule(**MARKED, path="ready")
+    assert r.refused(r.move("f/d", "f/ready")) == Code.LIMIT
+
+
+def test_a_batch_at_its_size_limit_is_closed_early_or_fails(ruled_template):
+    r = ruled_template.copied(":memory:")
+    r.machine.batches.collector.max_files = 2
+    r.rule(**MARKED)
+    send(r, "d/a d/b d/c d/x.done")
+    r.rule(batch_schedule="daily")
+    send(r, "a b c")
+    assert look(r) == ["a b x.done: the batch is incomplete: it has more than 2 files", "a b", "c: the schedule daily"]
+
+
 def test_a_full_queue_leaves_no_silent_gap(r):
     r.ok(c.ConfigSet("rules.max_queue", "1"))
     r.rule(**MARKED)
