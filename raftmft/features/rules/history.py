@@ -28,6 +28,7 @@ def attempts_of(audit: AuditLog, event: Event) -> list[dict[str, Any]]:
     attempts = []
     for record in islice(records, MAX_ATTEMPTS):
         if (step := ActionStep.parse(record["target"])) is not None and step.event == event.id:
+            name = f" ({record['path'].rpartition('/')[2]})" if "batch" in event.facts and step.cause != cause else ""
             attempts.append({"time": iso(record["time"]), "step": step.step, "attempt": step.attempt,
-                             "action": step.action, **ActionResult.parse(record["outcome"])._asdict()})
+                             "action": step.action + name, **ActionResult.parse(record["outcome"])._asdict()})
     return attempts[::-1]
