@@ -44,9 +44,6 @@ PLACEHOLDER_HELP = {
     "event": "The trigger, such as upload",
     "key": "Identifies the event; the same in every attempt",
     "rule": "The name of the rule",
-    "batch": "The directory of a batch",
-    "count": "The number of files in a batch, without its marker",
-    "names": "The names of the first 100 files of a batch, one per line",
     "time": "The time of the event, in UTC",
     "date": "The date of the event, in UTC",
     "index": "The index of the audit record",
@@ -69,6 +66,9 @@ PLACEHOLDER_HELP = {
     "failed_event": "After a failure: the ID of the failed event, for raftmft event retry",
     "failed_step": "After a failure: the number of the action that has failed",
     "failed_action": "After a failure: the kind of the action that has failed, such as push",
+    "batch": "The directory of a batch",
+    "count": "The number of files in a batch, without its marker",
+    "names": "The names of the first 100 files of a batch, one per line",
 }
 _DERIVED_HELP = {
     "ext": "The last extension, without its dot. If there is none, a dot before the placeholder is omitted",
