@@ -22,7 +22,5 @@ class InspectionDomain:
                                    rules.registry, audit)
         self.guards = Guards(state, fs.namespace, fs.uploads, self.verdicts, inner)
         self.verdicts.pending.on_drop = rules.events.pending_file_left
-        self.verdicts.on_lost = rules.batches.collector.refused
-        self.verdicts.on_renamed = rules.batches.collector.renamed
         identity.users.on_remove = self.verdicts.pending.removing_user
         self.handlers = combine(self.verdicts, self.guards)

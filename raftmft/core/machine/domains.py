@@ -52,6 +52,7 @@ from raftmft.core.retention.user_trash import UserTrash
 from raftmft.core.revocation.handler import Revocation
 from raftmft.core.revocation.inventory import AccessInventory
 from raftmft.core.rules.actions.wiring import ActionsDomain
+from raftmft.core.rules.batches.wiring import wire_batches
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -117,6 +118,8 @@ class Domains:
         handlers |= self.connections.wrap(handlers, rules)
         inspection = InspectionDomain(context, fs, identity, rules, handlers)
         handlers |= inspection.handlers
+        self.batches = wire_batches(context, fs, rules, inspection.verdicts)
+        handlers |= self.batches.handlers
         actions = ActionsDomain(context, fs, rules, inspection, handlers)
         handlers |= actions.handlers
         handlers |= rules.with_move_budget(handlers)
@@ -184,7 +187,6 @@ class Domains:
         self.events = rules.events
         self.block_events = rules.block_events
         self.backlog = rules.backlog
-        self.batches = rules.batches
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts
         self.guards = inspection.guards

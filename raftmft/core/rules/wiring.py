@@ -8,9 +8,6 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.backlog import Backlog
-from raftmft.core.rules.batches.collector import Collector
-from raftmft.core.rules.batches.starter import Starter
-from raftmft.core.rules.batches.store import BatchStore
 from raftmft.core.rules.blocks import BlockEvents
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.failures import Failures
@@ -33,14 +30,8 @@ class RulesDomain:
         self.backlog = Backlog(state, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
-        store = BatchStore(context, self.events)
-        collector = Collector(state, fs.namespace, self.registry, self.events, self.triggers.uploads, store)
-        self.batches = Starter(context, fs.namespace, self.registry, self.events, self.attempts, store, collector)
-        self.events.collect, self.events.on_delay = collector.add, collector.delayed
-        self.events.on_end, self.triggers.on_name_left = self.batches.ended, collector.left
         audit.listener = self.triggers.recorded
         self.handlers = combine(self.registry, self.events, self.attempts, self.triggers, self.block_events)
-        self.handlers |= self.batches.handlers
 
     def with_triggers(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""

@@ -12,6 +12,7 @@ HERE = (
     "docs/partners/sftp.md",
     "docs/operations/configuration.md",
     "docs/automation/audit.md",
+    "docs/automation/batches.md",
     "docs/automation/expected-files.md",
     "docs/automation/failures.md",
     "docs/accounts/import.md",

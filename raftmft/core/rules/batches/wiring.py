@@ -1,0 +1,22 @@
+"""Constructs the components for batches."""
+
+from __future__ import annotations
+
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.inspection.verdicts import Inspection
+from raftmft.core.rules.batches.collector import Collector
+from raftmft.core.rules.batches.starter import Starter
+from raftmft.core.rules.batches.store import BatchStore
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.wiring import Context
+
+
+def wire_batches(context: Context, fs: FsDomain, rules: RulesDomain, inspection: Inspection) -> Starter:
+    """Connects batches to the events and to inspection, and returns the component that has their handlers."""
+    events, store = rules.events, BatchStore(context, rules.events)
+    collector = Collector(context.state, fs.namespace, rules.registry, events, rules.triggers.uploads, store)
+    starter = Starter(context, fs.namespace, rules.registry, events, rules.attempts, store, collector)
+    events.collect, events.on_delay, events.on_end = collector.add, collector.delayed, starter.ended
+    inspection.on_lost, inspection.on_renamed = collector.refused, collector.renamed
+    rules.triggers.on_name_left = collector.left
+    return starter
