@@ -38,8 +38,11 @@ def test_a_server_is_trusted_by_its_fingerprint_and_used_in_a_rule(page, ann, cl
 
     visit(page, "connection?name=bank")
     expect(page.get_by_role("link", name="rule to-bank")).to_be_visible()
+    do(page, "Pause: bank", {"Duration": "4h"})
+    expect(page.get_by_role("main")).to_contain_text("Paused until")
+    do(page, "Resume: bank")
     cluster.run("config", "set", "rules.allowed_hosts", "other.example")
-    dialog = begin(page, "Edit: bank", {"Note": "Statements"})
+    dialog = begin(page, "Edit: bank", {"Note": "Statements", "Concurrent pushes": "2"})
     dialog.get_by_role("button", name="Test", exact=True).click()
     dialog.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("main")).to_contain_text("Statements")

@@ -10,7 +10,7 @@ import click
 from raftmft.cli.common import exit_codes
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.inputs import is_interactive
+from raftmft.cli.common.inputs import Duration, is_interactive
 from raftmft.cli.common.output import exit_if_json, print_json, print_table, print_warnings, progress, say, second
 from raftmft.cli.common.terms import print_problems, print_terms
 from raftmft.cli.connections.options import body_of, connection_options, prompted, s3_defaults
@@ -89,7 +89,8 @@ def list_connections(client: Client, output: str) -> None:
     found = client.get(ROUTE)["connections"]
     exit_if_json(output, found)
     print_table(("name", "url", "used by", "last use", "result"), [
-        (one["name"], one["url"], _used_by(one), _time(one["last_use"]), _result(one["last_use"])) for one in found])
+        (one["name"], one["url"], _used_by(one), _time(one["last_use"]),
+         "paused" if one.get("paused") else _result(one["last_use"])) for one in found])
     print_problems("connection", "cannot be used", *found)
 
 
@@ -102,7 +103,7 @@ def show(client: Client, output: str, name: str) -> None:
     """
     one = client.get(_route(name))
     exit_if_json(output, one)
-    use = one["last_use"]
+    use, down = one["last_use"], one.get("down")
     print_terms({
         "name": one["name"], "url": one["url"], "protocol": one["protocol"],
         "server": one["host"] and address_text(one["host"], one["port"]), "region": one["s3_region"],
@@ -114,7 +115,9 @@ def show(client: Client, output: str, name: str) -> None:
                                                                     "certificate"),
         "credential_process": one.get("s3_credential_process"),
         "secrets": ", ".join(one["secrets"]).replace("_", " "), "note": one["note"],
-        "used_by": _used_by(one) or "nothing",
+        "used_by": _used_by(one) or "nothing", "parallel": one.get("parallel") or None,
+        "paused": _pause_text(one), "waiting_events": one.get("waiting") or None,
+        "down": down and f"since {second(down['since'])}; next probe at {second(down['next_probe'])}",
         "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
         "last_error": use and use["error"]})
     print_problems("connection", "cannot be used", one)
@@ -132,6 +135,29 @@ def test(client: Client, output: str, name: str) -> None:
     with progress(f"testing {name}"):
         report = client.call("POST", f"{_route(name)}/test", timeout_s=TEST_LIMIT_S)
     _finish_test(output, report, report)
+
+
+@connection.command(epilog="Example: raftmft connection pause bank --for 4h")
+@click.argument("name")
+@click.option("--for", "duration_s", type=Duration(), help="Resume automatically after this time.")
+def pause(client: Client, output: str, name: str, duration_s: int | None) -> None:
+    """Hold the pushes and jobs that use a connection.
+
+    NAME is the connection. Its events wait without using up their attempts, and its jobs do not start. Transfers and
+    runs that have already begun are completed.
+    """
+    one = client.call("POST", f"{_route(name)}/pause", {} if duration_s is None else {"duration_s": duration_s})
+    say(output, one, f"connection {name} is paused {_pause_text(one)}")
+
+
+@connection.command(epilog="Example: raftmft connection resume bank")
+@click.argument("name")
+def resume(client: Client, output: str, name: str) -> None:
+    """End the pause of a connection.
+
+    NAME is the connection. If it is down, it is tried again immediately.
+    """
+    say(output, client.call("POST", f"{_route(name)}/resume"), f"connection {name} resumed")
 
 
 @connection.command(cls=PreviewedCommand, epilog="Example: raftmft connection remove bank")
@@ -198,6 +224,12 @@ def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], rem
         click.echo(one_line(f"If the server's operator confirms this fingerprint, give {option} {presented} to "
                             "raftmft connection add or set, together with the secrets."), err=True)
     raise click.exceptions.Exit(exit_codes.FAILED)
+
+
+def _pause_text(one: dict[str, Any]) -> str:
+    if not (paused := one.get("paused")):
+        return ""
+    return f"from {second(paused['since'])} until {second(paused['until']) if paused['until'] else 'it is resumed'}"
 
 
 def _used_by(one: dict[str, Any]) -> str:

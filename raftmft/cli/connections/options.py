@@ -64,6 +64,8 @@ connection_options = combined(
                  help="S3: the ID, ARN or alias of the KMS key for --s3-sse aws:kms."),
     click.option("--file-mode", metavar="MODE",
                  help="Mounted directory: the mode of new files, which new directories follow.  [default: 644]"),
+    click.option("--parallel", type=click.IntRange(0, 64), metavar="N",
+                 help="The most pushes that the whole cluster runs at the same time, or 0 to leave it to the rules."),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
     click.option("--dry-run", is_flag=True, help="Test the connection with these settings, without saving them."),
 )

@@ -53,6 +53,7 @@ from raftmft.core.revocation.handler import Revocation
 from raftmft.core.revocation.inventory import AccessInventory
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.batches.wiring import wire_batches
+from raftmft.core.rules.destinations.handlers import DestinationHandlers
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -116,6 +117,8 @@ class Domains:
         # which refusal a command gets, and must therefore be the same in all versions.
         handlers |= rules.with_triggers(handlers)
         handlers |= self.connections.wrap(handlers, rules)
+        self.outages = DestinationHandlers(context, rules, handlers)
+        handlers |= self.outages.handlers
         inspection = InspectionDomain(context, fs, identity, rules, handlers)
         handlers |= inspection.handlers
         self.batches = wire_batches(context, fs, rules, inspection.verdicts)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from raftmft.core.rules.events import TOLD_EVERY_MS
@@ -40,19 +41,24 @@ class Backlog:
         return self._counts("SELECT name, missed FROM rules JOIN rule_marks ON rule = name AND subject = 'full' "
                             "WHERE missed > 0 AND mark >= ? ORDER BY missed DESC, name", since_ms // TOLD_EVERY_MS)
 
-    def delayed(self, attempts: int, before_ms: int) -> tuple[Delayed, Delayed]:
+    def delayed(self, attempts: int, before_ms: int, held: Collection[str] = ()) -> tuple[Delayed, Delayed]:
         """Returns the waiting events that keep failing, and those that are overdue without having failed.
 
         An event keeps failing after this many attempts, or after one if it was created before `before_ms`. An event
-        that an administrator has just retried is in neither group: it has an error, but no attempts.
+        that an administrator has just retried is in neither group: it has an error, but no attempts. Neither are the
+        events that wait for one of the `held` destinations, or are blocked in a rule that has such events.
         """
         rows = self._state.db.execute(
-            "SELECT rule, attempts, error, json_extract(facts, '$.time') < ? FROM events INDEXED BY events_by_state "
+            "SELECT rule, attempts, error, json_extract(facts, '$.time') < ?, "
+            f"{'destination, blocked' if held else '0, 0'} FROM events INDEXED BY events_by_state "
             f"WHERE state = 'waiting' AND rule != ? AND {_HAS_STARTED} ORDER BY id LIMIT ?",
             (before_ms, MAIL, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.exist else []
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
         retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
-        for rule, its_attempts, error, is_old in rows[:MAX_EVENTS_EXAMINED]:
+        held_rules = {rule for rule, *_, destination, _ in rows if destination in held}
+        for rule, its_attempts, error, is_old, destination, blocked in rows[:MAX_EVENTS_EXAMINED]:
+            if destination in held or (blocked and rule in held_rules):
+                continue
             if its_attempts >= (1 if is_old else attempts):
                 retrying.by_rule[rule] += 1
                 retrying.error = retrying.error or error

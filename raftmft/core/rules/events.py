@@ -20,6 +20,7 @@ from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
+from raftmft.core.rules.destinations.store import DestinationStore
 from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.markers import SOURCE, role_of
@@ -69,6 +70,7 @@ class Events:
         self.on_delay: Callable[[int, int, int | None], None] = lambda file, version, due_ms: None
         self.on_end: Callable[[Event, bool], None] = lambda event, is_done: None
         """These three hooks serve batches/."""
+        self.destinations = DestinationStore(state, settings, registry)
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,
@@ -87,8 +89,8 @@ class Events:
         """Returns up to `limit` events with IDs below `before`, newest first."""
         return page_of(self._state.db, state, rule, before, limit) if self._registry.may_have_events else []
 
-    def due(self, member: str, rule: str, now_ms: int, limit: int) -> list[int]:
-        """Returns the IDs of up to `limit` events that the member should run now for this rule.
+    def due(self, member: str, rule: str, now_ms: int, limit: int, destination: str | None = None) -> list[int]:
+        """Returns the IDs of up to `limit` events that the member should run now for this rule and destination.
 
         An event whose due time is further ahead than any delay allows was postponed before the clock was set back, so
         it is also due.
@@ -96,9 +98,12 @@ class Events:
         ready, late = "events WHERE", f"due_ms > ?3 + {2 * MAX_DELAY_MS}"
         if self._is_ordered:
             ready, late = "events INDEXED BY events_ready WHERE blocked = 0 AND", f"{late} AND {late} + delay_ms"
+        if self.destinations.exist:
+            ready = ready.replace("events_ready", "events_queued")
+        ready += " ?5 IS NULL AND" if destination is None else " destination = ?5 AND"
         select = f"SELECT id FROM {ready} state = 'waiting' AND member = ?1 AND rule = ?2 AND"
         return [number for number, in self._state.db.execute(
-            f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit))]
+            f"{select} due_ms <= ?3 UNION ALL {select} {late} LIMIT ?4", (member, rule, now_ms, limit, destination))]
 
     def blocker(self, event: Event) -> str:
         """Describes what a blocked event is waiting for. Returns "" if the event is not blocked."""
@@ -193,6 +198,7 @@ class Events:
             able = [row.id for row in self._members.list() if row.stores] or [self._members.list()[0].id]
             member = able[first % len(able)]
         columns: dict[str, Any] = {"rule": rule.name, "version": rule.version, "member": member}
+        columns |= self.destinations.assign(rule.version, 0, member)
         if position := self.order.columns(rule.name, trigger, common):
             columns |= position | {"due_ms": delay_ms and state.stamp_ms + delay_ms}
         rows = []
@@ -208,7 +214,7 @@ class Events:
         db.executemany("INSERT INTO events (id, facts, file, file_version, tree, size, depth, ids, "
                        f"{', '.join(columns)}) VALUES ({','.join('?' * len(rows[0]))})", rows)
         self._count(rule.name, waiting=len(rows))
-        self.stirred.add((member, rule.name))
+        self.stirred.add((columns["member"], rule.name))
         if position and (added := self.get(first)) is not None:
             self.order.update(added)
 
@@ -391,6 +397,9 @@ class Events:
 
     def _turn(self, event: Event, state: str, **columns: Any) -> None:
         step = columns.get("step", event.step)
+        if state == WAITING and "step" in columns:
+            columns |= self.destinations.assign(columns.get("version", event.version), step, event.member,
+                                                may_be_running="version" in columns)
         if step != event.step and event.progress:
             columns["progress"] = ""
         if step != event.step and event.item:
@@ -406,9 +415,9 @@ class Events:
             self.order.update(event, is_done=state == DONE)
             if state == FAILED:
                 self.on_failed(event, columns["error"])
-        self.stirred.add((event.member, event.rule))
         if state == DONE:
             self.on_end(event, True)
+        self.stirred.add((columns.get("member", event.member), event.rule))
         if event.rule == MAIL:
             self.on_mail(event, state, columns.get("error", event.error))
 

@@ -157,6 +157,22 @@ _CORRECTIONS = (
     "DELETE FROM superseded WHERE event = new.id AND step > new.step; END",
 )
 
+_DESTINATIONS = (
+    # See destinations/health.py.
+    """CREATE TABLE destinations (
+        name TEXT PRIMARY KEY, member TEXT NOT NULL, result TEXT NOT NULL, error TEXT NOT NULL,
+        failures INTEGER NOT NULL, refusals INTEGER NOT NULL, since_ms INTEGER NOT NULL, failed_ms INTEGER NOT NULL,
+        retry_ms INTEGER NOT NULL, rule TEXT NOT NULL, changed INTEGER NOT NULL, files TEXT NOT NULL,
+        subjects TEXT NOT NULL, counted_ms INTEGER NOT NULL, paused_ms INTEGER NOT NULL, resume_ms INTEGER NOT NULL,
+        paused_by TEXT NOT NULL) WITHOUT ROWID""",
+    "CREATE INDEX destinations_by_member ON destinations (member)",
+    "CREATE INDEX destinations_troubled ON destinations (name) WHERE failures + paused_ms > 0",
+    "CREATE INDEX events_queued ON events (member, rule, destination, due_ms) WHERE state = 'waiting' AND blocked = 0",
+    "CREATE INDEX events_by_destination ON events (destination, attempts) "
+    "WHERE state = 'waiting' AND destination != ''",
+    "DROP INDEX events_ready",
+)
+
 _LEVEL_14 = (
     *_CORRECTIONS,
     *_BATCHES,
@@ -164,6 +180,7 @@ _LEVEL_14 = (
     "ALTER TABLE events ADD COLUMN item INTEGER NOT NULL DEFAULT 0",
     "ALTER TABLE events ADD COLUMN lane TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE events ADD COLUMN destination TEXT NOT NULL DEFAULT ''",
+    *_DESTINATIONS,
     *_SENDER_ORDER,
 )
 
@@ -179,6 +196,7 @@ LAYOUTS = {
         Table("deliveries", "place, arrival, event"), Table("delivery_totals", "one"),
         Table("superseded", "event, step"),
         Table("batches", "event"), Table("batch_names", "event, name"), Table("batch_gaps", "event, name"),
+        Table("destinations", "name"),
         Table("event_files", "event, step, position"), Table("event_leftovers", "event"),
     ]),
 }

@@ -5,16 +5,20 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import PULL_JOBS, not_yet
+from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.core.rules.destinations.commands import ConnectionPause
+from raftmft.core.rules.destinations.handlers import MAX_PAUSE_MS
+from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.errors import RaftmftError
 from raftmft.features.base import FeatureKinds, change_warnings
 from raftmft.features.connections import descriptions, endpoints, model, specs
@@ -26,6 +30,7 @@ from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.egress.errors import Failed
+from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
@@ -41,7 +46,9 @@ _BODY = (*fields_of(model.Connection),
 _USE = {"time": str, "purpose": str, "member": str, "error": str}
 _CONNECTION = {"name": str, "kind": str, "host": str, "port": int, "protocol": str, "trusts": [str],
                **{name: type(value) for name, value in _DEFAULTS.items()}, "secrets": [str],
-               "used_by": [{"kind": str, "name": str}], "last_use": (_USE, None), "problems": [str], "version": int}
+               "used_by": [{"kind": str, "name": str}], "last_use": (_USE, None), "problems": [str], "version": int,
+               "waiting": int, "paused": ({"since": str, "until": (str, None), "by": str}, None),
+               "down": ({"since": str, "error": str, "login_refused": bool, "next_probe": str}, None)}
 _SET = {**_CONNECTION, "test": (REPORT, None), "warnings": [str]}
 
 
@@ -66,6 +73,12 @@ class ConnectionsApi:
             Operation("DELETE", one, "Remove a connection that nothing uses", self._remove, {}),
             Operation("POST", f"{one}/test", "Test a connection from this member, step by step; a mounted directory is "
                       "tested from every member", self._test, REPORT),
+            Operation("POST", f"{one}/pause", "Hold the pushes and jobs that use a connection",
+                      partial(self._pause, True), _CONNECTION, OPERATOR, body=(
+                          Field("duration_s", "whole", "resume after this many seconds; default: never", low=1,
+                                high=MAX_PAUSE_MS // 1000),)),
+            Operation("POST", f"{one}/resume", "End the pause of a connection, and try it immediately",
+                      partial(self._pause, False), _CONNECTION, OPERATOR),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -132,6 +145,14 @@ class ConnectionsApi:
         except Failed as error:
             raise RaftmftError(str(error)) from None
 
+    async def _pause(self, is_paused: bool, call: Call) -> Any:
+        await self._epoch.barrier()
+        if (level := self._machine.settings.level) < RELEASE_0_5:
+            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
+        connection, duration_ms = self._known(call.path["name"]), 1000 * call.body.get("duration_s", 0)
+        await self._epoch.value(ConnectionPause(connection.name, is_paused, duration_ms, call.actor))
+        return self._shown(connection, self._machine.members.names())
+
     async def _remove(self, call: Call) -> Any:
         await self._epoch.barrier()
         connection = self._known(call.path["name"])
@@ -163,9 +184,20 @@ class ConnectionsApi:
         server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
         return {"name": connection.name, "kind": server.kind, "host": server.host, "port": server.port,
                 "protocol": descriptions.protocol_of(server), "trusts": descriptions.trust_of(server),
-                **_DEFAULTS, **connection.spec, "version": connection.version,
+                **_DEFAULTS, **connection.spec, "version": connection.version, **self._queue(connection.name),
                 "problems": problems_of(connection, self._machine, self._vault),
                 "used_by": [{"kind": one.kind, "name": one.name}
                             for one in self._machine.connections.references(connection.name)],
                 "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose,
                                      "member": member_names.get(use.member, use.member), "error": use.error}}
+
+    def _queue(self, name: str) -> dict[str, Any]:
+        store, now = self._machine.events.destinations, now_ms()
+        one = store.of_connection(name)
+        paused = {"since": iso(one.paused_ms), "until": iso(one.resume_ms) if one.resume_ms else None,
+                  "by": one.paused_by} if one.is_paused(now) else None
+        waiting = store.waiting(one.name)
+        is_down = one.failures and (waiting or one.is_backing_off(now))  # without events, nothing probes it
+        down = {"since": iso(one.since_ms), "error": one.error, "login_refused": one.result == REFUSED,
+                "next_probe": iso(max(one.retry_ms, now))} if is_down else None
+        return {"waiting": waiting, "paused": paused, "down": down}

@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from raftmft.core.levels import RELEASE_0_4, not_yet
+from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, not_yet
 from raftmft.features.connections import pins, urls
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
@@ -96,6 +96,8 @@ class Connection(Resource):
     s3_sse_kms_key_id: _Word = Field("", description="S3: the ID, ARN or alias of the KMS key for aws:kms")
     file_mode: Annotated[values.Text, _unless_none(_file_mode)] = Field(
         "", description="mounted directory: the mode of new files, which new directories follow; default: 644")
+    parallel: Annotated[int, Field(ge=0, le=64), values.READ_WHOLE] = Field(
+        0, description="the most pushes that the whole cluster runs at the same time; 0 leaves it to the rules")
     note: values.Text = Field("", description="a one-line comment")
 
 
@@ -141,13 +143,15 @@ def changed(before: Fields, fields: Fields) -> Fields:
     if spec["legacy_algorithms"] and not server.uses_tls:
         raise ValueError("legacy algorithms are allowed, but the endpoint does not use TLS; use https://, or give "
                          "--no-legacy-algorithms")
-    return {name: value for name, value in spec.items() if value or name not in LEVEL_13_FIELDS}
+    return {name: value for name, value in spec.items() if value or name not in (*LEVEL_13_FIELDS, "parallel")}
 
 
 def check_level(fields: Fields, level: int) -> None:
     """Raises ValueError if a field is set that members of an older version would ignore."""
     if level < RELEASE_0_4 and urls.kind_of(fields["url"]) == DIRECTORY:
         raise ValueError(f"a mounted directory: {not_yet(RELEASE_0_4, level)}")
+    if fields.get("parallel") and level < RELEASE_0_5:
+        raise ValueError(f"parallel: {not_yet(RELEASE_0_5, level)}")
     for name in LEVEL_13_FIELDS:
         if fields.get(name) and level < RELEASE_0_4:
             raise ValueError(f"{name}: {not_yet(RELEASE_0_4, level)}")

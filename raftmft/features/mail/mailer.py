@@ -106,7 +106,8 @@ class Mailer:
             await self._transmit(options, message, recipients, tokens)
         except Failed as failure:
             if GIVE_CA in str(failure) and "secrets" in options:  # only the cluster's server has that key
-                raise Failed(str(failure).replace(GIVE_CA, "give its CA with raftmft mail set --ca-file")) from None
+                text = str(failure).replace(GIVE_CA, "give its CA with raftmft mail set --ca-file")
+                raise Failed(text).caused_by(failure) from None
             raise
 
     async def _transmit(self, options: Options, message: bytes, recipients: Recipients, tokens: Sequence[str]) -> None:
@@ -122,5 +123,5 @@ class Mailer:
                 self._tokens.forget(access_token)
                 if not (may_be_revoked and refusal.final):
                     hint = "check the login and the sender's address" if refusal.final else "see its log"
-                    raise Failed(f"{refusal}; {hint}") from None
+                    raise Failed(f"{refusal}; {hint}").caused_by(refusal) from None
                 may_be_revoked = False

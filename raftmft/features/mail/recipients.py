@@ -36,6 +36,8 @@ class Recipients:
     """
 
     def __init__(self, addresses: Iterable[str], progress: str) -> None:
+        self.has_session = False
+        """Whether the server was reached, and has accepted the login."""
         self._addresses = list(dict.fromkeys(addresses))
         self._accepted: set[str] = set()
         self.refused: dict[str, str] = {}

@@ -65,7 +65,7 @@ async def send(machine: Machine, settings: Settings, server: Server, message: by
         await asyncio_bridge.run(machine, settings, "aiosmtplib", server.endpoint[0],
                                  partial(_session, server, message, recipients, hide, checks_sender))
     except Failed as failure:
-        raise type(failure)(hide(str(failure)), final=failure.final) from None
+        raise type(failure)(hide(str(failure)), final=failure.final).caused_by(failure) from None
 
 
 async def _session(server: Server, message: bytes, recipients: Recipients, hide: Callable[[str], str],
@@ -80,7 +80,8 @@ async def _session(server: Server, message: bytes, recipients: Recipients, hide:
             return self.last_reply
 
     def refusal(code: int, text: str) -> Failed:
-        return SessionRefused(f"{host} answered {reply_text(code, hide(text))}", final=is_permanent(code))
+        return SessionRefused(f"{host} answered {reply_text(code, hide(text))}", final=is_permanent(code),
+                              unavailable=code == 421 or not recipients.has_session, login_refused=code in (534, 535))
 
     def reject(addresses: list[str], code: int, text: str) -> None:
         if checks_sender and _is_about_sender(code, text):
@@ -97,6 +98,7 @@ async def _session(server: Server, message: bytes, recipients: Recipients, hide:
         await client.connect()
         if server.access_token:
             await client.auth_xoauth2(server.user, server.access_token)
+        recipients.has_session = True
         await client.mail(server.sender)
     except aiosmtplib.SMTPResponseException as error:
         raise refusal(error.code, error.message) from None

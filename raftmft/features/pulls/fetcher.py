@@ -19,7 +19,7 @@ from raftmft.features.pulls.calls import ERRORS, Fetched, Times
 from raftmft.features.pulls.idle import MAX_ENTRIES, FetchProcess, IdleProcesses
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
-from raftmft.outbound.remote.base import Entry, FileError, RemoteError, Step, Truncated
+from raftmft.outbound.remote.base import Entry, FileError, LoginRefused, RemoteError, Step, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.addresses import address_text
 from raftmft.wire.pull import Offer
@@ -196,7 +196,7 @@ class Fetcher:
                 name, failed_step, text = message[1]
                 if name in _FILE_ERRORS:
                     raise _FILE_ERRORS[name](text)
-                error = RemoteError(Step(failed_step), text)
+                error = (LoginRefused if name == LoginRefused.__name__ else RemoteError)(Step(failed_step), text)
         except children.ChildFailed as failure:
             error = RemoteError(step, str(failure))
         await self.close()

@@ -11,6 +11,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import KEEP, Job
 from raftmft.core.pulls.locations import moved_text
 from raftmft.core.pulls.runs import DONE, FAILED, Run
+from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.features.pulls.targets import Target, current_target
 from raftmft.node.runtime import schedules
 
@@ -111,7 +112,8 @@ class JobHealth:
         job = self.job
         if not job.settings.enabled or not job.error or self.last is None:
             return False
-        if job.failed_runs >= FAILING_AFTER_RUNS:
+        is_held = self._machine.events.destinations.of_connection(job.settings.connection).result == REFUSED
+        if is_held or job.failed_runs >= FAILING_AFTER_RUNS:
             return True
         is_retrying = job.retry_ms or (job.retries and self.running)
         next_ms = next_run(job, self.last.ended_ms)

@@ -32,6 +32,7 @@ from raftmft.outbound.remote.base import (
     ChangedDuringRead,
     Entry,
     FileError,
+    LoginRefused,
     NotFound,
     Remote,
     RemoteError,
@@ -321,7 +322,7 @@ def main(node: Link) -> None:
         try:
             node.send("return", getattr(functions, name)(*arguments))
         except RemoteError as error:
-            kind = next((one for one in ERRORS if isinstance(error, one)), RemoteError)
+            kind = next((one for one in (*ERRORS, LoginRefused) if isinstance(error, one)), RemoteError)
             node.send("error", [kind.__name__, error.step, str(error).encode(errors="replace").decode()])
         except StreamClosed:
             node.send("error", [RemoteError.__name__, Step.TRANSFER, SESSION_ENDED])

@@ -8,6 +8,7 @@ from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.commands import PullBegin, PullRewind
 from raftmft.core.pulls.jobs import Job
+from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls.health import next_run
 from raftmft.node.members.view import ClusterView
@@ -19,6 +20,7 @@ from raftmft.node.runtime.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
 
 LOOK_EVERY_S = 1.0
+PUSH_PROBE_MS = 60_000
 MAX_UNFINISHED_RUNS = 1000
 """While the cluster has this many runs, further due jobs wait, and then start in the order of their due times."""
 
@@ -54,6 +56,17 @@ class PullScheduler:
         return min(available, key=lambda member: (not loads.get(member, {}).get("has_quorum"),
                                                   self._view.is_distant(member), runs[member]))
 
+    def _must_wait(self, connection: str, now: int) -> bool:
+        """After a refused login, a run is a probe (core/rules/destinations/), unless a push or another run is."""
+        store, pulls = self._machine.events.destinations, self._machine.pulls
+        one = store.of_connection(connection)
+        if one.is_paused(now) or one.result != REFUSED:
+            return one.is_paused(now)
+        if one.is_backing_off(now) or (store.waiting(one.name, 1) and 0 <= now - one.retry_ms < PUSH_PROBE_MS):
+            return True
+        jobs = map(pulls.job, self._machine.connections.jobs_using(connection))
+        return any(job and pulls.unfinished(job.id) for job in jobs)
+
     async def begin_due(self, now: int) -> None:
         """Starts the runs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
         pulls = self._machine.pulls
@@ -67,6 +80,8 @@ class PullScheduler:
                 if not 0 < (next_ms := next_run(job, now)) <= now:
                     is_scheduled = job.settings.enabled and job.settings.schedule
                     return next_ms or (now + schedules.UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
+                if self._must_wait(job.settings.connection, now):
+                    return now
                 if len(pulls.assignments()) >= MAX_UNFINISHED_RUNS:
                     raise RaftmftError("too many runs are in progress")
                 await self._epoch.execute(PullBegin(job.name, self.choose_member(), next_ms))

@@ -14,11 +14,14 @@ import trio
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.identity.commands import PlanStep
+from raftmft.core.outcome import Code
 from raftmft.core.pulls import commands
 from raftmft.core.pulls.commands import PullAssign, PullBegin, PullEnd, PullLogin
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.runs import Run
+from raftmft.core.rules.destinations.commands import DestinationReport
+from raftmft.core.rules.destinations.health import REACHED, REFUSED
 from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied, RaftmftError
 from raftmft.features.base import Node
@@ -36,11 +39,13 @@ from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.logs.lines import fields
 from raftmft.node.auth.directory.revocations import revoked_among
 from raftmft.node.egress import credential_programs
+from raftmft.node.egress.answers import sanitized
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.jobs import Assignment, JobKind, JobRunner
 from raftmft.node.runtime.tasks import Task
 from raftmft.node.services.dispatch import register_session
-from raftmft.outbound.remote.base import RemoteError, Step
+from raftmft.outbound.remote.base import LoginRefused, RemoteError, Step
 from raftmft.wire.worker.handover import NewPull
 
 log = logging.getLogger(__name__)
@@ -80,6 +85,8 @@ class PullService:
     # --- for the admin API -----------------------------------------------------------------------
     async def start(self, name: str, actor: str) -> int:
         """Starts a run of a job now, and returns its id. Raises RaftmftError."""
+        if (job := self._machine.pulls.job(name)) is not None:
+            self._refuse_if_paused(job)
         begin = PullBegin(name, self._scheduler.choose_member(), actor=actor)
         return int((await self._node.epoch.value(begin))["run"])
 
@@ -95,6 +102,7 @@ class PullService:
     @asynccontextmanager
     async def listed(self, job: Job) -> AsyncIterator[tuple[Listing, Directories]]:
         """Like `listing`, and stays connected during the block."""
+        self._refuse_if_paused(job)
         if problem := (refusal(self._machine, self._node.settings) or self._machine.pulls.user_problem(job, now_ms())
                        or location_problem(job, self._machine.profiles)):
             raise RaftmftError(problem)
@@ -109,6 +117,10 @@ class PullService:
             await fetcher.close()
         raise RaftmftError(f"the server was not listed within {MAX_DRY_RUN_S:g} s; check it with raftmft connection "
                            f"test {job.settings.connection}")
+
+    def _refuse_if_paused(self, job: Job) -> None:
+        if self._machine.events.destinations.of_connection(name := job.settings.connection).is_paused(now_ms()):
+            raise Rejected(Code.CONFLICT, f"the connection {name} is paused; run raftmft connection resume {name}")
 
     def _fetcher(self, job: Job, slots: trio.Semaphore, progress: Progress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
@@ -167,10 +179,21 @@ class _AssignedRun:
         text = "" if error is None else str(error) or type(error).__name__
         if text and text != self._job.error:
             log.error("job %s failed: %s", self._job.name, text, extra=fields(index=self._run.id))
+        await self._report_login(error)
         is_lasting = isinstance(error, UserProblem | KeepsLosing) or (
             isinstance(error, RemoteError) and error.step in _LASTING)
         return PullEnd(self._run.id, self._run.attempt, text, self._attempt.report.encode(),
                        wants_retry=self._attempt.has_unsettled if error is None else not is_lasting)
+
+    async def _report_login(self, error: Exception | None) -> None:
+        """Jobs and pushes share an account, and therefore the delay after a refused login."""
+        store, is_refused = self._machine.events.destinations, isinstance(error, LoginRefused)
+        one = store.of_connection(self._job.settings.connection)
+        if store.exist and (is_refused or (error is None and one.refusals)):
+            with suppress(RaftmftError):
+                await self._node.epoch.execute(DestinationReport(
+                    one.name, REFUSED if is_refused else REACHED, self._run.id, sanitized(str(error or "")),
+                    needs_member=True))
 
     async def _open_session(self, stream: socket.socket, address: str) -> None:
         node, run, user = self._node, self._run, self._job.settings.user

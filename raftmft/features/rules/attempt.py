@@ -40,6 +40,7 @@ from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import corrections, results, specs
 from raftmft.features.rules.actions.base import Facts, File, Job
 from raftmft.features.rules.actions.files import exists_of, target_of
+from raftmft.features.rules.destinations import with_current_login
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result
 from raftmft.features.rules.inspection import InspectionRunner, Read
@@ -102,6 +103,7 @@ class Attempt:
     def __init__(self, services: Services, event: Event, redo: int = 0, discarded: Event | None = None) -> None:
         self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
         spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
+        spec = with_current_login(self._machine, event.rule, spec, self._step - 1)
         self._name, self._kind, self._options = specs.opened_step(spec, self._step, services.vault)
         if event.version < 0 and self._options.get("exists") == "" and exists_of(self._options) != OVERWRITE:
             self._options["exists"] = NUMBER  # an error folder gets the same names again and again

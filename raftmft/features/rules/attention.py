@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, Delayed
+from raftmft.features.rules.destinations import HeldDestinations
 from raftmft.features.rules.problems import RuleChecker
 from raftmft.node.api.attention import CLIENTS_FAIL, Entry, clipped_error, command_for, named, only
 from raftmft.node.api.checks import ItemChecks
@@ -34,7 +35,7 @@ def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], no
     """Returns at most one entry of each kind. The queries are bounded by MAX_PENDING and MAX_EVENTS_EXAMINED."""
     backlog = machine.backlog
     return [*_failing_inspectors(machine, outages), *_stuck_inspections(machine, now_ms), *_failed_events(backlog),
-            *_lost_events(backlog, now_ms), *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
+            *_lost_events(backlog, now_ms), *(() if machine.settings.is_paused else _delayed_events(machine, now_ms)),
             *_broken_rules(broken)]
 
 
@@ -73,8 +74,10 @@ def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
                     only(lost))
 
 
-def _delayed_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
-    retrying, overdue = backlog.delayed(RETRYING_AFTER_ATTEMPTS, before_ms=now_ms - OVERDUE_MS)
+def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
+    backlog, held = machine.backlog, HeldDestinations(machine, now_ms)
+    yield from held.entries()
+    retrying, overdue = backlog.delayed(RETRYING_AFTER_ATTEMPTS, before_ms=now_ms - OVERDUE_MS, held=held.names)
     if retrying.by_rule:
         yield _delayed("retrying-events", retrying, "keeps failing and is", "keep failing and are",
                        f"being retried: {clipped_error(retrying.error)}")

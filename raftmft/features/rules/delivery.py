@@ -8,25 +8,24 @@ performed again with the same idempotency key.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 import trio
 
-from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, EventStep
-from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
+from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, Event
 from raftmft.core.rules.store import MAIL
 from raftmft.errors import RaftmftError
 from raftmft.features.rules.attempt import Attempt, Services
+from raftmft.features.rules.dispatcher import Dispatcher, Slot
 from raftmft.features.rules.mail_attempt import MessageAttempt
 from raftmft.logs.lines import fields
 from raftmft.node.egress.answers import sanitized, without_secrets
 from raftmft.node.egress.errors import Failed
-from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.backoff import delay_ms
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -34,12 +33,7 @@ from raftmft.node.runtime.tasks import contain, note_run
 
 log = logging.getLogger(__name__)
 
-MAX_RUNNING = 128
-MAX_STARTED = 1024
-"""No further rule is served while this many events are running or wait for one of the MAX_RUNNING slots."""
 LOOK_EVERY_S = 1.0
-RULES_PER_S = 2000
-"""If more rules than this have waiting events, they are checked for due retries less often than every second."""
 
 
 def _is_bad_input(error: Exception) -> bool:
@@ -52,88 +46,48 @@ class Delivery:
 
     def __init__(self, me: str, state: ReplicatedState, services: Services, *,
                  look_every_s: float = LOOK_EVERY_S,
-                 hand_over: Callable[[Event], Awaitable[bool]] | None = None) -> None:
+                 hand_over: Callable[[Event], Awaitable[bool]] | None = None,
+                 available: Callable[[], Sequence[str]] = tuple) -> None:
         """`hand_over` returns True if it has given an event to a member that is better able to perform it."""
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
         self.look_every_s, self._hand_over = look_every_s, hand_over
-        self._running: dict[str, set[int]] = {}
-        self._slots = trio.CapacityLimiter(MAX_RUNNING)
-        self._started, self._ended = 0, trio.Event()
-        self._changed_rules: set[str] = set()
-        self._wake = trio.Event()
-        state.subscribe(self._applied)
-        state.on_installed(lambda: self._wake.set())
+        self._dispatcher = Dispatcher(me, state, services.epoch, self._deliver, available)
 
     async def run(self) -> None:
-        """Starts due events until cancelled. Checks after each relevant commit, and every second while events wait."""
+        """Starts due events until cancelled."""
         while self._machine.settings.is_paused:  # Only a restore pauses a cluster, so it cannot happen again later.
             await trio.sleep(self.look_every_s)
-        events, all_at, walk = self._machine.events, 0.0, Walk()
-        async with trio.open_nursery() as nursery:
-            while True:
-                self._wake = trio.Event()
-                names, self._changed_rules = self._changed_rules, set()
-                if trio.current_time() >= all_at:
-                    names |= {name async for name in walk.over(events.waiting_rules(self._me), 4)}
-                    all_at = trio.current_time() + max(self.look_every_s, len(names) / RULES_PER_S)
-                async for name in walk.over(names, QUERY_COST):
-                    await self._start_due(name, nursery)
-                is_owner = self._machine.rules.may_have_work and self._me in events.owners()
-                with trio.move_on_at(all_at if is_owner else float("inf")):
-                    await self._wake.wait()
+        await self._dispatcher.run(self.look_every_s)
 
-    async def _start_due(self, name: str, nursery: trio.Nursery) -> None:
-        while self._started >= MAX_STARTED:
-            self._ended = trio.Event()
-            await self._ended.wait()
-        events = self._machine.events
-        if not events.due(self._me, name, now_ms(), 1) or (rule := self._machine.rules.of_events(name)) is None:
-            return
-        running, most = self._running.setdefault(name, set()), rule.spec["parallel"]
-        for number in events.due(self._me, name, now_ms(), most) if len(running) < most else ():
-            if number not in running and len(running) < most:
-                running.add(number)
-                self._started += 1
-                nursery.start_soon(self._deliver, name, number)
-
-    def _applied(self, *_: object) -> None:
-        stirred = self._machine.events.stirred
-        while stirred:
-            member, rule = stirred.pop()
-            if member == self._me:
-                self._wake_for(rule)
-
-    def _wake_for(self, rule: str) -> None:
-        self._changed_rules.add(rule)
-        self._wake.set()
-
-    async def _deliver(self, rule: str, number: int) -> None:
+    async def _deliver(self, slot: Slot) -> None:
+        event = slot.event
         try:
-            async with self._slots:
-                await self._epoch.barrier()
-                event = self._machine.events.get(number)
-                if (event is not None and (event.member, event.state, event.blocked) == (self._me, WAITING, 0)
-                        and not (self._hand_over and await self._hand_over(event))):
-                    await self._report(event, await self._attempt(event))
+            await self._epoch.barrier()
+            if (self._machine.events.get(event.id) == event and not (self._hand_over and await self._hand_over(event))
+                    and self._dispatcher.confirm(slot)):
+                outcome = await self._attempt(event, slot)
+                await self._report_destination(slot, outcome.answer)
+                await self._report(event, outcome)
         except RaftmftError:
             await trio.sleep(self.look_every_s)
         except Exception as error:
-            await self._fail(number, contain(error, f"event {number} of rule {rule}"))
-        finally:
-            self._running[rule].discard(number)
-            if not self._running[rule]:
-                del self._running[rule]
-            self._started -= 1
-            self._ended.set()
-            self._wake_for(rule)
+            await self._fail(event.id, contain(error, f"event {event.id} of rule {event.rule}"))
         note_run()
+
+    async def _report_destination(self, slot: Slot, error: str) -> None:
+        """Waits out an election, because the next event would otherwise repeat a login that was refused."""
+        while command := self._dispatcher.report(slot, error.encode(errors="replace").decode()):
+            with suppress(RaftmftError):
+                await self._epoch.execute(command)
+                return
+            await trio.sleep(self.look_every_s)
 
     async def _fail(self, number: int, text: str) -> None:
         """Fails an event after a bug outside its action. Trying again could repeat an action without end."""
         if (event := self._machine.events.get(number)) is not None and event.member == self._me:
             await self._report(event, EventAttempt(event.id, event.turn, text))
 
-    async def _attempt(self, event: Event) -> EventAttempt:
+    async def _attempt(self, event: Event, slot: Slot) -> EventAttempt:
         spec, least_ms = self._machine.rules.spec_of(event.version), 0
         attempt, answer = None, ""
         try:
@@ -141,9 +95,12 @@ class Delivery:
                 raise Failed(f"this {'file' if event.size else 'empty file'} may be the marker of event {earlier}, "
                              f"which has failed; retry both events, or drop event {earlier} first", final=True)
             attempt = self._attempt_at(event)
+            if isinstance(attempt, Attempt):
+                attempt.on_connected = slot.connected
             await attempt.run()
             return EventAttempt(event.id, event.turn, "", 0, attempt.label, attempt.answer, attempt.input_step)
         except (Failed, RaftmftError, OSError) as error:
+            slot.failure = error
             text = str(error) or type(error).__name__
             answer = getattr(error, "answer", "")
             is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)

@@ -12,6 +12,7 @@ from raftmft.core.identity.access.catalog import missing
 from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import BatchClose, EventRetry
+from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, MAX_RETRIED, STATES, WAITING, Event, page_of
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import batches
@@ -31,7 +32,7 @@ from raftmft.text.display import counted
 
 EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
          "due": (str, None), "waits_for": str, "blocks": int, "progress": str, "superseded": str, "facts": None,
-         "batch": (batches.SUMMARY, None)}
+         "batch": (batches.SUMMARY, None), "destination": str}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
 _WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
           Field("waiting", "flag", "with rule: also select its waiting events"))
@@ -145,8 +146,9 @@ class EventsApi:
         return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
                 "due": iso(event.due_ms) if is_scheduled else None,
-                "waits_for": self._machine.events.blocker(event),
                 "blocks": self._machine.events.order.blocked_by(event) if event.attempts else 0,
+                "waits_for": self._machine.events.blocker(event) or self._machine.outages.blocker(event, now_ms()),
+                "destination": label_of(event.destination) if event.state != DONE else "",
                 "progress": progress_text(event) or entry_progress(self._machine, event),
                 "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
                 "facts": placeholder_values(self._machine, event.rule, event.facts),

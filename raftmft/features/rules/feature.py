@@ -15,6 +15,7 @@ from raftmft.features.rules import attention, batches, document, impact, mail_se
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
+from raftmft.features.rules.destinations import HeldDestinations
 from raftmft.features.rules.events_api import EventsApi
 from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.features.rules.inspection_api import InspectionApi
@@ -27,7 +28,9 @@ from raftmft.node.api.attention import Entry, count_of
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.operations import Operation
 from raftmft.node.config.sections import Section
+from raftmft.node.host.clock import now_ms
 from raftmft.node.members.facts import BrokenRule
+from raftmft.node.runtime.jobs import available_members
 from raftmft.node.runtime.tasks import Task
 
 GAUGES = {
@@ -37,6 +40,9 @@ GAUGES = {
     "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest; also delayed mail",
     "events_overdue": "Events that have waited for more than 15 minutes without an error, among the 1,000 oldest",
     "batches_overdue": "Batches that have waited for their marker or their start for longer than rules.batch_wait_s",
+    "destinations_down": "Destinations of actions that are down while events wait for them",
+    "events_in_outage": "Events that wait for those destinations, up to 1,000; they also count as retrying",
+    "connections_paused": "Connections that are paused",
     "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
     "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
     "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
@@ -76,7 +82,8 @@ class RulesFeature(Feature):
         self._delivery = Delivery(node.me, node.state, Services(
             self._machine, node.epoch, node.vault, node.contents, self.inspector, node.settings,
             lambda: node.space.volume([member.id for member in view.storing()], view.replicas()), self._transfers,
-            mail.mailer), hand_over=node.features.get(ConnectionsFeature).mounts.hand_over)
+            mail.mailer), hand_over=node.features.get(ConnectionsFeature).mounts.hand_over,
+            available=partial(available_members, view, node.driver, omits_draining=True))
         self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.lost, node.certificate_expiries,
                                         view.is_distant)
 
@@ -102,8 +109,12 @@ class RulesFeature(Feature):
                 *batches.overdue(self._machine, now_ms)]
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
+        held = HeldDestinations(self._machine, now_ms())
+        in_outage = held.waiting(held.down)
         return {**{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
-                "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL),
+                "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL) + in_outage,
+                "events_in_outage": in_outage, "destinations_down": len(held.down),
+                "connections_paused": len(held.paused),
                 **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
                 "inspector_failures": self._node.outages.inspector_failures,
                 "rules_broken": len(status["broken_rules"]),

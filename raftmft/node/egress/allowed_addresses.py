@@ -69,7 +69,8 @@ async def addresses_of(host: str) -> list[str]:
     """Returns at least one address of the host, without checking them. Raises Failed if it has none."""
     addresses = (await _addresses(host))[:dialer.MAX_ADDRESSES]
     if not addresses:
-        raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings")
+        raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings",
+                     unavailable=True)
     return addresses
 
 
@@ -112,7 +113,7 @@ async def dial(host: str, port: int, addresses: Sequence[str], *,
                 return stream
         except (OSError, trio.TooSlowError) as error:
             failure = error if isinstance(error, OSError) else TimeoutError()
-    raise Failed(dialer.why_unreachable(address_text(host, port), failure))
+    raise Failed(dialer.why_unreachable(address_text(host, port), failure), unavailable=True)
 
 
 @functools.lru_cache(MAX_CONTEXTS)

@@ -23,7 +23,8 @@ from raftmft.node.host.settings import Settings
 from raftmft.outbound import dialer
 from raftmft.text.addresses import address_text
 
-MAX_THREADS = 64
+MAX_THREADS = 640
+"""More than the events that can run at the same time, so that servers that hang delay no others."""
 MAX_CONNECTIONS = 64
 MAX_RECEIVED_BYTES = 4 << 20
 MAX_END_S = 1.0
@@ -129,7 +130,8 @@ async def run(machine: Machine, settings: Settings, library: str, where: str, op
             raise Failed(f"{library} is not installed on {settings.name}; install raftmft there with the extra "
                          "[queues]") from None
         except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
-            raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}") from None
+            raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}",
+                         unavailable=True) from None
         finally:
             loop.close()
             for made in loop.sockets:

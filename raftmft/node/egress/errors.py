@@ -21,3 +21,9 @@ class Failed(Exception):
         self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
         self.unavailable, self.login_refused = unavailable or login_refused, login_refused
         self.bad_input = bad_input
+
+    def caused_by(self, cause: Failed | None) -> Failed:
+        """Adopts what another failure says about the destination, and returns this one."""
+        if cause is not None:
+            self.unavailable, self.login_refused = cause.unavailable, cause.login_refused
+        return self

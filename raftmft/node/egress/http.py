@@ -6,9 +6,10 @@ Redirects are not followed, proxy environment variables are ignored, and nothing
 from __future__ import annotations
 
 import re
+import socket
 import time
-from collections.abc import AsyncIterable, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterable, Callable, Mapping
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC
 from email.utils import parsedate_to_datetime
@@ -20,7 +21,7 @@ import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import ConfigError
-from raftmft.node.egress import allowed_addresses, proxies
+from raftmft.node.egress import allowed_addresses, keep_alive, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound.proxy import Proxy, ProxyError, parse
@@ -28,6 +29,7 @@ from raftmft.text.addresses import host_of
 
 MAX_BODY_BYTES = 4096
 MAX_RECEIVED_BYTES = 256 << 10
+MAX_DISCARD_S = 0.05
 MAX_RETRY_AFTER_S = 86_400
 _PORTS = {"http": 80, "https": 443}
 _PLAIN_REASON = re.compile(r"[A-Za-z'-]{1,16}(,? [A-Za-z'-]{1,16}){0,7}")
@@ -87,13 +89,17 @@ def header_text(text: str) -> str:
 
 async def request(machine: Machine, settings: Settings, method: str, url: str, headers: Mapping[str, str],
                   body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES,
-                  proxy: Proxy | None = None, may_forward: bool = False) -> Answer:
+                  proxy: Proxy | None = None, may_forward: bool = False, is_repeatable: bool = False,
+                  connected: Callable[[], None] = lambda: None) -> Answer:
     """Sends the request and returns the answer, whatever its status, with up to `most_bytes` of its body.
 
     A body in pieces is sent chunked unless `headers` has a Content-Length. Raises Failed, also if the proxy refuses the
     tunnel or the credentials; its message never contains the path or query. The caller limits the time by cancelling.
     `proxy` replaces the host's proxy and its exceptions. The request is tunneled, so that a proxy's page is never taken
     for the answer. With `may_forward`, an HTTP proxy forwards a request without TLS instead, which more of them allow.
+
+    A request that `is_repeatable` shares connections, and is sent again on a new one if a reused one breaks.
+    `connected` is called before the request is sent.
     """
     parts = check_url(url)
     host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
@@ -103,7 +109,7 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
     proxy = parse(route.proxy)
     forwarder = proxy if may_forward and proxy and not proxy.is_socks and not has_tls else None
     peer = f"{parts.netloc} (through {proxy})" if proxy else parts.netloc
-    sent = {"host": parts.netloc, "user-agent": "raftmft", "connection": "close"}
+    sent = {"host": parts.netloc, "user-agent": "raftmft"} | ({} if is_repeatable else {"connection": "close"})
     sent |= {name.lower(): value for name, value in headers.items()}
     if isinstance(body, bytes):
         sent["content-length"] = str(len(body))
@@ -119,14 +125,43 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
         raise Failed("a header contains characters that HTTP does not allow; correct it with raftmft rule set",
                      final=True) from None
     context = await trio.to_thread.run_sync(allowed_addresses.tls_context, ca) if has_tls else None
-    plain = await _connect(route.addresses, host, port, proxy)
-    stream: trio.abc.Stream = plain
-    connection = h11.Connection(h11.CLIENT)
+    key = (parts.scheme, host, port, ca, route.proxy, frozenset(route.addresses))
     try:
-        if proxy and not forwarder:
-            await proxies.open_tunnel(plain, proxy, host, port)
-        if context:
-            stream = trio.SSLStream(plain, context, server_hostname=host, https_compatible=True)
+        answer = None
+        if is_repeatable and (link := keep_alive.take(key)):
+            connected()
+            with suppress(trio.BrokenResourceError, h11.RemoteProtocolError):  # the server may just have closed it
+                answer = await _exchange(link, head, body, most_bytes, keeps=True)
+        if answer is None:
+            plain = await _connect(route.addresses, host, port, proxy)
+            link = keep_alive.Link(key, plain, plain)
+            with ExitStack() as on_failure:
+                on_failure.enter_context(plain.socket)
+                if proxy and not forwarder:
+                    await proxies.open_tunnel(plain, proxy, host, port)
+                if context:
+                    link.stream = secure = trio.SSLStream(plain, context, server_hostname=host, https_compatible=True)
+                    await secure.do_handshake()
+                on_failure.pop_all()
+            connected()
+            answer = await _exchange(link, head, body, most_bytes, keeps=is_repeatable)
+    except ProxyError as error:
+        raise Failed(str(error), retry_after_s=Answer(0, error.headers, b"").retry_after_s, unavailable=True) from None
+    except trio.BrokenResourceError as error:
+        raise Failed(f"{peer}: {allowed_addresses.reason(error)}", unavailable=True) from None
+    except h11.RemoteProtocolError:
+        raise Failed(f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log",
+                     unavailable=True) from None
+    if forwarder and answer.status == 407:
+        raise Failed(str(forwarder.refusal(answer.status, parts.netloc)), retry_after_s=answer.retry_after_s)
+    return replace(answer, forwarder=str(forwarder or ""))
+
+
+async def _exchange(link: keep_alive.Link, head: h11.Request, body: bytes | AsyncIterable[bytes], most_bytes: int, *,
+                    keeps: bool) -> Answer:
+    stream, connection = link.stream, h11.Connection(h11.CLIENT)
+    with ExitStack() as closing:
+        closing.enter_context(link.plain.socket)
         await stream.send_all(connection.send(head))
         if isinstance(body, bytes):
             await stream.send_all(connection.send(h11.Data(body)))
@@ -137,18 +172,24 @@ async def request(machine: Machine, settings: Settings, method: str, url: str, h
         if end := connection.send(h11.EndOfMessage()):
             await stream.send_all(end)
         answer = await _answer(stream, connection, most_bytes)
-    except ProxyError as error:
-        raise Failed(str(error), retry_after_s=Answer(0, error.headers, b"").retry_after_s) from None
-    except trio.BrokenResourceError as error:
-        raise Failed(f"{peer}: {allowed_addresses.reason(error)}") from None
-    except h11.RemoteProtocolError:
-            raise Failed(f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log"
-                         ) from None
-    finally:
-        plain.socket.close()
-    if forwarder and answer.status == 407:
-        raise Failed(str(forwarder.refusal(answer.status, parts.netloc)), retry_after_s=answer.retry_after_s)
-    return replace(answer, forwarder=str(forwarder or ""))
+        if keeps and await _is_reusable(link, connection):
+            closing.pop_all()
+            keep_alive.keep(link)
+        return answer
+
+
+async def _is_reusable(link: keep_alive.Link, connection: h11.Connection) -> bool:
+    """Discards the rest of the response, if it is short and arrives promptly."""
+    received = 0
+    with trio.move_on_after(MAX_DISCARD_S), suppress(trio.BrokenResourceError, h11.RemoteProtocolError, OSError):
+        while (connection.our_state, connection.their_state) == (h11.DONE, h11.SEND_BODY) and received < MAX_BODY_BYTES:
+            if connection.next_event() is h11.NEED_DATA:
+                # Some servers send the body only once the head is acknowledged.
+                link.plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+                data = bytes(await link.stream.receive_some())
+                received += len(data)
+                connection.receive_data(data)
+    return connection.our_state is connection.their_state is h11.DONE and not any(connection.trailing_data)
 
 
 async def _connect(addresses: list[str], host: str, port: int, proxy: Proxy | None) -> trio.SocketStream:
@@ -157,7 +198,7 @@ async def _connect(addresses: list[str], host: str, port: int, proxy: Proxy | No
     try:
         return await allowed_addresses.dial(proxy.host, proxy.port, addresses)
     except Failed as failure:
-        raise Failed(f"the proxy {failure}") from None  # These messages begin with the address.
+        raise Failed(f"the proxy {failure}", unavailable=True) from None  # These messages begin with the address.
 
 
 async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_bytes: int) -> Answer:

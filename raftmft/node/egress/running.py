@@ -61,7 +61,7 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
     program, user = argv[0], settings.command_user
     if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
         raise Failed(f'{settings.name} does not allow this program; add commands = ["{clipped(program)}"] to its '
-                     f"{FILE_NAME} and restart it")
+                     f"{FILE_NAME} and restart it", unavailable=True)
     try:
         account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
     except (KeyError, ValueError):
@@ -72,17 +72,18 @@ async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncItera
     if os.geteuid() == 0:
         if not account:
             raise Failed(f"{settings.name} has no user {user} to run commands as; on that host, run useradd --system "
-                         f"{user}")
+                         f"{user}", unavailable=True)
         async with _start_supervisor(program) as supervisor:
             return await _communicate(supervisor, request | account, stdin, sink)
     if user != COMMAND_USER:
         raise Failed(f"{settings.name} does not run as root and cannot switch to {user}; remove command_user from its "
-                     f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service")
+                     f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service", unavailable=True)
     try:
         supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
     except OSError:
         raise Failed(f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
-                     "raftmft-command.socket (without systemd, set command_user to the node's own user)") from None
+                     "raftmft-command.socket (without systemd, set command_user to the node's own user)",
+                     unavailable=True) from None
     with supervisor.socket:
         return await _communicate(supervisor, request, stdin, sink)
 
@@ -115,7 +116,7 @@ async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
                                                            stderr=subprocess.DEVNULL, env=_ENVIRONMENT,
                                                            start_new_session=True)
         except OSError as error:
-            raise Failed(f"{program} cannot be started: {error.strerror}") from None
+            raise Failed(f"{program} cannot be started: {error.strerror}", unavailable=True) from None
         try:
             yield trio.SocketStream(here)
         finally:
@@ -172,7 +173,7 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
         try:
             pipes = await _send_request(supervisor, request, kept)
         except (OSError, trio.BrokenResourceError) as error:
-            raise Failed(f"{program} cannot be started: {error}") from None
+            raise Failed(f"{program} cannot be started: {error}", unavailable=True) from None
         try:
             async with trio.open_nursery() as feeding:
                 feeding.start_soon(feed, pipes[0])
@@ -188,4 +189,4 @@ async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], s
         return Ran(int(end), bytes(output), bytes(errors))
     except ValueError:
         why = clipped(end.decode(errors="replace").strip('"')) or "its supervisor process exited; see the system log"
-        raise Failed(f"{program} cannot be run: {why}") from None
+        raise Failed(f"{program} cannot be run: {why}", unavailable=True) from None

@@ -93,6 +93,8 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
                   b"x", 6, c.Verdict((1,))),
     c.ConnectionSet("a", "{}", b"s", 1, "root"), c.ConnectionUsed("a", 1, "test", "n1", "no"),
     c.PushHandOver(1, 0, "n1", "n2"),
+    c.DestinationReport("d", "broken", 1, "e", "m", 2, 3, True), c.EventsRoute("m", (1,), "h"),
+    c.EventsExpire("m", "r", "d"), c.ConnectionPause("n", True, 5, "a"),
     c.ExpectationSet("a", "{}", 1, 2, 3, "*.csv", "06:00", "root"), c.ExpectationsTick(),
     c.ExpectationDue("a", 1, 2, 3, 4, "*.csv", "06:00", "two"), c.MissDismiss((1, 2), "a", "root"),
     c.RuleSet("a", "{}", 1, "root"), c.Happened("a", "expiry", "ann", 5, "soon", "ann"), c.EventStep(1, 2, "no", 3),

@@ -90,6 +90,7 @@ async def run(options: Options, job: Job, sink: running.Sink | None = None) -> r
 
 
 async def _perform(options: Options, job: Job) -> str:
+    job.connected()  # a program has no login, and may hang because of one file
     if not options["to"]:
         await _run_successfully(options, job)
         return _SUCCESS

@@ -108,14 +108,18 @@ async def deliver(options: Options, job: Job, subject: str, content: Message) ->
     host = smtp.Server.of(options).endpoint[0] if options["server"] else server_text(options)
     recipients = Recipients(_recipients(options), job.progress)
     session_error, is_final = "", False
+    cause: Failed | None = None
     if recipients.pending():
         try:
             await _transmit(options, job, subject, content, recipients)
         except smtp.SessionRefused as refusal:
             hint = "fix the cause and run raftmft event retry" if refusal.final else "see its log"
-            session_error, is_final = f"{refusal}; {hint}", refusal.final
+            session_error, is_final, cause = f"{refusal}; {hint}", refusal.final, refusal
         except Failed as failure:
-            session_error, is_final = str(failure), failure.final
+            session_error, is_final, cause = str(failure), failure.final, failure
+        finally:
+            if recipients.has_session:
+                job.connected()
     if not recipients.pending() and not recipients.refused:
         return f"SMTP {recipients.confirmation}" if recipients.confirmation else "accepted in an earlier attempt"
     is_final = is_final or not recipients.pending()
@@ -127,7 +131,7 @@ async def deliver(options: Options, job: Job, subject: str, content: Message) ->
     progress = recipients.progress(keep_refusals=not is_final)
     if progress != job.progress and not await _save(job, progress):
         problems.append("the result could not be saved, so a retry may send duplicates")
-    raise Failed("; ".join(problems), final=is_final)
+    raise Failed("; ".join(problems), final=is_final).caused_by(cause)
 
 
 async def _test(options: Options, job: Job) -> str:

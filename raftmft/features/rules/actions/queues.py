@@ -12,6 +12,8 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
+import trio
+
 from raftmft.features.rules.actions import bodies
 from raftmft.features.rules.actions.base import TEST_EVENT, Facts, Job, Kind, Options, check_template, fill, is_yes
 from raftmft.features.rules.actions.forms import CA, CHOICE, FLAG, Form, Input
@@ -79,15 +81,16 @@ async def _amqp_login(connection: Any, server: str, user: str) -> None:
         await connection.connect()
     except aiormq.ProbableAuthenticationError:
         raise Failed(f"{server} rejected the authentication of '{clipped(user, 64)}' (ACCESS_REFUSED); check user and "
-                     "password") from None
+                     "password", login_refused=True) from None
     except aiormq.AuthenticationError:
-        raise Failed(f"{server} does not offer the SASL mechanism PLAIN; enable it on the broker") from None
+        raise Failed(f"{server} does not offer the SASL mechanism PLAIN; enable it on the broker",
+                     unavailable=True) from None
     except aiormq.AMQPConnectionError as error:
         if not isinstance(error.__cause__, asyncio.IncompleteReadError | ConnectionResetError):
             raise
         # AMQP 0-9-1 prescribes this reaction to a wrong password; the error message is RabbitMQ's extension.
         raise Failed(f"{server} closed the connection during the login; check user and password, then port and "
-                     "tls") from None
+                     "tls", unavailable=True) from None
 
 
 async def _amqp(options: Options, job: Job) -> str:
@@ -101,6 +104,7 @@ async def _amqp(options: Options, job: Job) -> str:
                                        context=allowed_addresses.tls_context(options["ca"]) if has_tls else None)
         try:
             await _amqp_login(connection, server, options["user"])
+            trio.from_thread.run_sync(job.connected)
             channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
             await channel.basic_publish(
                 bodies.body(options, job.facts), exchange=options["exchange"], routing_key=key, mandatory=True,
@@ -164,8 +168,9 @@ async def _kafka(options: Options, job: Job) -> str:
                 await producer.start()
             except aiokafka.errors.KafkaConnectionError:
                 if problem := await kafka_login.diagnose(_brokers(options), client_options):
-                    raise Failed(problem) from None
+                    raise Failed(problem, unavailable=True, login_refused="authentication of" in problem) from None
                 raise
+            trio.from_thread.run_sync(job.connected)
             stored = await producer.send_and_wait(
                 options["topic"], bodies.body(options, job.facts),
                 key=fill(options["key"], job.facts, str).encode() or None,

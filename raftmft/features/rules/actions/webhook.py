@@ -22,6 +22,7 @@ from raftmft.outbound import proxy
 SECRET_BYTES = 32
 """The specification asks for 24 to 64."""
 _BAD_INPUT = (400, 413, 414, 415, 422, 431)
+_UNAVAILABLE = (429, 502, 503, 504)
 _SECRET_PREFIX = "whsec_"
 _HEADER = re.compile(r"([A-Za-z0-9_-]+):([ -~]*)")
 _OWN_HEADERS = re.compile(r"host|connection|upgrade|transfer-encoding|content-(length|type)|idempotency-key|webhook-.*")
@@ -106,11 +107,13 @@ async def _perform(options: Options, job: Job) -> str:
         headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
     # The response body is not read, so that a rule cannot be used to view pages in a private network.
     answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
-                                proxy=proxy.parse(options["proxy"]), may_forward=True)
+                                proxy=proxy.parse(options["proxy"]), may_forward=True, is_repeatable=True,
+                                connected=job.connected)
     if answer.status // 100 != 2:
         raise Failed(_error_message(url, answer.status, answer.forwarder), final=answer.status == 410,
                      bad_input=answer.status in _BAD_INPUT and not answer.retry_after_s,
-                     retry_after_s=answer.retry_after_s, answer=answer.status_text)
+                     retry_after_s=answer.retry_after_s, unavailable=answer.status in _UNAVAILABLE,
+                     answer=answer.status_text)
     return answer.status_text
 
 

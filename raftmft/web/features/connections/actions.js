@@ -3,7 +3,7 @@
 import { TestReport } from "./test-report.js";
 import { html } from "../../preact.js";
 import { T } from "../../texts.js";
-import { admin, field, file, flag, folded, linesOf, needed, secret } from "../../actions/fields.js";
+import { admin, field, file, flag, folded, linesOf, needed, operator, period, secret, whole } from "../../actions/fields.js";
 
 const clearable = (name, option, more) => field(name, option, { emptied: "none", ...more });
 const password = field("password", "--password-file FILE", secret);
@@ -33,7 +33,8 @@ const FIELDS = {
       clearable("sse_kms_key_id", "--s3-sse-kms-key-id {}", { sentAs: "s3_sse_kms_key_id" }), ...trust, legacy)],
   directory: [clearable("file_mode", "--file-mode {}")],
 };
-const note = folded(field("note", "--note {}"));
+const note = folded(field("parallel_pushes", "--parallel {}", { ...whole, sentAs: "parallel" }),
+  field("note", "--note {}"));
 /** They precede the fields of the secrets, so that a new value takes their place in the request. */
 const removals = folded(
   field("without_password", "--password-file none", { ...flag, sentAs: "password", read: () => "" }),
@@ -51,6 +52,9 @@ export const ACTIONS = {
   ])),
   connectionTest: admin("POST /connections/{name}/test", "connection test {name}", {
     result: [], show: (report) => html`<${TestReport} report=${report} />` }),
+  connectionPause: operator("POST /connections/{name}/pause", "connection pause {name}", {
+    fields: [field("pause_for", "--for {}", { ...period, sentAs: "duration_s" })] }),
+  connectionResume: operator("POST /connections/{name}/resume", "connection resume {name}"),
   connectionRemove: admin("DELETE /connections/{name}", "connection remove {name}", {
     confirm: "name", leadsTo: "connections", impact: "connection-remove?name" }),
 };

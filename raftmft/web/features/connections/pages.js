@@ -17,7 +17,7 @@ const subjectOf = (one) => ({
   ca_certificate: one.ca, server_fingerprint: one.fingerprint, own_certificate: one.client_certificate,
   endpoint: one.s3_endpoint, region: one.s3_region, addressing: one.s3_addressing, note: one.note,
   legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse, sse_kms_key_id: one.s3_sse_kms_key_id,
-  file_mode: one.file_mode,
+  file_mode: one.file_mode, parallel_pushes: one.parallel,
   credential_process: one.s3_credential_process,
   ...Object.fromEntries(one.secrets.map((secret) => [`has_${secret === "key" ? "private_key" : secret}`, true])),
 });
@@ -25,8 +25,9 @@ const subjectOf = (one) => ({
 const addButtons = () => buttons(["sftpConnectionAdd", "ftpsConnectionAdd", "s3ConnectionAdd",
   "directoryConnectionAdd"]);
 const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.problem(name, line)));
-const stateOf = ({ problems, last_use }) =>
-  badge(problems.length || last_use?.error ? "failed" : last_use ? "ok" : "untried");
+const stateOf = ({ problems, last_use, paused }) =>
+  badge(paused ? "paused" : problems.length || last_use?.error ? "failed" : last_use ? "ok" : "untried");
+const pauseOrResume = ({ paused }) => (paused ? "connectionResume" : "connectionPause");
 const lastUse = (use) => (use ? html`${when(use.time)}, ${text(use.purpose)}` : "");
 const usedBy = (users) => users.map(({ kind, name }, at) =>
   html`${at > 0 && ", "}${link(`${kind} ${name}`, kind === "job" ? "job" : "rule", { name })}`);
@@ -42,7 +43,7 @@ function Connections() {
         server_url: (_, { url }) => url,
         used_by: usedBy,
         last_use: lastUse,
-        actions: (_, { name }) => buttons(["connectionTest"], { name }, name),
+        actions: (_, one) => buttons(["connectionTest", pauseOrResume(one)], { name: one.name }, one.name),
       }} />`;
   return html`
     ${pageActions(addButtons())}
@@ -52,7 +53,11 @@ function Connections() {
 function Connection({ query: { name = "?" } }) {
   const show = (one) => {
     const values = {
-      state: stateOf(one), server_url: code(one.url), protocol: one.protocol, endpoint: one.s3_endpoint,
+      state: stateOf(one), paused_since: one.paused && when(one.paused.since),
+      paused_until: one.paused && (one.paused.until ? when(one.paused.until) : WORDS.untilResumed),
+      down_since: one.down && when(one.down.since), next_probe: one.down && !one.paused && when(one.down.next_probe),
+      waiting_events: one.waiting, parallel_pushes: one.parallel,
+      server_url: code(one.url), protocol: one.protocol, endpoint: one.s3_endpoint,
       region: one.s3_region, trusts: one.trusts.length && one.trusts.map((line) => html`<div>${text(line)}</div>`),
       ssh_rsa: one.ssh_rsa, legacy_algorithms: one.legacy_algorithms, sse: one.s3_sse,
       sse_kms_key_id: one.s3_sse_kms_key_id,
@@ -62,7 +67,7 @@ function Connection({ query: { name = "?" } }) {
       used_by: one.used_by.length ? usedBy(one.used_by) : WORDS.unused, last_use: lastUse(one.last_use),
       note: one.note,
     };
-    const actions = ["connectionTest", `${one.kind}ConnectionSet`, "connectionRemove"];
+    const actions = ["connectionTest", pauseOrResume(one), `${one.kind}ConnectionSet`, "connectionRemove"];
     return html`
       ${pageActions(buttons(actions, subjectOf(one), one.name))}
       ${problems(one)}

@@ -43,8 +43,12 @@ export const TEXTS = {
     own_certificate: "Client certificate", without_password: "Remove the stored password",
     without_key: "Remove the stored private key", used_by: "Used by", last_use: "Last use", trusts: "Trusts",
     stored_secrets: "Stored secrets", legacy_algorithms: "Allow legacy algorithms", file_mode: "Mode of new files",
+    parallel_pushes: "Concurrent pushes", pause_for: "Duration", waiting_events: "Waiting events",
+    paused_since: "Paused since", paused_until: "Paused until", down_since: "Down since", next_probe: "Next probe",
   },
   hints: {
+    parallel_pushes: "The limit for the whole cluster. With 0, the rules decide.",
+    pause_for: "Example: 4h. Leave empty to pause until you resume it.",
     legacy_algorithms: "Old ciphers, key exchanges, host keys and TLS versions. Current ones are still preferred.",
     implicit_tls: "Begin with TLS instead of AUTH TLS. Port 990 implies it.",
     own_certificate: "Only if the server asks for one. It needs the private key below.",
@@ -61,10 +65,14 @@ export const TEXTS = {
     connectionTest: action("Test", "This member connects, verifies the server, logs in and lists the directory. "
       + "Nothing is written, so the permission to write is not tested. A mounted directory is tested from every "
       + "member."),
+    connectionPause: action("Pause", "Events wait without using up their attempts, and jobs do not start. Transfers "
+      + "and runs that have already begun are completed."),
+    connectionResume: action("Resume", "The waiting events and the jobs that are due start immediately."),
     connectionRemove: action("Remove", "This is refused while a rule, a waiting event or a job uses the connection."),
   },
   connections: {
     none: ["No connections", "Add a partner's server, and then use it in a job or in a rule's push action."],
+    untilResumed: "It is resumed",
     members: "Results of the members",
     unused: "Nothing", steps: "Steps of the test", step: STEPS, notTested: "The connection was not tested.",
     secret: {

@@ -8,6 +8,7 @@ import hmac
 import json
 import time
 from email.utils import formatdate
+from functools import partial
 from urllib.parse import parse_qs, unquote
 from xml.etree import ElementTree
 
@@ -19,7 +20,7 @@ from raftmft.core.names import text_of
 from raftmft.core.rules.file_lists import BATCH_FACTS
 from raftmft.core.rules.store import FAILURE_FACTS
 from raftmft.features.rules.actions import bodies, webhook
-from raftmft.node.egress import http
+from raftmft.node.egress import http, keep_alive
 from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, server_tls
 from tests.support.rules.webhook_receiver import receiver
@@ -143,3 +144,19 @@ async def test_tls_wants_a_known_authority_and_the_right_name(nursery: trio.Nurs
 def test_what_is_wrong_is_named_when_the_rule_is_set(option: str, value: str) -> None:
     with pytest.raises(ValueError, match=option):
         checked("webhook", **{"url": "https://h/", option: value})
+
+
+async def test_a_connection_is_reused_until_the_receiver_drops_it(nursery: trio.Nursery, monkeypatch) -> None:
+    async def answer_twice(stream: trio.SocketStream) -> None:
+        requests.append(0)
+        while requests[-1] < 3 and (data := await stream.receive_some()):
+            requests[-1] += data.endswith(b"}")
+            if data.endswith(b"}") and requests[-1] < 3:
+                await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+
+    requests: list[int] = []
+    monkeypatch.setattr(keep_alive, "keep", partial(keep_alive.keep, idle_s=600))
+    (listener,) = await nursery.start(partial(trio.serve_tcp, answer_twice, 0, host="127.0.0.1"))
+    for _ in range(3):
+        assert await do("webhook", job(), url=f"http://127.0.0.1:{listener.socket.getsockname()[1]}") == "HTTP 200 OK"
+    assert requests == [3, 1]

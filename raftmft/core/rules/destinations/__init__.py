@@ -1,0 +1,7 @@
+"""The queues of the destinations of actions. Requires feature level 14.
+
+    names.py     derives the destination from an action
+    health.py    the state of one destination, and how results change it
+    store.py     reads the queues, and chooses the member for an event
+    handlers.py  applies the commands
+"""

@@ -1,0 +1,67 @@
+"""Derives the destination of a stored action. It runs in `apply`, so it accepts any line."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import zlib
+from functools import lru_cache
+from typing import NamedTuple
+
+CONNECTION, CLUSTER_MAIL = "connection ", "the cluster's mail server"
+_NOUNS = {"push": "SFTP server", "mail": "mail server", "report": "mail server", "amqp": "AMQP broker",
+          "kafka": "Kafka broker"}
+_VARIANT = " #"
+
+
+class Target(NamedTuple):
+    """Where an action goes. `name` is its destination, or "" for an action on the cluster's own files.
+
+    `subject` identifies what it asks of the destination, such as its URL.
+    """
+
+    name: str = ""
+    subject: int = 0
+    has_login: bool = False
+    is_push: bool = False
+
+
+@lru_cache(4096)
+def target_of(line: str, sealed: str) -> Target:
+    """Actions that verify or reach a server in different ways get different names, because only one may be wrong."""
+    try:
+        kind, *words = shlex.split(line)
+        given = dict(word.split("=", 1) for word in words)
+        name = _name(kind, given).encode(errors="replace").decode()
+    except (ValueError, LookupError):
+        return Target()
+    access = [given.get(option, "").strip() for option in ("host_key", "ssh_rsa", "ca", "tls", "mechanism")]
+    access.append(sealed if given.get("proxy") else "")
+    if name and any(access) and name != CLUSTER_MAIL and not name.startswith(CONNECTION):
+        name += f"{_VARIANT}{_checksum(' '.join(access)):08x}"
+    return Target(name, _checksum(given.get("url", line)), bool(name and given.get("user")), kind == "push")
+
+
+def label_of(name: str) -> str:
+    """Returns the name of a destination as people see it."""
+    return name.partition(_VARIANT)[0]
+
+
+def _name(kind: str, given: dict[str, str]) -> str:
+    if kind == "webhook":
+        scheme, _, host, *_ = re.split("[/?]", given["url"].lower())
+        return f"webhook {scheme}//{host.removesuffix(':443' if scheme == 'https:' else ':80')}"
+    if kind == "command":
+        return f"program {shlex.split(given['run'])[0]}"
+    if kind not in _NOUNS:
+        return ""
+    if given.get("connection"):
+        return CONNECTION + given["connection"]
+    if kind in ("mail", "report") and not given.get("server"):
+        return CLUSTER_MAIL
+    user = given.get("user", "")
+    return f"{_NOUNS[kind]} {user}{user and '@'}{given['server'].lower().removesuffix(':22')}"
+
+
+def _checksum(text: str) -> int:
+    return zlib.crc32(text.encode(errors="replace"))

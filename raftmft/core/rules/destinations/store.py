@@ -1,0 +1,115 @@
+"""Reads the queues of destinations, and chooses the member for an event. No query grows with a queue.
+
+An event is only ever run by its owner. To limit what the whole cluster does, one member *serves* a destination, and the
+others pass their events to it. That is so while it is down, and always if it has a login or a limit. A healthy
+destination therefore needs no entries besides those of its events.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from raftmft.core.command import RELEASE_0_5
+from raftmft.core.rules.destinations.health import Destination
+from raftmft.core.rules.destinations.names import CONNECTION, Target, target_of
+from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+
+QUEUE = "events INDEXED BY events_queued WHERE state = 'waiting' AND blocked = 0 AND member = ?1 AND rule = ?2"
+WAITING_FOR = "events INDEXED BY events_by_destination WHERE state = 'waiting' AND destination != '' AND destination ="
+MAX_COUNTED = 1000
+ROWS_EXAMINED = 8
+FORGET_AFTER_MS = 2 * 86_400_000
+
+
+class DestinationStore:
+    """Below feature level 14, all events have the destination ""."""
+
+    def __init__(self, state: State, settings: Settings, registry: RuleRegistry) -> None:
+        self._state, self._settings, self._registry = state, settings, registry
+
+    @property
+    def exist(self) -> bool:
+        """Whether the feature level has destinations."""
+        return self._settings.level >= RELEASE_0_5
+
+    def rows(self, query: str, *values: Any) -> list[Any]:
+        """Runs a statement, unless the feature level is too low."""
+        return self._state.db.execute(query, values).fetchall() if self.exist else []
+
+    def get(self, name: str) -> Destination:
+        """Returns the state of a destination. One without a row is healthy."""
+        rows = self.rows("SELECT * FROM destinations WHERE name = ?", name) if name else []
+        return Destination(*rows[0]) if rows else Destination(name)
+
+    def of_connection(self, name: str) -> Destination:
+        """Returns the state of a connection."""
+        return self.get(CONNECTION + name)
+
+    def troubled(self) -> list[Destination]:
+        """Returns the destinations that are down, or have been paused."""
+        return [Destination(*row) for row in self.rows(
+            "SELECT * FROM destinations INDEXED BY destinations_troubled WHERE failures + paused_ms > 0 ORDER BY name")]
+
+    def target(self, version: int, step: int) -> Target:
+        """Returns where a step of a version of a rule goes. The cluster's own messages have the version 0."""
+        actions = self._registry.spec_of(version)["actions"] if version and self.exist else []
+        return target_of_action(actions[step]) if step < len(actions) else Target()
+
+    def limit(self, name: str) -> int:
+        """Returns the limit that is set on a connection, or 0."""
+        return int(self._field(name, "parallel") or 0)
+
+    def has_login(self, target: Target) -> bool:
+        """Whether the destination has an account that failed logins could lock."""
+        return target.has_login or str(self._field(target.name, "url")).lower().startswith(("sftp:", "ftp"))
+
+    def needs_member(self, target: Target) -> bool:
+        """Whether one member serves the destination even while it is healthy."""
+        return self.has_login(target) or self.limit(target.name) > 0
+
+    def queues(self, member: str, rule: str) -> Iterator[str]:
+        """Yields the destinations for which a member may have events of a rule."""
+        yield (name := "")
+        while rows := self.rows(f"SELECT destination FROM {QUEUE} AND destination > ?3 ORDER BY destination LIMIT 1",
+                                member, rule, name):
+            yield (name := rows[0][0])
+
+    def waiting(self, name: str, most: int = MAX_COUNTED) -> int:
+        """Returns the number of events whose next action goes to a destination, up to `most`."""
+        return sum(row[0] for row in self.rows(f"SELECT count(*) FROM (SELECT 1 FROM {WAITING_FOR} ? LIMIT ?)",
+                                               name, most))
+
+    def _field(self, name: str, field: str) -> Any:
+        rows = self.rows("SELECT json_extract(spec, ?) FROM connections WHERE name = ?", f"$.{field}",
+                         name.removeprefix(CONNECTION)) if name.startswith(CONNECTION) else []
+        return rows[0][0] if rows else None
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def put(self, one: Destination) -> None:
+        """Stores the state of a destination, and deletes a few rows that are no longer needed."""
+        self.rows("DELETE FROM destinations WHERE name IN (SELECT name FROM destinations WHERE name > ? ORDER BY name "
+                  f"LIMIT ?) AND name NOT LIKE '{CONNECTION}%' AND max(failed_ms, counted_ms) < ? AND NOT EXISTS "
+                  f"(SELECT 1 FROM {WAITING_FOR} destinations.name)", one.name, ROWS_EXAMINED,
+                  self._state.stamp_ms - FORGET_AFTER_MS)
+        self.rows(f"INSERT OR REPLACE INTO destinations VALUES ({','.join('?' * len(one))})", *one)
+
+    def assign(self, version: int, step: int, member: str, *, may_be_running: bool = False) -> dict[str, str]:
+        """Returns the columns for an event of `member` that is at this step."""
+        if not self.exist:
+            return {}
+        one = self.get((target := self.target(version, step)).name)
+        if not one.member and self.needs_member(target):
+            self.put(one._replace(member=member, counted_ms=self._state.stamp_ms))
+        return {"destination": one.name, "member": member if may_be_running else one.member or member}
+
+    def hand_over(self, name: str, member: str, heir: str) -> None:
+        """Lets `heir` serve a destination, if `member` does so now."""
+        self.rows("UPDATE destinations SET member = ? WHERE name = ? AND member = ?", heir, name, member)
+
+
+def target_of_action(action: Any) -> Target:
+    """Returns where a stored action goes."""
+    return target_of(str(action.get("line")), str(action.get("sealed"))) if isinstance(action, dict) else Target()

@@ -1,0 +1,79 @@
+"""What administrators see of destinations that are down or paused, and which login their waiting events use."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.destinations.health import REFUSED, Destination
+from raftmft.core.rules.destinations.names import CONNECTION, label_of
+from raftmft.core.rules.destinations.store import MAX_COUNTED, target_of_action
+from raftmft.node.api.attention import Entry, clipped_error, command_for, named, only
+from raftmft.text.ages import age_text
+from raftmft.text.display import counted
+
+DOWN, PAUSED = "down-destinations", "paused-connections"
+
+
+def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: int) -> dict[str, Any]:
+    """Returns an event's `spec` with the credentials that a step has now, if nothing else about it has changed.
+
+    Otherwise, the waiting events would try an old password, and keep the destination down for the new ones.
+    """
+    actions = spec["actions"]
+    action = actions[step]
+    if not machine.events.destinations.exist or not target_of_action(action).has_login:
+        return spec
+    now = current.spec if (current := machine.rules.all.get(rule)) else {}
+    same = [one for one in (*now.get("actions", ()), *now.get("on_failure", ())) if one["line"] == action["line"]]
+    return spec | {"actions": [*actions[:step], same[0], *actions[step + 1:]]} if same and action not in same else spec
+
+
+class HeldDestinations:
+    """The destinations that are paused, and those that are down while events wait for them."""
+
+    def __init__(self, machine: Machine, now_ms: int) -> None:
+        self._store, self._now_ms = machine.events.destinations, now_ms
+        troubled = self._store.troubled()
+        self.paused = [one for one in troubled if one.is_paused(now_ms)]
+        self.down = [one for one in troubled
+                     if one.needs_attention and not one.is_paused(now_ms) and self._store.waiting(one.name, 1)]
+        self.names = {one.name for one in (*self.paused, *self.down)}
+
+    def waiting(self, destinations: list[Destination]) -> int:
+        """Returns the number of their events, up to MAX_COUNTED."""
+        count = 0
+        for one in destinations:
+            count += self._store.waiting(one.name, MAX_COUNTED - count)
+        return count
+
+    def entries(self) -> Iterator[Entry]:
+        """Yields at most one entry of each kind."""
+        if self.down:
+            first = min(self.down, key=lambda one: one.since_ms)
+            name = first.name.removeprefix(CONNECTION) if first.name.startswith(CONNECTION) else ""
+            others = f", and so {'is 1 other' if len(self.down) == 2 else f'are {len(self.down) - 1} others'}"
+            login = f" The next login is at {iso(first.retry_ms)}." * (
+                first.result == REFUSED and first.is_backing_off(self._now_ms))
+            yield Entry(DOWN, len(self.down), f"The {label_of(first.name).removeprefix('the ')} is down (for "
+                        f"{self._age(first.since_ms)}){others * (len(self.down) > 1)}; {self._queue(self.down)}.{login}"
+                        f" Last error: {clipped_error(first.error)}",
+                        command_for("connection show", name) if name else "raftmft event list --waiting",
+                        name * (len(self.down) == 1))
+        if self.paused:
+            names = [one.name.removeprefix(CONNECTION) for one in self.paused]
+            first, name = min(self.paused, key=lambda one: one.paused_ms), only(names)
+            end = f", until {iso(first.resume_ms)}" if name and first.resume_ms else ""
+            yield Entry(PAUSED, len(names), f"The {named('connection', names)} "
+                        f"{'has been paused for' if name else 'have been paused for up to'} "
+                        f"{self._age(first.paused_ms)}{end}; {self._queue(self.paused)}.",
+                        command_for("connection resume", name) if name else "raftmft connection list", name)
+
+    def _age(self, since_ms: int) -> str:
+        return age_text(max(0, self._now_ms - since_ms) // 1000)
+
+    def _queue(self, destinations: list[Destination]) -> str:
+        count = self.waiting(destinations)
+        return f"{'at least ' * (count >= MAX_COUNTED)}{counted(count, 'event is', 'events are')} waiting"

@@ -1,0 +1,265 @@
+"""Decides which of this member's events run now, so that no destination delays another (core/rules/destinations/).
+
+The events of one rule for one destination form a queue, to which the rule's `parallel` applies. The rules of a
+destination take turns. An event that may not run has no task, and only the head of its queue is ever read.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import trio
+
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.rules.destinations.commands import DestinationReport, EventsExpire, EventsRoute
+from raftmft.core.rules.destinations.health import BROKEN, REACHED, REFUSED, UNREACHABLE, Destination
+from raftmft.core.rules.destinations.names import CLUSTER_MAIL, Target
+from raftmft.core.rules.events import MAX_RETRIED, Event
+from raftmft.core.rules.store import MAIL
+from raftmft.errors import RaftmftError
+from raftmft.node.egress.errors import Failed
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
+
+MAX_LOCAL = 128
+DEFAULT_LIMIT = 32
+"""Of one destination, unless a rule's `parallel` is higher."""
+MAX_FIRST, MAX_FURTHER, MAX_PROBES = 256, 128, 64
+"""Separate capacities, so that destinations that hang cannot take the first slot of one that works."""
+MAX_COMMANDS = 16
+LOGIN_PROVEN_S = 5.0
+RULES_PER_S = 2000
+"""If more rules than this have waiting events, they are checked for due retries less often than every second."""
+
+
+@dataclass(slots=True)
+class Slot:
+    """The permission for one attempt, and what that has found out about its destination."""
+
+    event: Event
+    target: Target
+    capacity: str
+    on_connected: Callable[[], None]
+    is_connected: bool = False
+    began: int = 0
+    failure: Exception | None = None
+
+    def connected(self) -> None:
+        """Implements `Job.connected`."""
+        self.is_connected = True
+        self.on_connected()
+
+    @property
+    def result(self) -> str:
+        """One of RESULTS, or "" if the attempt says nothing about the destination."""
+        if isinstance(self.failure, Failed) and self.failure.unavailable:
+            return REFUSED if self.failure.login_refused else BROKEN if self.is_connected else UNREACHABLE
+        return REACHED if self.is_connected else ""
+
+
+@dataclass(slots=True)
+class _Queues:
+    """The work for one destination. `rules` may have due events, and are in the order of their turns."""
+
+    rules: dict[str, None] = field(default_factory=dict)
+    slots: list[Slot] = field(default_factory=list)
+    is_committing: bool = False
+    connected_at: float = -math.inf
+
+
+class Dispatcher:
+    """Calls `deliver` for each attempt. `available` returns the members that can take work, or raises RaftmftError."""
+
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, deliver: Callable[[Slot], Awaitable[None]],
+                 available: Callable[[], Sequence[str]]) -> None:
+        self._me, self._machine, self._epoch = me, state.machine, epoch
+        self._deliver, self._available = deliver, available
+        self._events, self._store = state.machine.events, state.machine.events.destinations
+        self._queues: dict[str, _Queues] = {}
+        """By destination. The cluster's own messages have the key MAIL."""
+        self._busy: set[int] = set()
+        self._used: Counter[str] = Counter()
+        self._changed_rules: set[str] = set()
+        self._changed: set[str] = set()
+        self._wake = trio.Event()
+        state.subscribe(self._applied)
+        state.on_installed(lambda: self._wake.set())
+
+    async def run(self, every_s: float) -> None:
+        """Starts due events until cancelled. Checks after each relevant commit, and regularly while events wait."""
+        self._every_s, all_at, walk = every_s, 0.0, Walk()
+        async with trio.open_nursery() as self._nursery:
+            while True:
+                self._wake = trio.Event()
+                rules, self._changed_rules = self._changed_rules, set()
+                if is_regular := trio.current_time() >= all_at:
+                    rules |= {name async for name in walk.over(self._events.waiting_rules(self._me), 4)}
+                    all_at = trio.current_time() + max(every_s, len(rules) / RULES_PER_S)
+                    self._changed.update(self._queues)
+                async for rule in walk.over(rules, QUERY_COST):
+                    for key in [MAIL] if rule == MAIL else self._store.queues(self._me, rule):
+                        self._queues.setdefault(key, _Queues()).rules.setdefault(rule)
+                        self._changed.add(key)
+                keys, self._changed = self._changed, set()
+                async for key in walk.over(keys & self._queues.keys(), QUERY_COST):
+                    await self._serve(key, walk, is_regular)
+                is_owner = self._machine.rules.may_have_work and self._me in self._events.owners()
+                with trio.move_on_at(all_at if is_owner else math.inf):
+                    await self._wake.wait()
+
+    def confirm(self, slot: Slot) -> bool:
+        """Returns whether the attempt may begin. Call this after a barrier."""
+        one, slot.began = self._store.get(slot.target.name), self._machine.applied
+        return (one.member in ("", self._me) and not one.holds(slot.target.subject, now_ms())
+                and (slot.capacity == "probe" or not one.is_down_for(slot.target.subject)))
+
+    def report(self, slot: Slot, error: str) -> DestinationReport | None:
+        """Returns the command that records an attempt's finding, unless it changes nothing."""
+        if not (name := slot.target.name) or not slot.result:
+            return None
+        one, needs_member = self._store.get(name), self._store.needs_member(slot.target)
+        if slot.result == REACHED:
+            is_news = one.reached(now_ms(), needs_member=needs_member) != one
+            return DestinationReport(name, REACHED, slot.began, needs_member=needs_member) if is_news else None
+        # Another member may be able to reach it, but must not add its sessions to those that are still open here.
+        heir = "" if needs_member and len(self._queues[name].slots) > 1 else self._next_member()
+        return DestinationReport(name, slot.result, slot.began, error, heir, slot.event.facts["index"],
+                                 slot.target.subject)
+
+    def _members(self) -> list[str]:
+        with suppress(RaftmftError):
+            return sorted(self._available()) or [self._me]
+        return [self._me]
+
+    def _next_member(self) -> str:
+        return min(self._members(), key=lambda member: member <= self._me)
+
+    async def _serve(self, key: str, walk: Walk, is_regular: bool) -> None:
+        queues, name = self._queues[key], "" if key == MAIL else key
+        one = self._store.get(name)
+        if not is_regular and one.holds(0, now_ms()):
+            return
+        turns = list(queues.rules)
+        if one.rule in queues.rules:
+            turns.insert(0, one.rule)
+        for rule in turns:
+            await walk.charge(QUERY_COST)
+            if queues.is_committing:
+                break
+            if (has_started := self._start_next(key, rule, self._store.get(name))) is None and not is_regular:
+                break
+            if has_started:
+                queues.rules[rule] = queues.rules.pop(rule, None)
+                turns.append(rule)
+        if not (queues.rules or queues.slots or queues.is_committing):
+            del self._queues[key]
+
+    def _start_next(self, key: str, rule: str, one: Destination) -> bool | None:
+        """Returns whether an event of the rule was started, or None if the destination has no free slot."""
+        queues, now = self._queues[key], now_ms()
+        if one.is_paused(now):
+            return None
+        running = sum(slot.event.rule == rule for slot in queues.slots)
+        due = self._due(rule, one.name, running + 1)
+        if not due or not (event := self._events.get(due[0])) or not (current := self._machine.rules.of_events(rule)):
+            queues.rules.pop(rule, None)
+            return False
+        target = self._store.target(event.version, event.step)
+        if not running and self._machine.outages.expired(self._me, rule, one, now):
+            self._begin_commit(key, rule, EventsExpire(self._me, rule, one.name))
+        elif target.name != one.name or (one.member != self._me and (one.member or self._store.needs_member(target))):
+            if not one.is_down_for(target.subject) or target.name != one.name:
+                self._begin_commit(key, rule, EventsRoute(self._me, self._due(rule, one.name, MAX_RETRIED)))
+            elif not self._events.due(one.member, rule, now, 1, one.name):  # a probe needs only one event
+                self._begin_commit(key, rule, EventsRoute(self._me, due[:1]))
+        elif not one.holds(target.subject, now) and running < current.spec["parallel"]:
+            if one.member and self._store.has_login(target) and self._me not in self._members():  # it is draining
+                if not queues.slots:
+                    self._begin_commit(key, rule, EventsRoute(self._me, due[:1], self._next_member()))
+                return None
+            if not (capacity := self._free_capacity(key, one, target, current.spec["parallel"])):
+                return False if one.subjects else None
+            slot = Slot(event, target, capacity, lambda: self._connected(key))
+            queues.slots.append(slot)
+            self._busy.add(event.id)
+            self._used[capacity] += 1
+            self._nursery.start_soon(self._attempt, key, slot)
+            return True
+        return False
+
+    def _due(self, rule: str, name: str, limit: int) -> tuple[int, ...]:
+        due = self._events.due(self._me, rule, now_ms(), limit, name if self._store.exist else None)
+        return tuple(number for number in due if number not in self._busy)
+
+    def _free_capacity(self, key: str, one: Destination, target: Target, parallel: int) -> str:
+        """Returns the capacity that another attempt would use, or "" if it must wait."""
+        queues = self._queues[key]
+        slots = queues.slots
+        if not one.name:
+            return "own" if len(slots) < MAX_LOCAL else ""
+        if one.is_down_for(target.subject):
+            return "probe" if not slots and (self._used["probe"] < MAX_PROBES or key == CLUSTER_MAIL) else ""
+        if len(slots) >= (1 if one.refusals else self._store.limit(key) or max(DEFAULT_LIMIT, parallel)):
+            return ""
+        # Pushes keep their sessions, so they lose little by always logging in one at a time.
+        is_proven = not target.is_push and trio.current_time() < queues.connected_at + LOGIN_PROVEN_S
+        if not is_proven and not all(slot.is_connected for slot in slots) and (
+                key == CLUSTER_MAIL or self._store.has_login(target)):
+            return ""
+        if key == CLUSTER_MAIL:
+            return "own"
+        capacity, most = ("further", MAX_FURTHER) if slots else ("first", MAX_FIRST)
+        return capacity if self._used[capacity] < most else ""
+
+    async def _attempt(self, key: str, slot: Slot) -> None:
+        try:
+            await self._deliver(slot)
+        finally:
+            self._queues[key].slots.remove(slot)
+            self._busy.discard(slot.event.id)
+            self._used[slot.capacity] -= 1
+            self._changed.add(key)
+            self._wake_for(slot.event.rule)
+
+    def _begin_commit(self, key: str, rule: str, command: EventsRoute | EventsExpire) -> None:
+        if self._used["command"] < MAX_COMMANDS:
+            self._used["command"] += 1
+            self._queues[key].is_committing = True
+            self._nursery.start_soon(self._commit, key, rule, command)
+
+    async def _commit(self, key: str, rule: str, command: EventsRoute | EventsExpire) -> None:
+        """No event of the destination starts meanwhile, because the command may take it away."""
+        try:
+            value = await self._epoch.value(command)
+            if value.get("events") == 0:  # the leader's clock is behind ours
+                await trio.sleep(self._every_s)
+        except RaftmftError:
+            await trio.sleep(self._every_s)
+        finally:
+            self._used["command"] -= 1
+            self._queues[key].is_committing = False
+            self._changed.add(key)
+            self._wake_for(rule)
+
+    def _connected(self, key: str) -> None:
+        if (queues := self._queues.get(key)) is not None:
+            queues.connected_at = trio.current_time()
+            if queues.rules:
+                self._changed.add(key)
+                self._wake.set()
+
+    def _applied(self, *_: object) -> None:
+        stirred = self._events.stirred
+        while stirred:
+            member, rule = stirred.pop()
+            if member == self._me:
+                self._wake_for(rule)
+
+    def _wake_for(self, rule: str) -> None:
+        self._changed_rules.add(rule)
+        self._wake.set()

@@ -1,0 +1,258 @@
+"""The queues of destinations, on three members that share one state, in virtual time."""
+
+import json
+from collections import Counter
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from raftmft.core import commands as c
+from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.rules.destinations.health import REFUSED
+from raftmft.core.rules.destinations.names import target_of
+from raftmft.features.connections.api import ConnectionsApi
+from raftmft.features.rules import attention, specs
+from raftmft.features.rules.actions.base import Kind
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.delivery import Delivery
+from raftmft.features.rules.model import ACTIONS, KINDS
+from raftmft.node.egress.errors import Failed
+from raftmft.node.keys.vault import Vault
+from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
+
+pytestmark = pytest.mark.slow
+
+IDS = [member.id for member in MEMBERS]
+BANK, PUSH, HOOK = "/api/v1/connections/bank", "push connection=bank", "webhook url=https://erp.example/"
+
+
+class Site(World):
+    """`behave` stands in for each destination. A job's `settings` is the ID of its member."""
+
+    @property
+    def now_ms(self):
+        return NOW_MS + int(1000 * trio.current_time())
+
+    async def perform(self, options, job):
+        self.tried.append(job)
+        self.running += 1
+        self.most = max(self.most, self.running)
+        try:
+            await trio.sleep(0.1)
+            await self.behave(options, job)
+        finally:
+            self.running -= 1
+
+    async def rule(self, *actions, name="r", **fields):
+        spec = await specs.changed({}, {"on": ["login"], "actions": list(actions), **fields}, self.vault, self.level)
+        self.ok(c.RuleSet(name, json.dumps(spec), getattr(self.machine.rules.all.get(name), "version", 0)))
+
+    def arrive(self, count, user="ann"):
+        for number in range(count):
+            self.ok(c.Logout(self.login(user, IDS[number % 3])))
+
+    def count(self, state, rule=None):
+        return self.machine.rules.counts(rule)[state]
+
+    def problems(self):
+        return [one.kind for one in attention.entries(self.machine, SimpleNamespace(of=lambda _: {}), (), self.now_ms)]
+
+
+async def works(_, job):
+    job.connected()
+    await trio.sleep(0.5)
+
+
+async def hangs(_, job):
+    job.connected()
+    await trio.sleep_forever()
+
+
+async def is_unreachable(*_):
+    raise Failed("no route", unavailable=True)
+
+
+async def refuses_logins(*_):
+    raise Failed("wrong password", login_refused=True)
+
+
+@pytest.fixture
+async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
+    w = Site(tmp_path)
+    w.tried, w.local, w.running, w.most, w.behave, w.alive, listeners = [], [], 0, 0, works, {}, []
+
+    async def local(_, job):
+        w.local.append(job)
+
+    for kinds in (ACTIONS, KINDS):
+        monkeypatch.setitem(kinds, "local", Kind({}, len, None, local))
+        for name in ("push", "webhook", "amqp"):
+            monkeypatch.setitem(kinds, name, replace(kinds[name], perform=w.perform, needs_file=False))
+    for module in ("rules.dispatcher", "connections.api"):
+        monkeypatch.setattr(f"raftmft.features.{module}.now_ms", lambda: w.now_ms)
+    for member in IDS:
+        w.ok(c.MemberBoot(member, b"nonce", "1", RELEASE_0_5))
+    for command in (c.FeatureRaise(getattr(request, "param", RELEASE_0_5)), c.UserAdd("ann"), c.UserAdd("bob")):
+        w.ok(command)
+    w.vault = Vault(w.state, w, lambda: bytes(32))
+    w.api = Client(ConnectionsApi(w.machine, w, w.vault, None).operations())
+    await w.api.do("POST", "/api/v1/connections", {"name": "bank", "url": "ftps://a@bank.example", "password": "old"})
+
+    def applied(*_):
+        stirred = set(w.machine.events.stirred)
+        for listener in listeners:
+            w.machine.events.stirred.update(stirred)
+            listener()
+
+    async def run(member):
+        state = SimpleNamespace(machine=w.machine, subscribe=listeners.append, on_installed=id)
+        with w.alive.setdefault(member, trio.CancelScope()):
+            await Delivery(member, state, Services(w.machine, w, w.vault, None, None, member),
+                           available=w.alive.copy).run()
+
+    w.state.subscribe(applied)
+    for member in IDS:
+        nursery.start_soon(run, member)
+    return w
+
+
+@pytest.mark.parametrize(("line", "name"), [
+    ("webhook url=HTTPS://Erp.example:443?token=x", "webhook https://erp.example"), ("move to=a/", ""), ("'", ""),
+    ("push server=h:22 user=u", "SFTP server u@h"), ("command run='/bin/x --key y'", "program /bin/x"),
+    ("report to=a@b", "the cluster's mail server"), ("kafka server=k topic=t", "Kafka broker k"), ("webhook", "")])
+def test_the_destination_of_an_action(line, name):
+    assert target_of(line, "").name == name
+
+
+@pytest.mark.parametrize("hosts", [1, 40])
+async def test_hung_receivers_delay_no_local_step_and_no_other_destination(w, autojump_clock, hosts):
+    w.behave = lambda options, job: (hangs if "hung" in options["url"] else works)(options, job)
+    for number in range(40):
+        await w.rule(f"webhook url=https://hung{number % hosts}.example/", name=f"r{number}", users=["ann"])
+    await w.rule("local", "webhook url=https://hung0.example/", parallel=1)
+    await w.rule(HOOK, name="other", users=["bob"])
+    w.arrive(15)
+    await trio.sleep(2)
+    w.arrive(1, "bob")
+    await trio.sleep(1)
+    assert (len(w.local), w.count("done", "other")) == (16, 1)
+
+
+@pytest.mark.parametrize("remedy", ["set", "rule", "retry", "resume", "test"])
+async def test_a_stale_password_is_tried_once_until_an_administrator_acts(w, autojump_clock, remedy):
+    await w.rule(PUSH)
+    w.arrive(3)
+    await trio.sleep(2)
+    w.behave = refuses_logins
+    w.arrive(count := 200 if remedy == "set" else 6)
+    await trio.sleep(70)
+    assert len(w.tried) == 3 + 1 and len(w.commands) < 15 and w.problems() == ["down-destinations"]
+    assert w.machine.outages.blocker(w.machine.events.get(9), w.now_ms).endswith("down: wrong password")
+    w.behave, version = works, w.machine.connections.get("bank").version
+    await {"set": lambda: w.api.do("PATCH", BANK, {"password": "new"}), "rule": lambda: w.rule(PUSH),
+           "retry": lambda: w.value(c.EventRetry((9,))), "resume": lambda: w.api.do("POST", f"{BANK}/resume"),
+           "test": lambda: w.value(c.ConnectionUsed("bank", version, "test", "n1"))}[remedy]()
+    await trio.sleep(30)
+    assert len(w.tried) - 1 == w.count("done") == 3 + count and not w.problems()
+
+
+async def test_waiting_events_get_the_new_password_of_their_rule(w, autojump_clock):
+    w.behave = lambda options, job: (works if options["password"] == "new" else refuses_logins)(options, job)
+    for password in ("old", "new"):
+        await w.rule(f"amqp server=mq.example user=u routing_key=q password={password}")
+        w.arrive(3)
+        await trio.sleep(10)
+    assert (len(w.tried), w.count("done")) == (7, 6)
+
+
+async def test_a_session_from_before_a_refused_login_leads_to_no_further_logins(w, autojump_clock):
+    await w.rule(PUSH)
+    w.behave = lambda options, job: (works if w.running == 1 else refuses_logins)(options, job)
+    w.arrive(20)
+    await trio.sleep(30)
+    assert (len(w.tried), w.count("done")) == (21, 20)
+
+
+async def test_probes_take_turns_survive_their_member_and_end_with_the_attempts(w, autojump_clock):
+    await w.rule(HOOK, attempts=9)
+    w.behave = is_unreachable
+    w.arrive(1)
+    await trio.sleep(0.5)
+    w.arrive(299)
+    await trio.sleep(40)
+    assert {job.settings for job in w.tried} == set(IDS) and w.problems() == ["down-destinations"]
+    prober, before = w.machine.events.destinations.troubled()[0].member, len(w.tried)
+    w.alive.pop(prober).cancel()
+    w.ok(c.EventsTake(prober, tuple(w.alive)))
+    await trio.sleep(330)
+    assert before < len(w.tried) < 15 and w.most == 1 and not w.count("failed")
+    await trio.sleep(150)
+    assert w.count("failed") == 300 and len(w.commands) < 60 and w.problems() == ["failed-events"]
+
+
+@pytest.mark.parametrize("action", [HOOK, PUSH])
+async def test_a_member_without_a_route_does_not_stop_the_others(w, autojump_clock, action):
+    await w.rule(action)
+    w.behave = lambda options, job: (is_unreachable if job.settings == IDS[0] else works)(options, job)
+    w.arrive(60)
+    await trio.sleep(15)
+    assert w.count("done") == 60 and Counter(job.settings for job in w.tried)[IDS[0]] <= 8
+
+
+@pytest.mark.parametrize(("path", "files"), [("", 1), ("slow", 30)])
+async def test_one_file_or_url_that_hangs_holds_no_other(w, autojump_clock, path, files):
+    await w.rule(HOOK + path, users=["ann"])
+    await w.rule(HOOK, name="other", users=["bob"])
+    w.behave = lambda options, job: (hangs if job.facts["user"] == "ann" else works)(options, job)
+    w.arrive(files)
+    await trio.sleep(300)
+    assert w.problems() == ["down-destinations" if path else "retrying-events"]
+    w.arrive(1, "bob")
+    await trio.sleep(1)
+    assert w.count("done") == 1
+
+
+async def test_a_limit_applies_to_the_cluster_and_costs_no_entries(w, autojump_clock):
+    await w.api.do("PATCH", BANK, {"url": "/mnt/nas", "parallel": 2})
+    for name in "abc":
+        await w.rule(PUSH, name=name)
+    w.commands.clear()
+    w.arrive(9)
+    await trio.sleep(20)
+    assert (w.most, w.count("done"), len(w.commands)) == (2, 27, 27)
+    assert {job.facts["rule"] for job in w.tried[:4]} == set("abc")
+
+
+async def test_a_draining_member_passes_its_destinations_on(w, autojump_clock):
+    await w.rule(PUSH)
+    await trio.sleep(1)
+    del w.alive[IDS[0]]
+    w.arrive(3)
+    await trio.sleep(5)
+    assert [job.settings for job in w.tried] == [IDS[1]] * 3
+
+
+async def test_a_pause_uses_no_attempts_survives_changes_and_ends_on_time(w, autojump_clock):
+    await w.rule(PUSH, attempts=1)
+    w.ok(c.DestinationReport("connection bank", REFUSED, w.machine.applied))
+    await w.api.do("POST", f"{BANK}/pause", {"duration_s": 60})
+    w.arrive(3)
+    shown = await w.api.do("PATCH", BANK, {"note": "maintenance"})
+    await trio.sleep(59)
+    assert shown["paused"] and shown["waiting"] == 3 and not w.tried and w.problems() == ["paused-connections"]
+    await trio.sleep(5)
+    assert w.count("done") == 3 and not w.problems()
+
+
+@pytest.mark.parametrize("w", [RELEASE_0_4], indirect=True)
+async def test_events_from_before_the_upgrade_join_their_queue(w, autojump_clock):
+    for request in (("POST", f"{BANK}/pause", {}), ("PATCH", BANK, {"parallel": 1})):
+        assert "level 14" in (await w.api.refused(*request))[1]
+    await w.rule(PUSH)
+    w.behave = refuses_logins
+    w.arrive(9)
+    w.ok(c.FeatureRaise(RELEASE_0_5))
+    await trio.sleep(10)
+    assert len(w.tried) == 1
