@@ -60,6 +60,7 @@ nav:
       - automation/transform.md
       - automation/batches.md
       - automation/connections.md
+      - automation/destinations.md
       - automation/pull-jobs.md
       - automation/selecting.md
       - automation/schedules.md

@@ -227,12 +227,28 @@ groups:
           summary: "Rule events have failed permanently or were missed because a queue was full"
           runbook: docs/operations/runbook.md#raftmfteventsundelivered
       - alert: RaftmftEventsDelayed
-        expr: max by (job) (raftmft_events_retrying + raftmft_events_overdue) > 0 or max by (job) (raftmft_batches_overdue) > 0
+        expr: >-
+          max by (job) (raftmft_events_retrying + raftmft_events_overdue
+          - (raftmft_events_in_outage or 0 * raftmft_events_overdue)) > 0 or max by (job) (raftmft_batches_overdue) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "Rule events keep failing, or have been waiting for a long time"
           runbook: docs/operations/runbook.md#raftmfteventsdelayed
+      - alert: RaftmftDestinationDown
+        expr: max by (job) (raftmft_destinations_down) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Events wait for a destination that is down"
+          runbook: docs/operations/runbook.md#raftmftdestinationdown
+      - alert: RaftmftConnectionPaused
+        expr: max by (job) (raftmft_connections_paused) > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "A connection has been paused for a day"
+          runbook: docs/operations/runbook.md#raftmftconnectionpaused
       - alert: RaftmftInspectorFailing
         expr: max by (job) (raftmft_inspectors_failing > 0 or increase(raftmft_inspector_failures_total[3m]) > 0)
         for: 5m

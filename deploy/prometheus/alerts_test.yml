@@ -328,6 +328,24 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftEventsDelayed",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftDestinationDown
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_destinations_down{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_destinations_down{job="raftmft-well"}', values: 1x2 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDestinationDown",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftConnectionPaused
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_connections_paused{job="raftmft-ill"}', values: 1x1600}
+      - {series: 'raftmft_connections_paused{job="raftmft-well"}', values: 1x2 0x1600}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftConnectionPaused",alertstate="firing"}[25h]))
+        eval_time: 25h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftInspectorFailing
     interval: 1m
     input_series:

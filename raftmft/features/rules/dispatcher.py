@@ -82,7 +82,7 @@ class Dispatcher:
         self._events, self._store = state.machine.events, state.machine.events.destinations
         self._queues: dict[str, _Queues] = {}
         """By destination. The cluster's own messages have the key MAIL."""
-        self._busy: set[int] = set()
+        self._busy: dict[int, Event] = {}
         self._used: Counter[str] = Counter()
         self._changed_rules: set[str] = set()
         self._changed: set[str] = set()
@@ -169,6 +169,9 @@ class Dispatcher:
         if not due or not (event := self._events.get(due[0])) or not (current := self._machine.rules.of_events(rule)):
             queues.rules.pop(rule, None)
             return False
+        if event.lane and self._events.order.is_by_sender(rule) and any(
+                (other.rule, other.lane) == (rule, event.lane) for other in self._busy.values()):
+            return False  # it has displaced an event whose attempt has not ended
         target = self._store.target(event.version, event.step)
         if not running and self._machine.outages.expired(self._me, rule, one, now):
             self._begin_commit(key, rule, EventsExpire(self._me, rule, one.name))
@@ -186,7 +189,7 @@ class Dispatcher:
                 return False if one.subjects else None
             slot = Slot(event, target, capacity, lambda: self._connected(key))
             queues.slots.append(slot)
-            self._busy.add(event.id)
+            self._busy[event.id] = event
             self._used[capacity] += 1
             self._nursery.start_soon(self._attempt, key, slot)
             return True
@@ -221,7 +224,7 @@ class Dispatcher:
             await self._deliver(slot)
         finally:
             self._queues[key].slots.remove(slot)
-            self._busy.discard(slot.event.id)
+            del self._busy[slot.event.id]
             self._used[slot.capacity] -= 1
             self._changed.add(key)
             self._wake_for(slot.event.rule)

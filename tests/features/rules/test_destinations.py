@@ -10,9 +10,11 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.pulls.jobs import JobSettings
 from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.core.rules.destinations.names import target_of
 from raftmft.features.connections.api import ConnectionsApi
+from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.rules import attention, specs
 from raftmft.features.rules.actions.base import Kind
 from raftmft.features.rules.attempt import Services
@@ -188,7 +190,7 @@ async def test_probes_take_turns_survive_their_member_and_end_with_the_attempts(
     w.ok(c.EventsTake(prober, tuple(w.alive)))
     await trio.sleep(330)
     assert before < len(w.tried) < 15 and w.most == 1 and not w.count("failed")
-    await trio.sleep(150)
+    await trio.sleep(300)
     assert w.count("failed") == 300 and len(w.commands) < 60 and w.problems() == ["failed-events"]
 
 
@@ -221,7 +223,8 @@ async def test_a_limit_applies_to_the_cluster_and_costs_no_entries(w, autojump_c
     w.commands.clear()
     w.arrive(9)
     await trio.sleep(20)
-    assert (w.most, w.count("done"), len(w.commands)) == (2, 27, 27)
+    assert (w.most, w.count("done")) == (2, 27)
+    assert not any(isinstance(one, c.EventsRoute | c.DestinationReport) for one in w.commands)
     assert {job.facts["rule"] for job in w.tried[:4]} == set("abc")
 
 
@@ -256,3 +259,25 @@ async def test_events_from_before_the_upgrade_join_their_queue(w, autojump_clock
     w.ok(c.FeatureRaise(RELEASE_0_5))
     await trio.sleep(10)
     assert len(w.tried) == 1
+
+
+async def test_an_event_that_was_never_a_probe_runs_its_failure_actions(w, autojump_clock):
+    await w.rule(PUSH, attempts=3, order="sender", on_failure=["local"])
+    w.behave = refuses_logins
+    w.arrive(6)
+    await trio.sleep(30)
+    assert (len(w.tried), w.count("failed"), len(w.local)) == (1, 6, 6)
+    assert all("wrong password" in job.facts["error"] for job in w.local)
+
+
+@pytest.mark.parametrize(("command", "runs"), [
+    (c.ConnectionPause("bank", True, 900_000), 2), (c.DestinationReport("connection bank", REFUSED, 99), 1)])
+async def test_jobs_wait_for_a_pause_and_probe_a_refused_login_one_at_a_time(w, autojump_clock, command, runs):
+    for name in "ab":
+        w.ok(c.PullJobSet(name, 0, JobSettings(connection="bank", user="ann", schedule="* * * * *").encode()))
+    w.ok(command)
+    leader = PullScheduler(w.machine, w, None, None)
+    leader.choose_member = lambda: IDS[0]
+    for after_ms, expected in ((899_000, 0), (901_000, runs)):
+        await leader.begin_due(w.now_ms + after_ms)
+        assert len(w.machine.pulls.running()) == expected

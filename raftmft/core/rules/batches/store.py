@@ -111,6 +111,7 @@ class BatchStore:
         self._events.add_all(rule, "upload", [(own, 0)])
         if self._events.get(number) is None:
             return None
+        self.rows("UPDATE events SET destination = '' WHERE id = ?", number)  # it does not wait for that yet
         batch = Batch(number, rule.name, parent, directory, self._state.stamp_ms)
         self.rows(f"INSERT INTO batches VALUES ({','.join('?' * len(batch))})", *batch)
         return batch
@@ -127,6 +128,8 @@ class BatchStore:
         self.update(batch, state=STARTED)
         self.rows("UPDATE events SET version = ?, lane = ?, blocked = ?, sequence = ?, error = '' WHERE id = ?",
                   version, lane, bool(lane), facts["sequence"], batch.event)
+        self.rows("UPDATE events SET destination = ? WHERE id = ?", events.destinations.target(version, 0).name,
+                  batch.event)
         events.order.update(event := self.event_of(batch))
         events.stirred.add((event.member, batch.rule))
 
