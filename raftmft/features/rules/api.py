@@ -31,6 +31,7 @@ from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.actions.zips import directory_of
 from raftmft.features.rules.batches import role_of
+from raftmft.features.rules.destinations import hold_text
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import has_result, input_text
 from raftmft.features.rules.problems import RuleChecker
@@ -240,6 +241,7 @@ class RulesApi:
                 source = files[steps[step - 1]]
                 now = {**source, BASE: ""} if step in private else source
                 lines.append(kind.describe(for_action(options, self._machine), now))
+                lines[-1] += hold_text(self._machine, rule.spec["actions"][step - 1], now_ms())
                 if step in private:
                     lines[-1] += " (private: the path only names the result)"
                 if step in private and name == "unzip":

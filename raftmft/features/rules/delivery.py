@@ -87,7 +87,7 @@ class Delivery:
         if (event := self._machine.events.get(number)) is not None and event.member == self._me:
             await self._report(event, EventAttempt(event.id, event.turn, text))
 
-    async def _attempt(self, event: Event, slot: Slot) -> EventAttempt:
+    async def _attempt(self, event: Event, slot: Slot | None = None) -> EventAttempt:
         spec, least_ms = self._machine.rules.spec_of(event.version), 0
         attempt, answer = None, ""
         try:
@@ -95,12 +95,13 @@ class Delivery:
                 raise Failed(f"this {'file' if event.size else 'empty file'} may be the marker of event {earlier}, "
                              f"which has failed; retry both events, or drop event {earlier} first", final=True)
             attempt = self._attempt_at(event)
-            if isinstance(attempt, Attempt):
+            if slot and isinstance(attempt, Attempt):
                 attempt.on_connected = slot.connected
             await attempt.run()
             return EventAttempt(event.id, event.turn, "", 0, attempt.label, attempt.answer, attempt.input_step)
         except (Failed, RaftmftError, OSError) as error:
-            slot.failure = error
+            if slot:
+                slot.failure = error
             text = str(error) or type(error).__name__
             answer = getattr(error, "answer", "")
             is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)

@@ -31,6 +31,15 @@ def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: 
     return spec | {"actions": [*actions[:step], same[0], *actions[step + 1:]]} if same and action not in same else spec
 
 
+def hold_text(machine: Machine, action: dict[str, Any], now_ms: int) -> str:
+    """Returns the remark of `rule test` for an action that would have to wait, or ""."""
+    one = machine.events.destinations.get((target := target_of_action(action)).name)
+    if one.is_paused(now_ms):
+        return " (it would wait, because the connection is paused)"
+    is_held = one.needs_attention and one.holds(target.subject, now_ms)
+    return " (it would wait, because the destination is down)" if is_held else ""
+
+
 class HeldDestinations:
     """The destinations that are paused, and those that are down while events wait for them."""
 

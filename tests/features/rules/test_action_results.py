@@ -12,7 +12,7 @@ from raftmft.core.identity.commands import Arrange
 from raftmft.core.levels import AUTOMATION, EVENT_ORDER
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.features.audit.reading import AuditReader
-from raftmft.features.rules import delivery, results
+from raftmft.features.rules import delivery, dispatcher, results
 from raftmft.features.rules.actions.base import Kind
 from raftmft.features.rules.actions.files import TARGET_OPTIONS
 from raftmft.features.rules.api import RulesApi
@@ -105,7 +105,7 @@ def manifest(size):
 
 @pytest.fixture
 async def node(tmp_path, monkeypatch, nursery):
-    monkeypatch.setattr(delivery, "now_ms", lambda: NOW_MS + int(1000 * trio.current_time()))
+    monkeypatch.setattr(dispatcher, "now_ms", lambda: NOW_MS + int(1000 * trio.current_time()))
     node = Node(tmp_path)
     kind = Kind({"to": None, **TARGET_OPTIONS}, len, None, node.expand, needs_file=True)
     for kinds in (ACTIONS, KINDS):

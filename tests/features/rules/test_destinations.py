@@ -190,8 +190,10 @@ async def test_probes_take_turns_survive_their_member_and_end_with_the_attempts(
     w.ok(c.EventsTake(prober, tuple(w.alive)))
     await trio.sleep(330)
     assert before < len(w.tried) < 15 and w.most == 1 and not w.count("failed")
-    await trio.sleep(300)
-    assert w.count("failed") == 300 and len(w.commands) < 60 and w.problems() == ["failed-events"]
+    await trio.sleep(150)
+    assert w.count("failed") >= 299  # the last probe goes on with its own attempts
+    await trio.sleep(800)
+    assert w.count("failed") == 300 and len(w.commands) < 90 and w.problems() == ["failed-events"]
 
 
 @pytest.mark.parametrize("action", [HOOK, PUSH])
@@ -281,3 +283,18 @@ async def test_jobs_wait_for_a_pause_and_probe_a_refused_login_one_at_a_time(w, 
     for after_ms, expected in ((899_000, 0), (901_000, runs)):
         await leader.begin_due(w.now_ms + after_ms)
         assert len(w.machine.pulls.running()) == expected
+
+
+async def test_an_event_that_fails_without_contact_does_not_use_up_the_probe(w, autojump_clock):
+    async def behave(options, job):
+        if job.facts["user"] == "ann":
+            raise Failed("it waits for a newer file")
+        await works(options, job)
+
+    await w.rule(PUSH)
+    w.ok(c.DestinationReport("connection bank", "unreachable", w.machine.applied))
+    w.behave = behave
+    w.arrive(1)
+    w.arrive(1, "bob")
+    await trio.sleep(3)
+    assert w.count("done") == 1

@@ -31,10 +31,11 @@ async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: An
 async def test_it_logs_in_where_it_trusts_the_certificate(listen: Any, tls: str) -> None:
     post = Post(listen, tls)
     await post.send(ca=CA_PEM, user="u", password="sesame\n")
-    with pytest.raises(Failed, match="535"):
+    with pytest.raises(Failed, match="535") as refused:
         await post.send(ca=CA_PEM, user="u", password="wrong")
-    with pytest.raises(Failed, match="certificate is not trusted"):
+    with pytest.raises(Failed, match="certificate is not trusted") as untrusted:
         await post.send()
+    assert refused.value.login_refused and untrusted.value.unavailable and not untrusted.value.login_refused
     assert len(post.got) == 1
 
 
