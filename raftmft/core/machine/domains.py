@@ -9,6 +9,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.backup.registry import Backups
 from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Handlers
+from raftmft.core.connections.outages import DestinationHandlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs.archives import Archives
@@ -53,7 +54,6 @@ from raftmft.core.revocation.handler import Revocation
 from raftmft.core.revocation.inventory import AccessInventory
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.batches.wiring import wire_batches
-from raftmft.core.rules.destinations.handlers import DestinationHandlers
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import State

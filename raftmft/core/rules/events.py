@@ -70,7 +70,7 @@ class Events:
         self.on_delay: Callable[[int, int, int | None], None] = lambda file, version, due_ms: None
         self.on_end: Callable[[Event, bool], None] = lambda event, is_done: None
         """These three hooks serve batches/."""
-        self.destinations = DestinationStore(state, settings, registry)
+        self.destinations = DestinationStore(state, settings, registry.spec_of)
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
             EventFilesSweep: self.files.sweep,

@@ -10,6 +10,7 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
+from raftmft.core.connections.outages import MAX_PAUSE_MS
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
@@ -17,7 +18,6 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.destinations.commands import ConnectionPause
-from raftmft.core.rules.destinations.handlers import MAX_PAUSE_MS
 from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.errors import RaftmftError
 from raftmft.features.base import FeatureKinds, change_warnings

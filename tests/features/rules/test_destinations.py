@@ -3,6 +3,7 @@
 import json
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -23,6 +24,7 @@ from raftmft.features.rules.model import ACTIONS, KINDS
 from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
+from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
@@ -298,3 +300,20 @@ async def test_an_event_that_fails_without_contact_does_not_use_up_the_probe(w, 
     w.arrive(1, "bob")
     await trio.sleep(3)
     assert w.count("done") == 1
+
+
+async def test_the_cost_of_waiting_does_not_grow_with_the_queue(w, autojump_clock):
+    await w.rule(PUSH)
+    w.behave, db, costs = refuses_logins, w.machine._db, []
+    w.arrive(2)
+    others = ", ".join(row[1] for row in db.execute("PRAGMA table_info(events)") if row[1] != "id")
+    for doublings in (0, scaled(12, 17)):
+        for _ in range(doublings):
+            db.execute(f"INSERT INTO events ({others}) SELECT {others} FROM events WHERE attempts = 0")
+        await trio.sleep(5)
+        steps, w.commands = [], []
+        db.set_progress_handler(partial(steps.append, 1), 1)
+        await trio.sleep(10)
+        db.set_progress_handler(None, 0)
+        costs.append(len(steps))
+    assert costs[1] < 1.5 * costs[0] and not w.commands

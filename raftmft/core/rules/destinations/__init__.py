@@ -3,5 +3,6 @@
     names.py     derives the destination from an action
     health.py    the state of one destination, and how results change it
     store.py     reads the queues, and chooses the member for an event
-    handlers.py  applies the commands
+
+connections/outages.py applies the commands.
 """

@@ -7,13 +7,12 @@ destination therefore needs no entries besides those of its events.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.rules.destinations.health import Destination
 from raftmft.core.rules.destinations.names import CONNECTION, Target, target_of
-from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
@@ -27,8 +26,8 @@ FORGET_AFTER_MS = 2 * 86_400_000
 class DestinationStore:
     """Below feature level 14, all events have the destination ""."""
 
-    def __init__(self, state: State, settings: Settings, registry: RuleRegistry) -> None:
-        self._state, self._settings, self._registry = state, settings, registry
+    def __init__(self, state: State, settings: Settings, spec_of: Callable[[int], dict[str, Any]]) -> None:
+        self._state, self._settings, self._spec_of = state, settings, spec_of
 
     @property
     def exist(self) -> bool:
@@ -55,7 +54,7 @@ class DestinationStore:
 
     def target(self, version: int, step: int) -> Target:
         """Returns where a step of a version of a rule goes. The cluster's own messages have the version 0."""
-        actions = self._registry.spec_of(version)["actions"] if version and self.exist else []
+        actions = self._spec_of(version)["actions"] if version and self.exist else []
         return target_of_action(actions[step]) if step < len(actions) else Target()
 
     def limit(self, name: str) -> int:
