@@ -23,7 +23,7 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-MAX_EXPIRED = 100
+MAX_EXPIRED, MAX_SHOWN = 100, 50
 MAX_PAUSE_MS = 366 * 86_400_000
 SAME_RETRY_MS = 10_000
 """Full pages of EventRetry that follow each other within this time cause only one probe."""
@@ -57,9 +57,9 @@ class DestinationHandlers:
         A probe must have failed after that time, except after a refused login, whose next probe may be a day away.
         """
         known_ms = now_ms if one.result == REFUSED else one.failed_ms
-        for tried in ("due_ms = 0", "due_ms > 0") if one.failures and not one.is_paused(now_ms) else ():
-            rows = self._store.rows(f"SELECT id FROM {QUEUE} AND destination = ?3 AND {tried} AND due_ms < ?4 "
-                                    "ORDER BY due_ms, id LIMIT 1", member, rule, one.name, known_ms)
+        for least_ms in (0, 1) if one.failures and not one.is_paused(now_ms) else ():  # new events, and former probes
+            rows = self._store.rows(f"SELECT id FROM {QUEUE} AND destination = ?3 AND due_ms >= ?4 AND due_ms < ?5 "
+                                    "ORDER BY due_ms, id LIMIT 1", member, rule, one.name, least_ms, known_ms)
             if rows and (event := self._events.get(rows[0][0])) is not None:
                 period_ms = retry_period_ms(self._registry.spec_of(event.version)["attempts"])
                 if (max(one.since_ms, one.counted_ms, one.resume_ms, event.facts["time"]) + period_ms <= known_ms
@@ -75,6 +75,13 @@ class DestinationHandlers:
         if one.failures and one.is_down_for(self._store.target(event.version, event.step).subject):
             return f"{label_of(one.name)}, which is down: {one.error}"
         return ""
+
+    def waits(self, version: int, now_ms: int) -> list[tuple[Event, str]]:
+        """Returns the events of a non-empty version of a file that have a `blocker`, with that text."""
+        rows = self._store.rows("SELECT id FROM events WHERE file_version = ? AND size > 0 ORDER BY id LIMIT ?",
+                                version, MAX_SHOWN)
+        return [(event, text) for number, in rows
+                if (event := self._events.get(number)) and (text := self.blocker(event, now_ms))]
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _report(self, command: DestinationReport) -> Value:

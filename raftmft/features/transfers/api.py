@@ -22,6 +22,7 @@ from raftmft.features.transfers.model import (
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import clipped
@@ -96,8 +97,12 @@ class TransfersApi:
         # A download's timeline lacks the upload if that was removed.
         removed = self._machine.audit.removed if timeline.steps[0].step == "downloaded" else Removed()
         members = self._machine.members.names()
+        now = now_ms()
+        waits = [Step(now, self._machine.applied, "action", f"Rule {event.rule} waits for {text}", "retrying", "",
+                      event.facts["file"], "", "", event.rule, event.id, None)
+                 for event, text in self._machine.outages.waits(timeline.steps[0].raft_index, now)]
         return {**_row(timeline.transfer, members), "locations": timeline.locations, "more": timeline.more,
-                "timeline": [_step(step) for step in timeline.steps], **_completeness(timeline.completeness),
+                "timeline": [_step(step) for step in (*timeline.steps, *waits)], **_completeness(timeline.completeness),
                 **removal(removed, {})}
 
 

@@ -29,6 +29,8 @@ def test_a_stale_password_and_a_pause_hold_pushes_and_jobs(cluster, ftps_partner
     events = shown("event", "list")
     assert {one["waits_for"] for one in events} == {"connection bank, which is paused"}
     assert sum(one["attempts"] for one in events) == 1
+    (upload,) = wait_for("the index", lambda: shown("transfer", "list", "--name", "n3")["transfers"])
+    assert shown("transfer", "show", upload["id"])["timeline"][-1]["text"].endswith("bank, which is paused")
     cluster.run("connection", "resume", "bank")
     wait_for("the pushes", lambda: not shown("event", "list", "--waiting"))
     assert sorted(ftps_partner.files()) == ["n1", "n2", "n3"]
