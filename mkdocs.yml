@@ -66,6 +66,7 @@ nav:
       - automation/schedules.md
       - automation/expected-files.md
       - automation/transfers.md
+      - automation/resend.md
       - automation/receipts.md
       - automation/audit.md
   - Protect and recover:

@@ -41,6 +41,7 @@ from raftmft.core.rules.actions.commands import *
 from raftmft.core.rules.commands import *
 from raftmft.core.rules.corrections.commands import *
 from raftmft.core.rules.destinations.commands import *
+from raftmft.core.rules.reruns.commands import *
 from raftmft.core.web_accounts.commands import *
 
 COMMANDS: dict[int, type[Command]] = by_wire_number(globals().values())

@@ -32,6 +32,7 @@ from raftmft.child.link import Link
 from raftmft.core.names import text_of
 from raftmft.text.display import clipped
 
+CONFLICT_REMEDY = "remove it, or set overwrite=yes"
 SKIP_BYTES = 4 << 20
 READ_BACK_SHARE = 1 / 6
 """The share of the action's timeout after which the saved progress replaces reading back."""
@@ -152,7 +153,7 @@ def shown(path: bytes) -> str:
 def conflict(target: bytes, *, is_unreadable: bool = False) -> PushError:
     """Returns the error for a file at the target that must not be replaced."""
     state = "and cannot be read" if is_unreadable else "with different content"
-    return PushError(f"{shown(target)} exists {state}; remove it, or set overwrite=yes")
+    return PushError(f"{shown(target)} exists {state}; {CONFLICT_REMEDY}")
 
 
 def unconfirmed(target: bytes) -> PushError:

@@ -10,7 +10,8 @@ const MAX_EVENTS_ASKED = 20;
 const TONES = { ok: "good", failed: "bad", retrying: "warn", pending: "busy", superseded: "warn" };
 const ICONS = {
   uploaded: "upload", downloaded: "download", scanned: "shield", renamed: "link", moved: "link", copied: "file",
-  action: "bolt", replaced: "history", restored: "history", deleted: "idle", expired: "archive",
+  action: "bolt", replaced: "history", restored: "history", deleted: "idle", expired: "archive", resent: "history",
+  requested: "bolt",
 };
 
 /** Maps each event to its last step. */

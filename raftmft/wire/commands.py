@@ -32,6 +32,7 @@ from raftmft.core.fs.commands import ArchivedFile, Precondition
 from raftmft.core.links.commands import Addressee
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.rules.reruns.commands import ResentFile
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
@@ -40,7 +41,7 @@ MAX_COMMAND = 480 * 1024
 MAX_OUTCOME_DEPTH = 16
 _INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
 _NESTED = (Attrs, CommandId, Manifest, Verdict, MemberSpec, UploadTarget, ResumableSpec, FailedOperation,
-           Precondition, ArchivedFile, Addressee)
+           Precondition, ArchivedFile, Addressee, ResentFile)
 _PLAIN = frozenset({NoneType, bool, str, bytes})
 _NO_INTEGER = "a field that must be a 64-bit integer is none"
 _CODES: dict[str, Code] = {str(code): code for code in Code}

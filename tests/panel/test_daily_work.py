@@ -254,6 +254,7 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
              "post /file/import/compare": {"tree", "restore_deleted", "paths", "stamps"},
              "post /file/import/remove": {"tree", "dry_run", "paths", "stamps"},
              "put /file/import/entries": set()}
+    sent["post /rules//run"] = {"path", "dry_run", "resume"}  # one page of raftmft rule run
     sent["post /user-import"] = {"findings", "dry_run", "sync", "source", "complete", "adopt", "restore_deleted",
                                  "overwrite"}  # the panel sends the file to /panel/import
     rule = {*Rule.fields(), "steps", "secrets"}  # sent by the rule editor, except what only commands need

@@ -14,6 +14,7 @@ from tests.support.browser.accessibility import faults
 from tests.support.browser.pictures import picture_timeline, picture_transfers
 from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
 from tests.support.cluster.harness import wait_for
+from tests.support.cluster.rule_events import events
 
 PHONE, DESKTOP = {"width": 320, "height": 700}, {"width": 1280, "height": 800}
 
@@ -170,3 +171,20 @@ def test_an_entry_of_a_nested_archive_leads_to_its_upload(page, cluster, tmp_pat
     expect(page.get_by_text("Unpacked to")).to_have_count(1)
     page.get_by_role("link", name="Show all files").click()
     expect(page.get_by_text("Unpacked to")).to_have_count(MAX_LOCATIONS + 2)
+
+
+@ONE_NODE
+def test_a_double_click_sends_a_transfer_again_once(page, cluster, receiver, tmp_path):
+    receiver.status = 200
+    (tmp_path / "orders-1.csv").write_text("1")
+    cluster.sftp("n1", f"put {tmp_path}/orders-1.csv\n")
+    events(cluster, "erp", "done")
+    page.goto("/")
+    page.get_by_role("link", name="orders-1.csv").click()
+    page.get_by_role("button", name="Send again").click()
+    page.get_by_label("even if a correction").check()
+    expect(page.locator("#impact")).to_contain_text("Action 2: move to /demo/done/")
+    page.locator("dialog .primary").dblclick()
+    expect(page.locator("[data-step=action]")).to_have_count(4)
+    expect(page.locator("[data-step=resent]")).to_contain_text("regardless of corrections")
+    events(cluster, "erp", "done", "done")

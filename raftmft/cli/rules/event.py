@@ -68,6 +68,7 @@ def show(client: Client, output: str, number: int) -> None:
     exit_if_json(output, value)
     facts = value["facts"]
     omitted = ("facts", "date", "stem", "name", "history") + ("sent_name",) * (facts.get("sent_name") == facts["name"])
+    omitted += ("request",) * (not value.get("request"))
     omitted += ("progress",) * (not value.get("progress"))
     omitted += ("superseded",) * (not value.get("superseded"))
     omitted += ("files", "next_file") + ("names",) * bool(value.get("files"))
@@ -131,7 +132,7 @@ def _remark(event: dict[str, Any]) -> str:
     if event.get("waits_for"):
         return f"waits for {event['waits_for']}"
     blocks = event.get("blocks") and f"blocks {counted(event['blocks'], 'later event')}"
-    return "; ".join(filter(None, (blocks, event.get("progress"), event.get("superseded"), event["error"])))
+    return "; ".join(filter(None, (blocks, *map(event.get, ("request", "progress", "superseded", "error")))))
 
 
 def _check(which: dict[str, Any]) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import shlex
+import time
+from collections.abc import Iterator
 from itertools import zip_longest
 from typing import Any
 from urllib.parse import quote
@@ -12,17 +14,27 @@ import click
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Size, combined
-from raftmft.cli.common.output import exit_if_json, output_option, print_json, print_table, print_warnings, say
+from raftmft.cli.common.output import (
+    exit_if_json,
+    output_option,
+    print_json,
+    print_table,
+    print_warnings,
+    progress,
+    say,
+)
 from raftmft.cli.common.references import option_text
 from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 from raftmft.errors import RaftmftError
 from raftmft.node.config.common.references import in_option
-from raftmft.text.display import one_line
+from raftmft.text.display import counted, one_line
 from raftmft.text.schedules import FORMS
 
 CONTACT_TIMEOUT_S = 90.0
 """Longer than the node's limit for one test."""
+RUN_TIMEOUT_S, RUN_POLL_S = 300.0, 0.5
+"""How long `rule run` waits for a page of files or for space in the queue, and how often it asks."""
 selection_options = combined(
     click.option("--path", metavar="DIRECTORY",
                  help="Match only files in this directory and its subdirectories: /:FOLDER/path, /USER/path, or a "
@@ -196,6 +208,50 @@ def test(client: Client, output: str, name: str, index: int | None, event: int |
             verdict += f" {one['batch']}, and run these actions on the whole batch (shown for this file)"
         click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
         _print_steps(one)
+
+
+@rule.command(epilog="Example: raftmft rule run orders /:inbox/acme --dry-run")
+@click.argument("name")
+@click.argument("path")
+@click.option("--dry-run", is_flag=True, help="List the files, without running the rule.")
+@click.option("--resume", metavar="POSITION", default="",
+              help="Continue an interrupted run from the position that it has printed.")
+def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume: str) -> None:
+    """Run a rule on existing files.
+
+    The rule NAME gets each file at or below PATH (/:FOLDER/path or /USER/path) that meets its conditions, even if it
+    has handled that file before. Files run in the order of their arrival, and markers last. The command returns when
+    all are queued.
+    """
+    files = list(_run_pages(client, name, {"path": path, "dry_run": dry_run, "resume": resume}))
+    queued = sum(not one["skipped"] for one in files)
+    exit_if_json(output, {"dry_run": dry_run, "queued": queued, "skipped": len(files) - queued, "files": files})
+    for one in files:
+        if one["skipped"] or dry_run:
+            click.echo(one_line(("skipped {path}: {skipped}" if one["skipped"] else "would run {path}").format(**one)))
+    counts = f"{counted(queued, 'file')} {'would be ' * dry_run}queued, {len(files) - queued} skipped"
+    click.echo(f"{counts}; nothing was changed" if dry_run else f"{counts}; see raftmft event list --rule {name}")
+
+
+def _run_pages(client: Client, name: str, body: dict[str, Any]) -> Iterator[dict[str, str]]:
+    advanced_s = time.monotonic()
+    try:
+        with progress(f"rule {name}") as show:
+            while body["resume"] is not None:
+                page = client.call("POST", f"{_route(name)}/run", body, timeout_s=RUN_TIMEOUT_S)
+                body["resume"], is_full = page["next"], bool(page["next"] and not page["files"])
+                yield from page["files"]
+                show(f"{counted(page['left'], 'file')} left" + ", waiting for space in the queue" * is_full)
+                if not is_full:
+                    advanced_s = time.monotonic()
+                elif time.monotonic() - advanced_s < RUN_TIMEOUT_S:
+                    time.sleep(RUN_POLL_S)
+                else:
+                    raise RaftmftError(f"{counted(page['left'], 'file')} not queued, because the rule's queue does not "
+                                       f"advance; see raftmft event list --rule {name}, or raise rules.max_queue")
+    finally:
+        if body["resume"] and not body["dry_run"]:
+            click.echo(f"the run is incomplete; to continue it, add --resume {body['resume']}", err=True)
 
 
 @rule.command(cls=click.Command, epilog="Example: raftmft rule secret > hook.secret")

@@ -10,12 +10,13 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.common.client import Client, NodeGroup
+from raftmft.cli.common.impact import LIMIT_S, Preview, PreviewedCommand
 from raftmft.cli.common.inputs import WHOLE_DAY, Moment
-from raftmft.cli.common.output import exit_if_json, note_removed, print_table, progress, size_text
+from raftmft.cli.common.output import exit_if_json, note_removed, print_table, progress, say, size_text
 from raftmft.cli.transfers.documents import COMMANDS
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
-from raftmft.text.display import clipped, one_line
+from raftmft.text.display import clipped, counted, one_line
 
 POLL_S = 0.5
 MAX_REASON_CHARS = 120
@@ -107,6 +108,26 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
                    "--path for all records", err=True)
     elif name and len(one["timeline"]) == 1 and not one["locations"]:
         click.echo(f"no file of this transfer matches '{one_line(name)}'; omit --name to see all", err=True)
+
+
+@transfer.command(cls=PreviewedCommand, epilog="Example: raftmft transfer resend 1234 --rule to-bank")
+@click.argument("id_", metavar="ID")
+@click.option("--rule", metavar="NAME", help="The rule to run. This is needed if several rules have handled the file.")
+@click.option("--force", is_flag=True, help="Send the file as the newest version, even if a correction has followed.")
+def resend(client: Client, output: str, preview: Preview, id_: str, rule: str | None, force: bool) -> None:
+    """Send a file again.
+
+    For the ID of an upload, the rule that has handled it runs again on the same content, or on its whole batch. For a
+    download, the file is put back so that it can be fetched again. The content must still exist in a file, a version or
+    the trash.
+    """
+    _check_id(id_)
+    _complete(client, "/api/v1/transfers", limit=1)
+    preview.confirm("transfer resend", f"Send transfer {id_} again?", id=id_, rule=rule, force=force)
+    value = client.call("POST", f"/api/v1/transfers/{quote(id_)}/resend", {"rule": rule or "", "force": force},
+                        timeout_s=LIMIT_S)
+    queued = f"{counted(value['files'], 'file')} queued for rule {value['rule']}; see raftmft transfer show {id_}"
+    say(output, value, queued if value["rule"] else one_line(f"{value['path']} can be downloaded again"))
 
 
 def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: bool = False, **query: Any) -> Any:

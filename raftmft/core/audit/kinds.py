@@ -52,11 +52,14 @@ SKIPPED = "skipped"
 DROPPED = "dropped"
 """If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
 FILE_ADDED, FILE_REMOVED, BATCH_CLOSED, BATCH_DONE = "file added", "file removed", "closed", "done"
+ALREADY_THERE = "ok: the target already has this content"
+"""The outcome of a `copy` record for which a resend has written nothing."""
 
 _BATCH = re.compile(r"batch (\d+), index (\d+): (.*)")
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
 _STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
 _UNPACKED = re.compile(r"ok: unpacked by event (\d+) of index (\d+)")
+_RESENT = re.compile(r"transfer resend ([\d.]+)(?: --rule (\S+))?( --force)?: the file of record (\d+)")
 _ORIGIN = re.compile(r"job ([^ ,]+), connection ([^ :]+): (.*)", re.DOTALL)
 
 
@@ -171,6 +174,28 @@ class ActionResult(NamedTuple):
         """Reverses `text`."""
         state, _, answer = outcome.partition(": ")
         return cls(state, answer)
+
+
+class Resent(NamedTuple):
+    """The `admin` record of one resent file. `key` is the number of its upload's first record. A download has no rule.
+    """
+
+    transfer: str
+    rule: str
+    is_forced: bool
+    key: int
+
+    @property
+    def text(self) -> str:
+        """The record's target."""
+        options = (self.rule and f" --rule {self.rule}") + " --force" * self.is_forced
+        return f"transfer resend {self.transfer}{options}: the file of record {self.key}"
+
+    @classmethod
+    def parse(cls, target: str) -> Resent | None:
+        """Reverses `text`. Returns None for a target in another format."""
+        match = _RESENT.fullmatch(target)
+        return cls(match[1], match[2] or "", bool(match[3]), int(match[4])) if match else None
 
 
 class PullOrigin(NamedTuple):

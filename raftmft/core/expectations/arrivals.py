@@ -20,6 +20,7 @@ from raftmft.core.identity.access.views import View
 from raftmft.core.imports.records import ImportRecords
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.registry import Facts, sent_names_of
+from raftmft.core.rules.reruns.detached import REQUEST
 from raftmft.core.rules.selection import Selection
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse, State
@@ -85,7 +86,8 @@ class Arrivals:
     def delivered(self, facts: Facts, file: int) -> None:
         """Handles a file that a rule has copied, written, moved or renamed."""
         self._collection.file_moved(file, facts["file"])
-        self._arrive(self._arrival(facts, file), facts["before"], from_client=False)
+        if REQUEST not in facts:  # otherwise an administrator has caused it, and the partner has sent nothing
+            self._arrive(self._arrival(facts, file), facts["before"], from_client=False)
 
     def downloaded(self, facts: Facts, file: int) -> None:
         """Handles a complete download."""

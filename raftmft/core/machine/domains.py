@@ -54,6 +54,8 @@ from raftmft.core.revocation.handler import Revocation
 from raftmft.core.revocation.inventory import AccessInventory
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.batches.wiring import wire_batches
+from raftmft.core.rules.reruns.resends import Resends
+from raftmft.core.rules.reruns.runs import Runs
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -125,6 +127,9 @@ class Domains:
         handlers |= self.batches.handlers
         actions = ActionsDomain(context, fs, rules, inspection, handlers)
         handlers |= actions.handlers
+        self.rule_runs = Runs(context, fs, rules, actions.deliveries)
+        self.resends = Resends(context, fs, rules, self.rule_runs, self.retention.trash_store)
+        handlers |= combine(self.rule_runs, self.resends)
         handlers |= rules.with_move_budget(handlers)
         handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
         self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: rules.registry.exist,

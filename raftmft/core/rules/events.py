@@ -26,6 +26,7 @@ from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, 
 from raftmft.core.rules.markers import SOURCE, role_of
 from raftmft.core.rules.order import EventOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.reruns import detached
 from raftmft.core.rules.store import MAIL, MAIL_RULE, is_batched
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
@@ -181,7 +182,8 @@ class Events:
         inserted together.
         """
         if trigger == "upload" and is_batched(rule.spec) and subjects and BATCH not in subjects[0][0]:
-            self.collect(rule, subjects, delay_ms)
+            if not detached.is_resent(subjects[0][0]):  # it has been in a batch, and would be stuck in another
+                self.collect(rule, subjects, delay_ms)
             return
         state, db = self._state, self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
@@ -205,6 +207,8 @@ class Events:
         for number, (facts, file) in enumerate(taken, first):
             content = db.execute("SELECT id, version, uid, size, depth, ids FROM inodes WHERE id = ? AND version > 0",
                                  (file,)).fetchone() or (0, 0, 0, 0, 0, b"")
+            if file == detached.DETACHED:
+                content = detached.columns_of(db, facts)
             stored = {**facts, "event": trigger, "key": f"{cluster}-{number}", "index": state.index,
                       "time": state.now_ms}
             if position.get("lane"):

@@ -182,6 +182,7 @@ _LEVEL_14 = (
     "ALTER TABLE events ADD COLUMN destination TEXT NOT NULL DEFAULT ''",
     *_DESTINATIONS,
     *_SENDER_ORDER,
+    "CREATE INDEX events_of_empty_files ON events (file_version) WHERE size = 0 AND file != 0 AND state != 'done'",
 )
 
 LAYOUTS = {

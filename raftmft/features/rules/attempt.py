@@ -34,6 +34,7 @@ from raftmft.core.rules.file_lists import (
     SUBDIRECTORY,
     is_discarded,
 )
+from raftmft.core.rules.reruns.detached import is_resent
 from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer
@@ -54,6 +55,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
+from raftmft.outbound.push_link import CONFLICT_REMEDY
 from raftmft.text.amounts import duration_of
 
 
@@ -146,6 +148,9 @@ class Attempt:
         except results.Measured as measured:
             self._result_bytes, self._limit = measured.size, trio.CancelScope()
             await self._perform(file)
+        except Failed as error:  # a resend must not hold up new files until the partner collects the first one
+            error.final |= is_resent(event.facts) and CONFLICT_REMEDY in str(error)
+            raise
 
     def sanitized(self, text: str) -> str:
         """Returns a text about this attempt without the action's secrets, for the audit log."""
@@ -276,8 +281,9 @@ class Attempt:
             else:
                 await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
 
+        exists = OVERWRITE if is_resent(file.facts) else action.exists  # it may replace its first result
         limits = (private.limits(path) if private
-                  else results.quota_limits(self._machine, path, action.exists, is_published=not self._redo))
+                  else results.quota_limits(self._machine, path, exists, is_published=not self._redo))
         limits += results.disk_limits(self._services.volume)
         check_sender = partial(results.check_sender, self._machine, source_of(file, self._name), path)
         guard = results.ResultGuard(path, limits, file.size, self._result_bytes, check_sender)

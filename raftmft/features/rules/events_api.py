@@ -14,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import BatchClose, EventRetry
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, MAX_RETRIED, STATES, WAITING, Event, page_of
+from raftmft.core.rules.reruns.detached import ORIGINAL_TIME, REQUEST
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import batches
 from raftmft.features.rules.facts import placeholder_values
@@ -30,7 +31,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
-EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
+EVENT = {"id": int, "rule": str, "request": str,
+         "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
          "due": (str, None), "waits_for": str, "blocks": int, "progress": str, "superseded": str, "facts": None,
          "batch": (batches.SUMMARY, None), "destination": str}
 _ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
@@ -151,5 +153,7 @@ class EventsApi:
                 "destination": label_of(event.destination) if event.state != DONE else "",
                 "progress": progress_text(event) or entry_progress(self._machine, event),
                 "superseded": "; ".join(self._machine.skips.steps(event.id).values()),
-                "facts": placeholder_values(self._machine, event.rule, event.facts),
+                "request": event.facts.get(REQUEST, ""),
+                "facts": placeholder_values(self._machine, event.rule,
+                                            event.facts | {ORIGINAL_TIME: event.facts["time"]}),
                 **batches.shown(self._machine, event, now_ms())}

@@ -21,6 +21,8 @@ from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.features.rules.inspection_api import InspectionApi
 from raftmft.features.rules.model import Rule
 from raftmft.features.rules.previews import RulePreviews
+from raftmft.features.rules.reruns.resends import ResendApi
+from raftmft.features.rules.reruns.runs import RuleRuns
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.features.transfers.feature import TransfersFeature
@@ -98,6 +100,8 @@ class RulesFeature(Feature):
         return [*RulesApi(state, epoch, node.vault, reader, node.settings, self._transfers,
                           node.features.kinds).operations(),
                 *EventsApi(state, epoch, reuse, reader).operations(), *InspectionApi(state, epoch, reuse).operations(),
+                *ResendApi(state, epoch, self._transfers, node.presence).operations(),
+                *RuleRuns(self._machine, epoch).operations(),
                 *RulePreviews(state, epoch).operations()]
 
     def broken(self) -> list[BrokenRule]:

@@ -36,6 +36,7 @@ from raftmft.core.rules.actions.files import source_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.rules.events import Event
 from raftmft.core.rules.file_lists import MADE_FROM, SUBDIRECTORY
+from raftmft.core.rules.reruns.detached import is_resent
 from raftmft.core.state import Refuse
 from raftmft.features.rules import results
 from raftmft.features.rules.actions.base import Facts, Options
@@ -215,7 +216,7 @@ class Unpacker:
         if exists == NUMBER or not parent or (found := self._machine.namespace.lookup(parent, name)) is None:
             return None
         inode, kind = found
-        if exists != OVERWRITE or kind == DIRECTORY:
+        if (exists != OVERWRITE and not is_resent(self._archive.facts)) or kind == DIRECTORY:
             raise Failed(f"{clipped(shown)} exists; remove it, or set exists=overwrite or exists=number",
                          final=exists == FAIL)
         try:

@@ -23,7 +23,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 9
+FORMAT = 10
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
@@ -58,7 +58,8 @@ _TABLES = (
     # What happened to the file of the transfer `owner`. features/transfers/indexing/steps.py explains `what`.
     """CREATE TABLE steps (
         owner INTEGER, no INTEGER, what TEXT, idx INTEGER, time INTEGER, user TEXT, session INTEGER, location TEXT,
-        source TEXT, detail TEXT, event INTEGER, other INTEGER, PRIMARY KEY (owner, no, what)) WITHOUT ROWID""",
+        source TEXT, detail TEXT, event INTEGER, other INTEGER, size INTEGER, digest BLOB,
+        PRIMARY KEY (owner, no, what)) WITHOUT ROWID""",
     # features/transfers/indexing/places.py
     "CREATE TABLE directories (parent INTEGER, name TEXT, id INTEGER, PRIMARY KEY (parent, name)) WITHOUT ROWID",
     """CREATE TABLE places (
@@ -79,6 +80,9 @@ _TABLES = (
     "CREATE TABLE reports (idx INTEGER, location TEXT, no INTEGER, PRIMARY KEY (idx, location)) WITHOUT ROWID",
     "CREATE TABLE events (id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, state TEXT)",
     "CREATE INDEX events_by_transfer ON events (transfer, state)",
+    # features/transfers/indexing/batches.py
+    """CREATE TABLE closings (
+        event INTEGER PRIMARY KEY, location TEXT, files INTEGER, idx INTEGER, time INTEGER)""",
     # blocks.py, derived.py and terms.py
     """CREATE TABLE blocks (
         field INTEGER, block INTEGER, keys BLOB, starts BLOB, rows BLOB, text TEXT, UNIQUE (field, block))""",

@@ -34,6 +34,7 @@ _TABLES = (
     _Table("moves", "source, idx", "idx <= :index"),
     _Table("reports", "idx, location", "idx <= :index", True),
     _Table("events", "id", "transfer < :key"),
+    _Table("closings", "event", "idx <= :index"),
     _Table("steps", "owner, no, what", "owner < :key", True),
     _Table("transfers", "no", "no < :key", True),
     _Table("sessions", "id", "used_idx <= :index AND id NOT IN (SELECT session FROM live)"),

@@ -75,9 +75,10 @@ def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
         client = link = None
     return Transfer(
         id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
-        size, _hex(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
+        size, hex_of(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
         member or "", session, last_index or index, protocol=(protocol or SFTP) if has_login else "", link=link)
 
 
-def _hex(digest: Any) -> str | None:
+def hex_of(digest: Any) -> str | None:
+    """Returns the text of a stored digest."""
     return digest.hex() if isinstance(digest, bytes) else digest

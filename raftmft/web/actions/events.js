@@ -11,6 +11,11 @@ export const EVENT_ACTIONS = {
   eventDrop: admin("POST /events/drop", "event drop", { fields: [id], impact: "event-drop?id" }),
   eventRetryAll: operator("POST /events/retry", "event retry", { fields: ofRule }),
   eventDropAll: admin("POST /events/drop", "event drop", { fields: ofRule, impact: "event-drop?rule&waiting" }),
+  transferResend: operator("POST /transfers/{id}/resend", "transfer resend {id}", {
+    fields: [field("rule", "--rule {}", picker("rules")), field("as_newest", "--force", { ...flag, sentAs: "force" })],
+    impact: "transfer-resend?id&rule&force={as_newest}",
+  }),
+  downloadResend: operator("POST /transfers/{id}/resend", "transfer resend {id}", { impact: "transfer-resend?id" }),
   inspectionRelease: admin("POST /inspections/release", "inspection release", { fields: [id] }),
   inspectionDrop: admin("POST /inspections/drop", "inspection drop", { fields: [id], impact: "inspection-drop?id" }),
 };

@@ -22,9 +22,9 @@ const actionsOf = (one) => (one.state === "done" ? [] : [isUnstarted(one) ? "eve
 const isMail = ({ rule }) => rule === ":mail";
 const subjectOf = (one) => (isMail(one) ? one.facts.detail : one.facts.file || one.facts.user || one.facts.detail);
 const titleOf = (one) => (one.batch ? WORDS.batch(one.batch) : `${one.facts.event} ${subjectOf(one)}`);
-const problemOf = ({ error, waits_for, blocks, progress, superseded }) =>
+const problemOf = ({ error, waits_for, blocks, request, progress, superseded }) =>
   (waits_for ? T.waitsFor(waits_for)
-    : [blocks && T.blocksEvents(blocks), progress, superseded, error].filter(Boolean).join("; "));
+    : [blocks && T.blocksEvents(blocks), request, progress, superseded, error].filter(Boolean).join("; "));
 /** Returns whether an event is about to run, as opposed to waiting for a later attempt. */
 const isRunning = ({ state, attempts, batch }) => state === "waiting" && !attempts && batch?.state !== "open";
 

@@ -35,7 +35,7 @@ function Download({ label, type, load }) {
 }
 
 /** Puts the button into the page's header. Only a successful transfer has a receipt. */
-export const receiptButton = ({ id, result }) => result === "ok" && pageActions(html`
+export const receiptButton = ({ id, result }, ...others) => result === "ok" && pageActions(...others, html`
   <${Download} key=${id} label=${T.reports.receipt} type=${TYPES.html} load=${async () => {
     const { filename, html: content } = await ask("GET", `/transfers/${encodeURIComponent(id)}/receipt`,
       { signal: AbortSignal.timeout(RECEIPT_LIMIT_MS) });

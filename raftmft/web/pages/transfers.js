@@ -10,8 +10,8 @@ import { quoted, size } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import { eventsOf, lacksSteps, Timeline } from "../timeline.js";
 import {
-  badge, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS, pager, section,
-  Table, text, TimeRange, timeRange, when, word,
+  badge, buttons, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS, pager,
+  section, Table, text, TimeRange, timeRange, when, word,
 } from "../widgets.js";
 import { receiptButton } from "./reports.js";
 
@@ -109,7 +109,8 @@ async function loadTransfer(id, name) {
 }
 
 /** Returns whether a timeline is likely to get another step soon. */
-const isInProgress = (one) => isIndexing(one) || one.result === "pending" || lacksSteps(one.timeline, one.events);
+const isInProgress = (one) => isIndexing(one) || one.result === "pending" || lacksSteps(one.timeline, one.events)
+  || (one.kind === "upload" && one.timeline.at(-1).step === "resent");
 
 function whereNow({ locations, timeline, result, more, only }) {
   if (locations.length) return locations.map((path) => html`<div>${link(path, "file", { path })}</div>`);
@@ -128,7 +129,7 @@ export function Transfer({ query: { id = "?", only: name } }) {
       digest: code(one.digest), id: one.id,
     };
     return html`
-      ${receiptButton(one)}
+      ${receiptButton(one, buttons([one.kind === "upload" ? "transferResend" : "downloadResend"], { id }, one.name))}
       <h2 class="subject">
         ${text(one.name || WORDS.unnamed)}
         <span>${word(one.kind)} ${badge(one.result)}</span>

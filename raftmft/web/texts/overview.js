@@ -19,6 +19,13 @@ export const OVERVIEW = {
     eventDrop: action("Drop", "The event's remaining actions never run."),
     eventRetryAll: action("Retry all failed", `Runs all failed events of a rule again. ${CURRENT_ACTIONS}`),
     eventDropAll: action("Drop all failed", "Drops all failed events of a rule. Their remaining actions never run."),
+    transferResend: action("Send again", "Runs the rule that has handled this file again, on the same content.", {
+      hints: {
+        rule: "Needed only if several rules have handled the file.",
+        as_newest: "The file counts as the newest version, so it can replace a later one.",
+      },
+    }),
+    downloadResend: action("Send again", "Puts the file back, so that it can be downloaded again."),
     inspectionRelease: action("Release", "Publishes the pending file without waiting for an inspection result."),
     inspectionDrop: action("Drop", "Deletes the pending file. The user who uploaded it is not notified."),
   },
@@ -69,7 +76,7 @@ export const OVERVIEW = {
     steps: {
       uploaded: "Uploaded", refused: "Refused", interrupted: "Interrupted", scanned: "Inspection", renamed: "Renamed",
       moved: "Moved", copied: "Copied", action: "Rule action", downloaded: "Downloaded", replaced: "Replaced",
-      deleted: "Deleted", expired: "Expired", restored: "Restored",
+      deleted: "Deleted", expired: "Expired", restored: "Restored", resent: "Sent again", requested: "Rule run",
     },
     failedDownload: "Download",
     queued: "The event is queued for another attempt.", dropped: "The event was dropped and will not be retried.",

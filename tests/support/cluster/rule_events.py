@@ -17,6 +17,6 @@ def events(cluster, rule, *states):
 
 def push_to_itself(cluster, to):
     """The action, and the host that must be allowed for it."""
-    server = cluster.node("n2")["sftp"]
+    server = cluster.node(cluster.names[:2][-1])["sftp"]
     return (f"push server={server} user=demo key=@{cluster.about['users'][0]['key']} "
             f"host_key=@{cluster.about['known_hosts']} to={to}"), server

@@ -12,9 +12,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
-from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult, Unpacked
+from raftmft.core.audit.kinds import ALREADY_THERE, GAVE_UP, SUCCEEDED, ActionResult, Unpacked
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_5, Handlers
 from raftmft.core.fs import origins
@@ -29,14 +30,15 @@ from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rules import file_lists
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
-from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE, WAIT, Targets
+from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventProgress, EventStep
 from raftmft.core.rules.corrections.deliveries import Record, place_of
 from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.events import Event, Events
-from raftmft.core.rules.registry import Facts, RuleRegistry, sent_names_of, with_sent_names
+from raftmft.core.rules.registry import Facts, RuleRegistry, arrival_of, sent_names_of, with_sent_names
+from raftmft.core.rules.reruns.detached import CONTENT, COPIES, DETACHED, REQUEST, existing_copy, is_resent
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
 from raftmft.core.rules.selection import is_scoped
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
@@ -261,6 +263,9 @@ class FileActions:
     def _copy(self, event: Event, command: EventAction, parent: int, name: bytes, outcome: str = "ok") -> Event:
         """Creates the target file, and returns the event with that file in place of its own."""
         copy = self._written(event, command)
+        if there := existing_copy(self._state.db, copy, parent, name, command.exists == NUMBER):
+            return self._reuse(copy, command, self._targets.text(parent, there[0]), there[1])
+        command = self._without_waiting(event, command)
         version = Version(source_of(event, self._action_of(event, command)), self._namespace.tree_of(parent), name,
                           copy.content, copy.facts["digest"], is_inspected=True)
         name, sent = self._choose(copy, parent, name, command.exists)
@@ -270,11 +275,30 @@ class FileActions:
         self._place(copy, parent, name, file, sent)
         self._namespace.gate.set_author(file, self._uid(event))
         facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent, outcome)
-        self._fire(UPLOAD, facts, file)
+        self._fire(_trigger_of_copy(command, facts), facts, file)
         copy = copy._replace(file=file, file_version=file, facts=_for_later_actions(facts))
         if command.verb == "write" and self._fresh.is_on:
             self._events.set_file(copy, event.step + 1)
         return copy
+
+    def _reuse(self, copy: Event, command: EventAction, location: str, version: int) -> Event:
+        """Continues a resend as if it had made the file that is already at its target, but leaves that file alone."""
+        facts = self._record(copy, "copy", copy.facts["file"], location, outcome=ALREADY_THERE) | {CONTENT: version}
+        self._fire(_trigger_of_copy(command, facts), facts, DETACHED)
+        copy = copy._replace(file=DETACHED, file_version=self._state.index, facts=_for_later_actions(facts))
+        if command.verb == "write":
+            self._events.set_file(copy, copy.step + 1)
+        return copy
+
+    def _without_waiting(self, event: Event, command: EventAction) -> EventAction:
+        """A resend does not wait for a name. A result can differ from that of the first run, for example by its
+        encryption. It then replaces that one, and a copy of it gets a number.
+        """
+        if not is_resent(event.facts) or command.exists not in (WAIT, FAIL):
+            return command
+        there = self._deliveries.current(command.target)
+        is_own = there and (there.version in event.facts[COPIES] or there.arrival == arrival_of(event.facts))
+        return replace(command, exists=FAIL if not is_own else OVERWRITE if command.verb == "write" else NUMBER)
 
     def _action_of(self, event: Event, command: EventAction) -> str:
         """Returns the action that has made the content. Below level 14, only the node checks the sender's limits."""
@@ -293,11 +317,13 @@ class FileActions:
             return
         if source == (parent, name):
             return
-        if (is_scoped(self._registry.spec_of(event.version)) and namespace.count_names(event.file) > 1
+        if existing_copy(self._state.db, event, parent, name, command.exists == NUMBER) or (
+                is_scoped(self._registry.spec_of(event.version)) and namespace.count_names(event.file) > 1
                 and namespace.tree_of(event.file) != namespace.tree_of(parent)):  # its other names stay in their tree
             self._events.set_file(self._copy(event, command, parent, name), command.result)
             self._delete(event)
             return
+        command = self._without_waiting(event, command)
         name, sent = self._choose(event, parent, name, command.exists)
         facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name), sent)
         self._clear(event, command, parent, name)
@@ -381,6 +407,8 @@ class FileActions:
             facts = with_sent_names(facts, [*sent_names_of(facts), self._targets.choose(*where, NUMBER)])
         if command.content is not None:
             return self._inspection.scope.of_delivery({**facts, "digest": command.digest}, content)
+        if REQUEST in facts:  # its version does not show which rules have inspected it
+            return self._inspection.scope.of_delivery(facts, content)
         return self._inspection.scope.of_delivery(facts, content, event.facts, event.file_version)
 
     def _inspect(self, event: Event, command: EventAction) -> None:
@@ -407,6 +435,12 @@ class FileActions:
         return {**self._facts_at(event, target or file, sent), "before": file if target else "",
                 **({AFTER_DOWNLOAD: True} if self._follows_download(event) else {}),
                 "chain": [*event.facts.get("chain", ()), event.rule]}
+
+
+def _trigger_of_copy(command: EventAction, facts: Facts) -> str:
+    """A resend's copy in place of a move within a tree is no upload, which the tree's other rules would deliver."""
+    is_move = is_resent(facts) and command.verb in ("move", "rename")
+    return "rename" if is_move and facts["before"].split("/")[1] == facts["file"].split("/")[1] else UPLOAD
 
 
 def _check_chain(event: Event) -> None:

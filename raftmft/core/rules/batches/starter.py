@@ -143,7 +143,8 @@ class Starter:
             facts = event.facts | {"index": self._state.index, "count": batch.files, "size": batch.size,
                                    "names": self._names(batch)}
             self._events.restate(event, facts)
-            store.audit(batch, facts, BATCH_CLOSED, counted(batch.files, "file"))
+            store.audit(batch, facts, BATCH_CLOSED,  # a resend reads these numbers
+                        f"{counted(batch.files, 'file')}, closed at index {facts['sequence']}, time {facts['time']}")
             if lost:
                 self._fail(batch, lost)
             elif not batch.files and not batch.marker:

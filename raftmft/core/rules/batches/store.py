@@ -13,6 +13,7 @@ from raftmft.core.names import bytes_of
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import BATCH, MARKER
 from raftmft.core.rules.registry import Facts, Rule
+from raftmft.core.rules.reruns.detached import REQUEST
 from raftmft.core.wiring import Context
 
 OPEN, CLOSED, STARTED = "open", "closed", "started"
@@ -146,7 +147,7 @@ class BatchStore:
             label = "".join(character if character.isalnum() else "-" for character in last)
             own = _named(event.facts, f"{label}-{time:%Y%m%d-%H%M%S}")
         else:
-            own = _named(marker, marker["name"])
+            own = _named(marker, marker["name"]) | ({REQUEST: marker[REQUEST]} if REQUEST in marker else {})
         directory = own["file"].rpartition("/")[0]
         self._events.restate(event, event.facts | own | {BATCH: directory, "time": state.now_ms,
                                                          "sequence": state.index})

@@ -24,7 +24,7 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
 KEPT_AT_ONCE = 100
-FORCE = "check the receiver, then drop this event or run raftmft transfer resend --force"
+FORCE = "check the receiver, then drop this event and, if needed, run raftmft transfer resend --force"
 TOO_OLD = "this file is older than the records of deliveries, so it might replace a newer one"
 
 

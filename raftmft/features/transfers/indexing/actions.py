@@ -14,9 +14,10 @@ from raftmft.core.audit.kinds import (
     ActionResult,
     ActionStep,
     BatchChange,
+    Resent,
 )
 from raftmft.features.transfers.indexing.batches import BatchMembers
-from raftmft.features.transfers.indexing.places import next_move
+from raftmft.features.transfers.indexing.places import mark_of, next_move
 from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED
 from raftmft.features.transfers.indexing.writer import Record, Writer
 
@@ -62,10 +63,30 @@ class Actions:
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
         self._update_delivery(transfer)
 
+    def requested(self, record: Record) -> None:
+        """Handles the `admin` record of one file of `rule run` or `transfer resend`."""
+        writer, location, target = self._writer, record.path, record.target or ""
+        if target.startswith("rule run ") and (place := writer.places.current(location)):
+            writer.step(place.upload, record, "run", location, detail=target.removeprefix("rule run "))
+        if (resent := Resent.parse(target)) is None or writer.columns(resent.key, "no") == (None,):
+            return
+        if not resent.rule:
+            writer.step(resent.key, record, "put back", location)
+            writer.arrive(record, location, resent.key, mark_of(record.digest), None)
+            return
+        writer.step(resent.key, record, "forced" if resent.is_forced else "resent", location, detail=resent.rule)
+        self._db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, location, resent.key))
+        for event, in self._db.execute(  # from now on, the resend says whether this rule has delivered the file
+                "SELECT DISTINCT event FROM steps WHERE owner = ? AND user = ? AND what IN ('action failed', "
+                "'action skipped')", (resent.key, f"rule:{resent.rule}")).fetchall():
+            self._batches.set_state(event, DONE)
+            self._db.execute("UPDATE events SET state = ? WHERE id = ?", (DONE, event))
+
     def _batch_changed(self, record: Record, path: str, batch: BatchChange) -> None:
         event, rule, detail = batch.event, record.user.removeprefix("rule:"), ActionResult.parse(record.outcome).answer
         if batch.change == BATCH_CLOSED:
             self._batches.close(event, batch.cause)
+            self._batches.describe(event, path, detail)
         elif batch.change == BATCH_DONE:
             for transfer in self._batches.set_state(event, DONE):
                 self._update_delivery(transfer)
@@ -129,10 +150,11 @@ class Actions:
         """Corrects the original of a copy in the same entry. Its source may have been overwritten since the event."""
         if (copy := self._writer.take_note(record, "copy")) is None or copy[1] == owner:
             return
-        no, guess, target = copy
+        no, guess, target, size, digest = copy
         if not self._db.execute("UPDATE OR REPLACE steps SET owner = ? WHERE owner = ? AND no >= ? AND what != "
                                 "'replaced'", (owner, guess, no)).rowcount:
-            self._writer.step(owner, record._replace(no=no), "copied", target, source=record.path)
+            self._writer.step(owner, record._replace(no=no, size=size, digest=digest), "copied", target,
+                              source=record.path)
         else:
             self._writer.add_name(owner, no, target)
         if (place := self._writer.places.current(target)) is not None:

@@ -6,12 +6,23 @@ pruned like any other. Once the batch is closed, the row of the event itself say
 
 from __future__ import annotations
 
+import re
 import sqlite3
+from typing import NamedTuple
 
 from raftmft.features.transfers.indexing.values import DONE, SUPERSEDED
 
 _RANGE = 1 << 24
 _OF_BATCH = f"BETWEEN -?1 * {_RANGE} AND -?1 * {_RANGE} + {_RANGE - 1}"
+
+
+class Closing(NamedTuple):
+    """The name of a closed batch, the number of its files without the marker, and when it was closed."""
+
+    location: str
+    files: int
+    arrival: int
+    time_ms: int
 
 
 class BatchMembers:
@@ -46,6 +57,16 @@ class BatchMembers:
         """Notes the Raft index that is the cause in the records of the batch as a whole."""
         for transfer in self.of(event, 1):
             self._db.execute("INSERT OR REPLACE INTO events VALUES (?1,?2,?2,?3)", (event, transfer, f"batch {index}"))
+
+    def describe(self, event: int, location: str, detail: str) -> None:
+        """Stores the Closing from the record of a closed batch."""
+        files, index, time_ms = map(int, re.findall(r"\d+", detail.replace(",", "")))
+        self._db.execute("INSERT OR REPLACE INTO closings VALUES (?,?,?,?,?)", (event, location, files, index, time_ms))
+
+    def closing(self, event: int) -> Closing | None:
+        """Returns what `describe` has stored."""
+        row = self._db.execute("SELECT * FROM closings WHERE event = ?", (event,)).fetchone()
+        return Closing(*row[1:]) if row else None
 
     def is_whole(self, event: int, cause: int) -> bool:
         """Returns whether a record with this cause concerns all files of the batch."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from raftmft.core.audit.kinds import Failure, Unpacked
+from raftmft.core.audit.kinds import ALREADY_THERE, Failure, Unpacked
 from raftmft.core.command import EXPECTED_FILES
 from raftmft.features.transfers.indexing.actions import Actions
 from raftmft.features.transfers.indexing.downloads import Downloads
@@ -67,7 +67,8 @@ class Changes:
             place = same or self._places.last(source)
             upload, what = place.upload if place else 0, "converted" if place and not same else "copied"
             # The `action` record that follows from level 10 knows the original better, and may add this step again.
-            self._writer.note(record, "copy", [record.no, upload, target])
+            self._writer.note(record, "copy", [record.no, upload, target, record.size, record.digest])
+            what = "found" if record.outcome == ALREADY_THERE else what
         self._writer.attach_scan(upload, record, target)
         self._writer.step(upload, record, what, target, source=source, detail=size_text(record.size or 0))
         self._put(record, target, upload, mark_of(record.digest))

@@ -22,6 +22,7 @@ from raftmft.core.audit.kinds import (
     PULL,
     UPLOAD_FAILED,
 )
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.permissions import VISITOR_METHOD
 from raftmft.core.options import TEMPORARY_KEY
 from raftmft.features.transfers.indexing.actions import Actions
@@ -48,7 +49,7 @@ class Indexer:
         self._uploads, self._downloads = Uploads(writer, failures), Downloads(writer, failures)
         self._changes = Changes(writer, self._uploads, self._downloads)
         uploads, downloads, changes = self._uploads, self._downloads, self._changes
-        self._time = 0
+        self._time, self._actions = 0, Actions(writer)
         self._handlers: dict[str, Callable[[Record], None]] = {
             "login": self._login, CLIENT: self._client, PROTOCOL: self._protocol,
             "admin": self._admin, "open": self._open,
@@ -58,7 +59,7 @@ class Indexer:
             UPLOAD_FAILED: uploads.failed, "read_end": downloads.ended, DOWNLOAD_FAILED: downloads.failed,
             "rename": changes.renamed, "link": changes.linked, "copy": changes.copied, "remove": changes.removed,
             "retention": changes.retention, OPERATION_FAILED: changes.operation_failed,
-            PULL: uploads.pulled, ACTION: Actions(writer).attempted}
+            PULL: uploads.pulled, ACTION: self._actions.attempted}
 
     def add(self, records: Iterable[Record]) -> None:
         """Indexes the next records of the log."""
@@ -109,6 +110,8 @@ class Indexer:
         self._writer.note(record, "locations", [record.path, record.target])
 
     def _admin(self, record: Record) -> None:
+        if record.path:
+            self._actions.requested(record)
         if (match := _ADMIN.fullmatch(record.target or "")) is None:
             return
         writer = self._writer
@@ -119,6 +122,8 @@ class Indexer:
         elif match["tree"]:
             self._changes.tree_removed(record, f"/:{match['name']}")
         else:
+            if writer.state.level < RELEASE_0_5 <= int(match["level"] or 0):
+                writer.state.level_14_idx = record.idx
             self._set(match)
 
     def _set(self, match: re.Match[str]) -> None:

@@ -109,8 +109,8 @@ class Places:
         return self._directory(location) > 0
 
     def move_directory(self, move: Move) -> None:
-        """Renames or removes a directory. Does nothing if no file has ever been below it."""
-        if (moved := self._directory(move.source)) <= 0:
+        """Renames or removes a directory. Ignores a rename if no file has ever been below it."""
+        if (moved := self._directory(move.source)) <= 0 and move.target is not None:
             return
         self.forget_directory(move.source)
         if move.target is not None:

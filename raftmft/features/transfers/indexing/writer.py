@@ -70,6 +70,7 @@ class State:
     """
 
     level: int = 1
+    level_14_idx: int = 0
     temporary_names: str = DEFAULT
     last_directory: int = 0
     idx: int = 0
@@ -171,9 +172,9 @@ class Writer:
              detail: str | None = None, event: int | None = None, other: int | None = None) -> None:
         """Adds a step (steps.py) to the timeline of the transfer `owner`. Does nothing if that is 0."""
         if owner:
-            self.db.execute("INSERT OR REPLACE INTO steps VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", (
+            self.db.execute("INSERT OR REPLACE INTO steps VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,?)", (
                 owner, record.no, what, record.idx, record.time, record.user, self.client_of(record), location, source,
-                detail, event, other))
+                detail, event, other, *((record.size, packed(record.digest)) if what in ARRIVALS else (None, None))))
             if what in ARRIVALS:
                 self.add_name(owner, record.no, location)
 

@@ -1,0 +1,136 @@
+"""Creates the events of `transfer resend`. The node has found the files' facts and contents in the transfer index."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from raftmft.core.audit.kinds import FILE_ADDED, Resent
+from raftmft.core.command import Handlers
+from raftmft.core.fs import origins
+from raftmft.core.fs.admission import Admission, Source, Version
+from raftmft.core.fs.namespace import FILE_MODE
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.manifest import EMPTY
+from raftmft.core.names import bytes_of
+from raftmft.core.outcome import Code
+from raftmft.core.retention.trash import TrashStore
+from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN
+from raftmft.core.rules.file_lists import MARKER
+from raftmft.core.rules.registry import Facts, Rule, is_marker, with_sent_names
+from raftmft.core.rules.reruns import detached
+from raftmft.core.rules.reruns.commands import DownloadResend, ResentFile, TransferResend
+from raftmft.core.rules.reruns.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, Stored
+from raftmft.core.rules.reruns.runs import UNFINISHED, Runs, trigger_of, unfinished_events
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+_CONTENT_COLUMNS = ("file", "file_version", "tree", "size", "depth", "ids")
+
+
+def unfinished(description: str) -> Refuse:
+    """Returns the refusal for a file that a rule is still working on."""
+    return Refuse(Code.CONFLICT, f"{description}; continue it with raftmft event retry, or drop it and then resend")
+
+
+class Resends:
+    """Applies TransferResend and DownloadResend."""
+
+    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore) -> None:
+        self._state, self._audit, self._fs, self._runs, self._trash = context.state, context.audit, fs, runs, trash
+        self._events, self._batches = rules.events, rules.batches.store
+        self.handlers: Handlers = {TransferResend: self._resend, DownloadResend: self._put_back}
+
+    def facts(self, file: ResentFile) -> Facts:
+        """Returns the facts of a file's new event."""
+        facts = self._runs.facts(file.user, file.location, file.size, is_chained=bool(file.chain))
+        where = self._state.db.execute(
+            "SELECT parent, name FROM inodes CROSS JOIN dentries ON inode = id WHERE version = ? AND version > 0 AND "
+            "name = ? ORDER BY parent", (file.version, bytes_of(facts["name"]))).fetchone()
+        return with_sent_names(facts, self._fs.namespace.sent_names.at(*where) if where else ()) | {
+            "digest": file.digest, "address": file.address, "protocol": file.protocol, "before": file.before,
+            "arrival": file.arrival, ORIGINAL_TIME: file.time_ms, COPIES: list(file.copies), CONTENT: file.version,
+            **({"chain": list(file.chain)} if file.chain else {})}
+
+    def stored(self, file: ResentFile) -> Stored:
+        """Returns a file's content. Raises Refuse."""
+        found = detached.stored(self._state.db, file.version)
+        if found is not None and found.content.size == file.size:
+            return found
+        if file.size:
+            raise Refuse(Code.CONFLICT, f"the content of {clipped(file.location)} has just been removed; try again")
+        return Stored(file.version, file.version, 0, 0, FILE_MODE, file.digest, EMPTY)
+
+    def check_complete(self, file: ResentFile) -> None:
+        """Raises Refuse if the content is only the beginning of an upload."""
+        row = self._state.db.execute("SELECT id FROM inodes WHERE version = ? AND version > 0",
+                                     (file.version,)).fetchone()
+        if row and self._runs.is_being_uploaded(row[0]):
+            raise Refuse(Code.CONFLICT, f"{clipped(file.location)}: {UNFINISHED}; wait for its end")
+
+    def check_free(self, location: str) -> None:
+        """Raises Refuse if something is at a location."""
+        if self._trash.inode_at(*self._fs.browser.locate(location)[1:]):
+            raise Refuse(Code.EXISTS, f"another file is at {clipped(location)} now; resend this one when that is gone, "
+                                      "or use raftmft file restore --to")
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def _resend(self, command: TransferResend) -> dict[str, Any]:
+        rule, index = self._runs.rule(command.rule), self._state.index
+        if rule.version != command.rule_version:
+            raise Refuse(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; try again")
+        if self._runs.space(rule) < (not command.run if command.batch else len(command.files) + command.left):
+            raise Refuse(Code.LIMIT, f"the queue of rule {rule.name} is full; wait, or raise rules.max_queue")
+        for file in command.files:
+            position = self.stored(file).position
+            if not command.run and (other := unfinished_events(self._state.db, position).get(rule.name)):
+                raise unfinished(other)
+            self._record(command.actor, file, Resent(command.transfer, rule.name, command.force, file.key))
+        common = {REQUEST: f"resend of transfer {command.transfer} by {command.actor}", "sequence": index,
+                  **({"arrival": index} if command.force else {})}
+        files = [self.facts(file) | common for file in command.files]
+        if command.batch:
+            return {"run": self._add_to_batch(rule, command, self.facts(command.batch) | common, files)}
+        for facts in files:
+            self._events.add(rule, trigger_of(rule), facts | {"session": command.run or index}, DETACHED)
+        return {"run": command.run or index}
+
+    def _add_to_batch(self, rule: Rule, command: TransferResend, own: Facts, files: Sequence[Facts]) -> int:
+        """The batch has no directory, so no upload joins it. It has a gap until its last file is added."""
+        store = self._batches
+        batch = store.get(command.run) if command.run else store.open(rule, 0, own)
+        if batch is None or batch.state != OPEN:
+            raise Refuse(Code.CONFLICT, f"event {command.run} was closed or dropped meanwhile; drop it and try again")
+        event, used, size = store.event_of(batch), batch.used, batch.size
+        for given in files:
+            facts, position = given | {"index": self._state.index, "time": self._state.now_ms}, used
+            if is_marker(rule.spec, facts):
+                facts[MARKER], position = True, MARKER_POSITION
+            else:
+                used, size = used + 1, size + facts["size"]
+            content = dict(zip(_CONTENT_COLUMNS, detached.columns_of(self._state.db, facts), strict=True))
+            self._events.files.put(event._replace(facts=facts, item=position, **content), 0)
+            store.audit(batch, facts, FILE_ADDED)
+        self._events.restate(event, event.facts | own)
+        store.update(batch, files=used, used=used, recorded=used, size=size, marker=1,
+                     state=OPEN if command.left else CLOSED)
+        store.forget_names(batch)
+        if command.left:
+            store.add_gap(batch, b"", reason="its resend was interrupted")
+        return batch.event
+
+    def _put_back(self, command: DownloadResend) -> dict[str, Any]:
+        file, found = command.file, self.stored(command.file)
+        self.check_free(file.location)
+        _, view, names = self._fs.browser.locate(file.location)
+        parent = self._trash.make_directories(view, names[:-1], found.maker)
+        self._trash.put_name(parent, names[-1], Admission(self._state, self._fs.namespace).store(Version(
+            Source(origins.KEPT_VERSION), view.uid, names[-1], found.content, file.digest, found.maker, found.mode)))
+        self._record(command.actor, file, Resent(command.transfer, "", False, file.key))
+        return {}
+
+    def _record(self, actor: str, file: ResentFile, resent: Resent) -> None:
+        self._audit.record("admin", user=actor or None, path=file.location, target=resent.text, size=file.size,
+                           digest=file.digest)

@@ -1,0 +1,1 @@
+"""Runs rules on request: `transfer resend` and `rule run`. core/rules/reruns.py creates their events."""

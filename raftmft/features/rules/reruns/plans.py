@@ -1,0 +1,195 @@
+"""Decides what `transfer resend` does. It reads the transfer index and a view of the state, in a thread."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.names import path_text
+from raftmft.core.outcome import Code
+from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.rules.reruns.commands import ResentFile
+from raftmft.core.rules.reruns.detached import stored
+from raftmft.core.rules.reruns.resends import unfinished
+from raftmft.core.rules.reruns.runs import event_text, is_marker, trigger_of, unfinished_events
+from raftmft.core.rules.store import Rule, is_batched
+from raftmft.core.state import Refuse
+from raftmft.features.transfers.indexing.batches import BatchMembers
+from raftmft.features.transfers.lineage import Content, Lineage, Stay, downloaded, was_removed
+from raftmft.features.transfers.model import DOWNLOAD, OK, Transfer, id_text
+from raftmft.features.transfers.search import transfer_at
+from raftmft.node.config.impact import Impact, some_of
+from raftmft.node.config.view import StateView
+from raftmft.text.display import counted
+
+MAX_COPIES = 16
+
+
+@dataclass(slots=True)
+class Plan:
+    """A resend. A download has no `rule`. `handled_at` is the Raft index at which the rule first got the file, or 0.
+
+    `followers` are the rules that came after it, and `corrections` the later uploads to the files' locations. With
+    `has_old_correction`, one of these is from before the feature level that records deliveries.
+    """
+
+    transfer: Transfer
+    rule: Rule | None = None
+    files: list[ResentFile] = field(default_factory=list)
+    batch: ResentFile | None = None
+    handled_at: int = 0
+    followers: list[Rule] = field(default_factory=list)
+    corrections: list[Transfer] = field(default_factory=list)
+    has_old_correction: bool = False
+    impact: Impact = field(default_factory=Impact)
+
+
+class Planner:
+    """Plans the resend of the transfer with the key `no`. Its methods raise Refuse."""
+
+    def __init__(self, db: sqlite3.Connection, view: StateView, no: int) -> None:
+        self._db, self._view, self._no, self._batches = db, view, no, BatchMembers(db)
+        state, settings, _, audit = view.context
+        self._rules = RuleRegistry(state, settings, view.fs.namespace.profiles, audit).all
+        self._plan = Plan(transfer_at(db, no))
+
+    def plan(self, name: str) -> Plan:
+        """Returns the plan for a rule or, without a name, for the one that has handled the file."""
+        plan, transfer = self._plan, self._plan.transfer
+        if transfer.result != OK:
+            state = f"has failed ({transfer.reason})" if transfer.reason else f"is {transfer.result}"
+            raise Refuse(Code.CONFLICT, f"transfer {transfer.id} {state}, and only a completed transfer can be sent "
+                                        f"again; see raftmft transfer show {transfer.id}")
+        if transfer.kind == DOWNLOAD and name:
+            raise Refuse(Code.INVALID, f"transfer {transfer.id} is a download; omit the rule, or give the upload's ID")
+        if transfer.kind == DOWNLOAD:
+            self._plan_download(transfer)
+            return plan
+        lineage = Lineage(self._db, self._no)
+        name = name or self._only_rule(lineage)
+        if (rule := self._rules.get(name)) is None:
+            raise Refuse(Code.NOT_FOUND, f"there is no rule {name}{' any more' * (name in lineage.handled)}; choose "
+                                         "one of raftmft rule list with --rule")
+        plan.rule = rule
+        plan.followers = [self._rules[other] for other, events in lineage.handled.items()
+                          if other in self._rules and any(name in stay.chain for _, stay in events)]
+        self._check_finished(lineage, {name, *(one.name for one in plan.followers if not is_batched(one.spec))})
+        events = lineage.handled.get(name, [])
+        plan.handled_at = events[0][1].raft_index if events else 0
+        if is_batched(rule.spec):
+            self._plan_batch(rule, list({stay.location: event for event, stay in events}.values()))
+        elif events and self._batches.of(events[0][0], 1) and not events[0][1].content.size:
+            raise Refuse(Code.CONFLICT, f"this may be the marker of a batch, and rule {name} no longer has batches; "
+                                        "restore that setting, or use raftmft rule run")
+        else:
+            stays = [stay for _, stay in events] or [lineage.stay_at(transfer.location) or lineage.first]
+            # Only a rule makes several files of one upload. A client's further events are those of its renames.
+            stays = list({stay.location: stay for stay in stays}.values()) if stays[0].chain else stays[:1]
+            plan.files = [self._file(lineage, stay) for stay in stays]
+        plan.impact.warnings += [f"It was already sent again at {iso(time_ms)} by {actor}."
+                                 for time_ms, actor in lineage.resends[-1:]]
+        recorded_since = json.loads(self._db.execute("SELECT state FROM position").fetchone()[0])["level_14_idx"]
+        plan.has_old_correction = any(one.record_index < recorded_since for one in plan.corrections)
+        return plan
+
+    def _only_rule(self, lineage: Lineage) -> str:
+        """A chained rule is no choice, because it follows its predecessor again, unless it has batches."""
+        names = [name for name, events in lineage.handled.items()
+                 if (name not in self._rules or trigger_of(self._rules[name]))
+                 and (not events[0][1].chain or self._batches.of(events[0][0], 1))]
+        if len(names) > 1:
+            raise Refuse(Code.CONFLICT, f"several rules have handled this file ({some_of(names)}); choose one with "
+                                        "--rule")
+        if names:
+            return names[0]
+        self._check_finished(lineage, None)
+        row = self._db.execute("SELECT idx, ordinal FROM transfers WHERE upload = ? AND result = 'ok' ORDER BY idx "
+                               "DESC LIMIT 1", (self._no,)).fetchone()
+        raise Refuse(Code.CONFLICT, "no rule has handled this upload; choose one with --rule" + (
+            f", or put the file back by resending its download, transfer {id_text(*row)}" if row else ""))
+
+    def _check_finished(self, lineage: Lineage, rules: set[str] | None) -> None:
+        """The index knows only the events that have had an attempt, so the others are found by their content."""
+        found = [(row[1], event_text(*row)) for event in sorted(lineage.events) for row in self._view.rows(
+            "SELECT id, rule, state FROM events WHERE id = ? AND state != 'done'", event)]
+        for version in (version for content in lineage.contents.values() for version in content.versions):
+            found += unfinished_events(self._view.db, version).items()
+        for rule, text in found:
+            if rules is None or rule in rules:
+                raise unfinished(text)
+
+    def _plan_download(self, download: Transfer) -> None:
+        key, content = downloaded(self._db, self._no)
+        location = download.location
+        if was_removed(self._db, location, download.record_index):
+            raise Refuse(Code.CONFLICT, f"the home or folder of {location} was removed; upload the file again")
+        version = self._find(content, location, "the rule's --restorable period")
+        if inode := self._view.retention.trash_store.inode_at(*self._view.fs.browser.locate(location)[1:]):
+            there, digest = self._view.rows("SELECT version, digest FROM inodes WHERE id = ?", inode)[0]
+            if there == version or (digest and digest == content.digest):
+                raise Refuse(Code.CONFLICT, f"the file is still at {location}; it can be downloaded again")
+        self._plan.files = [ResentFile(key, version, location, content.size, content.digest)]
+
+    def _plan_batch(self, rule: Rule, events: list[int]) -> None:
+        plan, closed = self._plan, {event: own for event in events if (own := self._batches.closing(event))
+                                    and self._no in self._batches.of(event)}
+        if len(closed) != 1:
+            raise Refuse(Code.CONFLICT, f"rule {rule.name} sends whole batches, and this upload was in "
+                                        f"{len(closed) or 'none'} of them; run raftmft rule run on the directory")
+        ((event, closing),) = closed.items()
+        for lineage in (Lineage(self._db, no) for no in self._batches.of(event)):
+            plan.files += [self._file(lineage, stay) for stay in lineage.batches.get(event, {}).values()]
+        markers = sum(is_marker(rule, one.location, one.size) for one in plan.files)
+        if len(plan.files) - markers != closing.files or markers > 1:
+            raise Refuse(Code.CONFLICT, f"batch {event} had {counted(closing.files, 'file')}, which the transfer index "
+                                        "or the rule's marker no longer matches; run raftmft rule run on the directory")
+        plan.files.sort(key=lambda one: is_marker(rule, one.location, one.size))
+        plan.batch = replace(plan.files[-1], location=closing.location, size=0, digest="", time_ms=closing.time_ms,
+                             arrival=max(closing.arrival, *(one.arrival for one in plan.files)))
+
+    def _file(self, lineage: Lineage, stay: Stay) -> ResentFile:
+        plan, upload, content = self._plan, lineage.upload, stay.content
+        assert plan.rule is not None
+        for tree in {f"/{stay.user}", "/" + stay.location.split("/")[1]}:
+            if not was_removed(self._db, tree, stay.raft_index):
+                continue
+            if self._view.fs.namespace.sent_names.locate(f"{tree}/_"):
+                raise Refuse(Code.CONFLICT, f"{tree} was removed and its name is in use again, so the file might reach "
+                                            "someone else; run raftmft rule run on a copy of it")
+            if (line := f"{tree} was removed, so its limits no longer apply.") not in plan.impact.warnings:
+                plan.impact.warnings.append(line)
+        arrival = stay.arrival
+        if correction := lineage.correction(stay):
+            plan.corrections.append(correction)
+            arrival = min(arrival, int(correction.id.partition(".")[0]) - 1)
+        version = self._find(content, stay.location, "a move to an archive")
+        copies = [*content.versions, *lineage.copies[:MAX_COPIES]]
+        return ResentFile(lineage.no, version, stay.location, content.size, content.digest,
+                          max(arrival, lineage.forced.get(plan.rule.name, 0)), stay.time_ms, stay.user, upload.address,
+                          upload.protocol, stay.before, stay.chain, tuple(dict.fromkeys(copies))[:MAX_COPIES])
+
+    def _find(self, content: Content, location: str, remedy: str) -> int:
+        """Returns a version that has exactly this content."""
+        for version in self._candidates(content):
+            found = stored(self._view.db, version)
+            if found and (found.digest, found.content.size) == (content.digest, content.size):
+                return version
+        if not content.size:
+            return min(content.versions, default=0)
+        raise Refuse(Code.CONFLICT, f"the content of {location} is no longer in a file, a version or the trash; "
+                                    f"{remedy} or raftmft retention set --trash --versions keeps such files, and a "
+                                    "backup may still have it")
+
+    def _candidates(self, content: Content) -> Iterator[int]:
+        yield from content.versions
+        for location in sorted(content.locations) if content.digest else ():
+            with suppress(Refuse):
+                _, tree, names = self._view.fs.browser.locate(location)
+                yield from (version for version, in self._view.rows(
+                    "SELECT version FROM inodes WHERE id = ? UNION ALL SELECT version FROM kept WHERE tree = ? AND "
+                    "path = ? AND digest = ?", self._view.retention.trash_store.inode_at(tree, names), tree.uid,
+                    path_text(names), content.digest))

@@ -1,0 +1,148 @@
+"""What `transfer resend` and `rule run` refuse and skip. tests/e2e/automation/test_resend.py runs their events."""
+
+import pytest
+
+from raftmft.core import commands as c
+from raftmft.core.command import Verdict
+from raftmft.features.rules.reruns.resends import ResendApi
+from raftmft.features.rules.reruns.runs import RuleRuns
+from raftmft.node.chunks.presence import ContentLost
+from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.state import ReplicatedState
+from tests.support.core.expectations_world import Expecting
+from tests.support.core.machine_world import World, path
+from tests.support.core.transfers_world import Indexed
+from tests.support.node.api_world import Client
+
+pytestmark = pytest.mark.slow
+COPY = [{"line": "copy to=/:g/", "sealed": ""}]
+
+
+class Node(Indexed):
+    """It is also the epoch, the transfer index and the chunk store of its API."""
+
+    is_lost = False
+
+    def __init__(self, file):
+        super().__init__(file)
+        self.api = Client([*ResendApi(ReplicatedState(self.machine), self, self, self).operations(),
+                           *RuleRuns(self.machine, self).operations()])
+
+    async def barrier(self):
+        pass
+
+    async def value(self, command):
+        return value_of(self.apply(command))
+
+    async def read(self, work):
+        return work(self.indexed())
+
+    async def require(self, content, what):
+        if self.is_lost:
+            raise ContentLost(what)
+
+    async def resend(self, **body):
+        await self.api.do("POST", f"/api/v1/transfers/{self.transfers()[0].id}/resend", body)
+        return self.machine.events.page()[0]
+
+    async def refusal(self, **body):
+        return str(await self.api.refused("POST", f"/api/v1/transfers/{self.transfers()[0].id}/resend", body))
+
+    async def run(self, where="/:f", **body):
+        return await self.api.do("POST", "/api/v1/rules/r/run", {"path": where, **body})
+
+
+@pytest.fixture
+def w(tmp_path, monkeypatch, request):
+    if hasattr(request, "param"):
+        monkeypatch.setattr(Node, "rise", lambda self: World.rise(self, request.param))
+    world = Node(tmp_path / "state.db")
+    yield world
+    world.check_batches(monkeypatch)
+    world.db.close()
+
+
+async def test_content_without_a_digest_is_found_only_in_its_own_copies(w):
+    w.rule(actions=COPY, folders=["f"])
+    w.publish(w.ann, w.begin(w.ann, "/f/a")["upload"], 10, digest="")
+    assert "event 1 of rule r is still waiting" in await w.refusal()
+    w.act(1, "copy", "/:g/a")
+    copy = w.index
+    w.publish(w.bob, w.begin(w.bob, "/f/a", truncate=True)["upload"], 10, digest="")
+    assert (event := await w.resend()).file_version == copy and event.facts["path"] == "/f/a"
+    assert "event 3 of rule r is still waiting" in await w.refusal()
+    w.attempt(3)
+    w.is_lost = True
+    assert "/:f/a" in await w.refusal()
+    w.ok(c.Remove(w.bob, path("/g/a")))
+    assert "no longer in a file" in await w.refusal()
+
+
+async def test_a_version_of_a_removed_user_is_sent_until_the_name_is_used_again(w):
+    w.policy(versions=2)
+    w.rule(actions=COPY, users=["ann"])
+    w.send("/f/a")
+    w.attempt(1)
+    w.send("/f/a", 20, w.bob)
+    w.ok(c.UserRemove("ann"))
+    assert (await w.resend()).size == 10
+    w.attempt(2)
+    w.ok(c.UserAdd("ann"))
+    assert "its name is in use again" in await w.refusal()
+
+
+async def test_a_quarantined_upload_is_never_sent(w):
+    w.rule("scan", ["inspect"], quarantine="g")
+    w.rule(actions=COPY)
+    w.send_inspected("/f/a", Verdict(rule="scan", reason="virus"))
+    assert "only a completed transfer" in await w.refusal(rule="r", force=True)
+    assert "is a quarantine" in str(await w.api.refused("POST", "/api/v1/rules/r/run", {"path": "/:g"}))
+
+
+async def test_a_resent_move_within_a_folder_is_no_upload_for_its_other_rules(w):
+    for name in ("r", "other"):
+        w.rule(name, actions=COPY)
+    w.send("/f/a")
+    w.attempt(1)
+    w.act(2, "move", "/:f/done/a")
+    for target in ("/:f/done/a", "/:f/new/a"):
+        w.act((await w.resend(rule="r")).id, "move", target)
+    assert len(w.events("other")) == 1 and w.sizes("/f/done") == w.sizes("/f/new") == {"a": 10}
+
+
+@pytest.mark.parametrize("w", [13], indirect=True)
+async def test_a_correction_from_before_the_upgrade_is_replaced_only_by_force(w):
+    w.rule(actions=[{"line": "copy to=/:g/ exists=overwrite", "sealed": ""}])
+    w.policy(versions=2)
+    for number in (1, 2):
+        w.send("/f/a", number)
+        w.attempt(number)
+    assert "feature level 14" in await w.refusal()
+    World.rise(w, 14)
+    assert "add --force" in await w.refusal()
+    assert (await w.resend(force=True)).facts["arrival"] == w.index
+
+
+async def test_a_run_skips_unfinished_files_their_markers_and_the_rules_own_results(w):
+    for name, size in (("open", 1), ("marker", 0)):
+        w.send(f"/f/{name}", size)
+    w.rule(actions=COPY)
+    w.send("/f/queued")
+    w.send("/f/handled")
+    w.act(2, "copy", "/:f/result")
+    w.begin(w.ann, "/f/open")
+    dry, real = await w.run(dry_run=True), await w.run()
+    assert dry == real and [(one["path"], one["skipped"][:20]) for one in real["files"]] == [
+        ("/:f/open", "its upload is not fi"), ("/:f/queued", "event 1 of rule r is"), ("/:f/handled", ""),
+        ("/:f/result", "the rule itself has "), ("/:f/marker", "it may be the marker")]
+
+
+async def test_a_run_is_no_arrival_of_an_expected_file():
+    w = Expecting()
+    await w.expect()
+    await w.send("01 01:00", "/g/a")
+    version = w.index
+    w.rule(actions=COPY)
+    w.ok(c.RuleRun("r", w.index, (("/:g/a", version, False),)))
+    w.act(1, "copy", "/:f/a")
+    assert not w.arrived()
