@@ -19,8 +19,8 @@ from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.views import View
 from raftmft.core.imports.records import ImportRecords
 from raftmft.core.names import bytes_of
+from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.registry import Facts, sent_names_of
-from raftmft.core.rules.reruns.detached import REQUEST
 from raftmft.core.rules.selection import Selection
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse, State

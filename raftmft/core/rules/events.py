@@ -19,6 +19,7 @@ from raftmft.core.command import EVENT_ORDER, Handlers
 from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
 from raftmft.core.outcome import Code
+from raftmft.core.rules import detached
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep
 from raftmft.core.rules.destinations.store import DestinationStore
 from raftmft.core.rules.event import Event as Event
@@ -26,7 +27,6 @@ from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, 
 from raftmft.core.rules.markers import SOURCE, role_of
 from raftmft.core.rules.order import EventOrder
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
-from raftmft.core.rules.reruns import detached
 from raftmft.core.rules.store import MAIL, MAIL_RULE, is_batched
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State

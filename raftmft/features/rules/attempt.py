@@ -23,6 +23,7 @@ from raftmft.core.rules.actions.files import NO_FILE, source_of
 from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress
 from raftmft.core.rules.corrections.commands import EventSkip
+from raftmft.core.rules.detached import is_resent
 from raftmft.core.rules.events import Event
 from raftmft.core.rules.file_lists import (
     BASE,
@@ -34,7 +35,6 @@ from raftmft.core.rules.file_lists import (
     SUBDIRECTORY,
     is_discarded,
 )
-from raftmft.core.rules.reruns.detached import is_resent
 from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer

@@ -13,8 +13,8 @@ from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import BatchClose, EventRetry
 from raftmft.core.rules.destinations.names import label_of
+from raftmft.core.rules.detached import ORIGINAL_TIME, REQUEST
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, MAX_RETRIED, STATES, WAITING, Event, page_of
-from raftmft.core.rules.reruns.detached import ORIGINAL_TIME, REQUEST
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import batches
 from raftmft.features.rules.facts import placeholder_values

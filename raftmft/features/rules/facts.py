@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.detached import ORIGINAL_TIME
 from raftmft.core.rules.registry import SENT_AS, Facts
-from raftmft.core.rules.reruns.detached import ORIGINAL_TIME
 from raftmft.features.rules.actions.base import PLACEHOLDERS
 from raftmft.node.egress.answers import sanitized
 

@@ -34,9 +34,9 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventAction, EventEntry
 from raftmft.core.rules.actions.files import source_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
+from raftmft.core.rules.detached import is_resent
 from raftmft.core.rules.events import Event
 from raftmft.core.rules.file_lists import MADE_FROM, SUBDIRECTORY
-from raftmft.core.rules.reruns.detached import is_resent
 from raftmft.core.state import Refuse
 from raftmft.features.rules import results
 from raftmft.features.rules.actions.base import Facts, Options

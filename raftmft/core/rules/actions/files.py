@@ -36,9 +36,9 @@ from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventProgress, EventStep
 from raftmft.core.rules.corrections.deliveries import Record, place_of
 from raftmft.core.rules.corrections.skips import Skips
+from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, REQUEST, existing_copy, is_resent
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry, arrival_of, sent_names_of, with_sent_names
-from raftmft.core.rules.reruns.detached import CONTENT, COPIES, DETACHED, REQUEST, existing_copy, is_resent
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
 from raftmft.core.rules.selection import is_scoped
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers

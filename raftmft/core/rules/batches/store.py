@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.kinds import ACTION, FILE_ADDED, FILE_REMOVED, BatchChange
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import bytes_of
+from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import BATCH, MARKER
 from raftmft.core.rules.registry import Facts, Rule
-from raftmft.core.rules.reruns.detached import REQUEST
 from raftmft.core.wiring import Context
 
 OPEN, CLOSED, STARTED = "open", "closed", "started"

@@ -2,5 +2,5 @@
 
 `rule run` (runs.py) gives existing files to a rule as if they had just been uploaded. `transfer resend` (resends.py)
 gives it only their content, under the original names. Such an event is *detached*: it has no inode, so its `delete`
-does nothing and its `move` makes a copy. detached.py has what events and actions need to know about both.
+does nothing and its `move` makes a copy. core/rules/detached.py has what events and actions need to know.
 """

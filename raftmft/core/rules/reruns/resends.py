@@ -15,12 +15,12 @@ from raftmft.core.manifest import EMPTY
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.core.retention.trash import TrashStore
+from raftmft.core.rules import detached
 from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN
+from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, Stored
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.registry import Facts, Rule, is_marker, with_sent_names
-from raftmft.core.rules.reruns import detached
 from raftmft.core.rules.reruns.commands import DownloadResend, ResentFile, TransferResend
-from raftmft.core.rules.reruns.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, Stored
 from raftmft.core.rules.reruns.runs import UNFINISHED, Runs, trigger_of, unfinished_events
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse

@@ -17,10 +17,10 @@ from raftmft.core.options import QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.rules import registry
 from raftmft.core.rules.corrections.deliveries import Deliveries
+from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.markers import SUFFIXES
 from raftmft.core.rules.registry import Facts, Rule
 from raftmft.core.rules.reruns.commands import RuleRun, RuleRunBegin
-from raftmft.core.rules.reruns.detached import REQUEST
 from raftmft.core.rules.selection import split
 from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.triggers import INSPECT

@@ -1,1 +1,1 @@
-"""Runs rules on request: `transfer resend` and `rule run`. core/rules/reruns.py creates their events."""
+"""Runs rules on request: `transfer resend` and `rule run`. core/rules/reruns/ creates their events."""

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 from raftmft.core.audit.formats import iso
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
+from raftmft.core.rules.detached import stored
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.reruns.commands import ResentFile
-from raftmft.core.rules.reruns.detached import stored
 from raftmft.core.rules.reruns.resends import unfinished
 from raftmft.core.rules.reruns.runs import event_text, is_marker, trigger_of, unfinished_events
 from raftmft.core.rules.store import Rule, is_batched
