@@ -162,7 +162,7 @@ class RulesApi:
                 yield Invalid(connections.missing(name), "connection", number)
 
     async def _schema(self, _: Call) -> Any:
-        return schema.rule_schema()
+        return schema.rule_schema(self._machine.settings.level)
 
     async def _check(self, call: Call) -> Any:
         await self._epoch.barrier()

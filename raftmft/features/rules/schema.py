@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
 from raftmft.features.rules.actions import forms
 from raftmft.features.rules.actions.base import Kind
@@ -82,10 +83,13 @@ SHAPE = {
     "kinds": [{"name": str, "title": str, "summary": str, "test": str, "acts": bool, "inspects": bool,
                "needs_file": bool, "has_result": bool, "result_needs": str, "takes_result_of": [str],
                "takes_private_result_of": [str], "takes_unused_result": bool, "options": [_OPTION]}],
-    "placeholders": [{"name": str, "help": str}], "defaults": None, "yes": [str], "max_actions": int}
+    "placeholders": [{"name": str, "help": str}], "defaults": None, "yes": [str], "max_actions": int,
+    "recommended": None}
+RECOMMENDED = {"order": "sender", "results": "private"}
+"""What the editor suggests for a new rule. The defaults remain those with which existing scripts were written."""
 
 
-def rule_schema() -> dict[str, Any]:
+def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
     """Returns the description, which has the shape SHAPE. `yes` lists the spellings that turn a flag on."""
     return {
         "triggers": [{"name": name, "help": TRIGGER_HELP.get(name, ""), "has_file": name in (*WITH_FILE, INSPECT),
@@ -93,7 +97,7 @@ def rule_schema() -> dict[str, Any]:
         "kinds": [_kind(name, KINDS[name]) for name in {**ACTIONS, **INSPECTORS}],
         "placeholders": [{"name": name, "help": text} for name, text in (PLACEHOLDER_HELP | _DERIVED_HELP).items()],
         "defaults": Rule.defaults(), "yes": [word for word, value in FLAGS.items() if value],
-        "max_actions": MAX_ACTIONS}
+        "max_actions": MAX_ACTIONS, "recommended": RECOMMENDED if level >= RELEASE_0_5 else {}}
 
 
 def _kind(name: str, kind: Kind) -> dict[str, Any]:

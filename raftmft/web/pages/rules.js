@@ -67,6 +67,8 @@ function Step({ step, kind, input }) {
 
 function Details({ rule, schema }) {
   const { name, enabled, next_run, schedule, note, quarantine, hold, attempts, parallel, missed, loops } = rule;
+  const { batch_marker, batch_schedule } = rule;
+  const { choices } = T.ruleEditor;
   const shown = (key) => (key.endsWith("_bytes") ? exactSize(rule[key]) : [rule[key]].flat().join(", "));
   const conditions = CONDITIONS.filter((key) => rule[key] && rule[key].length !== 0);
   const counts = Object.fromEntries(["waiting", "failed", "done"].map((key) => [key, counted(key)(rule[key], rule)]));
@@ -85,14 +87,18 @@ function Details({ rule, schema }) {
         ${conditions.map((key) => html`
           <div><dt>${T.ruleEditor.labels[key] ?? T.labels[key]}</dt><dd>${text(shown(key))}</dd></div>`)}
       </dl>` : html`<p class="card">${W.noConditions}</p>`}
-    <h2>${T.labels.steps}</h2>
-    <ol class="action-cards">
-      ${rule.steps.map((step, at) => html`
-        <${Step} step=${step} kind=${schema.kinds.find((kind) => kind.name === step.kind)}
-          input=${rule.inputs[at]} />`)}
-    </ol>
+    ${["steps", "failure_steps"].map((list) => rule[list].length > 0 && html`
+      <h2>${T.labels[list]}</h2>
+      <ol class="action-cards">
+        ${rule[list].map((step) => html`
+          <${Step} step=${step} kind=${schema.kinds.find((kind) => kind.name === step.kind)}
+            input=${rule.inputs[step.stored - 1]} />`)}
+      </ol>`)}
     <h2>${W.settings}</h2>
-    ${facts({ ...(rule.on.includes("inspect") && { hold, quarantine: quarantine || T.none }), attempts, parallel,
+    ${facts({
+      ...(rule.on.includes("inspect") ? { hold, quarantine: quarantine || T.none }
+        : { order: choices.order[rule.order], results: choices.results[rule.results] }),
+      ...(batch_marker && { batch_marker }), ...(batch_schedule && { batch_schedule }), attempts, parallel,
       ...(rule.on.includes("download") && { restorable: rule.restorable }) })}`;
 }
 

@@ -51,7 +51,8 @@ const Placeholders = ({ placeholders }) => html`
  * `hasFile` says that all events of the rule have a file that can be converted. `onMove` takes -1 or 1.
  */
 export function Card({
-  schema, kind, card, number, count, rule, inspects, hasFile, input, notice, errors, onChange, onMove, onRemove,
+  schema, kind, card, number, isFirst, isLast, rule, inspects, hasFile, input, notice, errors, onChange, onMove,
+  onRemove,
 }) {
   const [id, box, advanced] = [useId(), useRef(), useRef()];
   const about = W.actionName(number, kind.title);
@@ -94,7 +95,7 @@ export function Card({
             <small>${kind.summary} ${input}</small>
           </div>
           <div class="buttons">
-            ${mover(-1, W.moveUp, "↑", number === 1)}${mover(1, W.moveDown, "↓", number === count)}
+            ${mover(-1, W.moveUp, "↑", isFirst)}${mover(1, W.moveDown, "↓", isLast)}
             <button type="button" class="danger" aria-label="${W.remove}: ${about}" onClick=${onRemove}>
               ${W.remove}
             </button>

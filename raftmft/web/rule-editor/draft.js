@@ -11,8 +11,11 @@ import { exactSize } from "../shared/format.js";
 
 export const INSPECT = "inspect";
 export const SCHEDULE = "schedule";
+/** The lists of cards, by their names in a request. The node numbers their steps consecutively. */
+export const STEP_LISTS = ["steps", "failure_steps"];
+const LINES = ["actions", "on_failure"];
 /** The fields of the rule's model on the node. Its actions are the cards. */
-export const FIELDS = definedFields("rule", { without: ["actions"] });
+export const FIELDS = definedFields("rule", { without: LINES });
 const namesOf = (fits) => FIELDS.filter(fits).map(({ name }) => name);
 export const LISTS = namesOf(({ multiple, type }) => multiple || type === "lines");
 const SIZES = namesOf(({ amount }) => amount === "size");
@@ -26,7 +29,7 @@ export const newCard = (kind, original = null) =>
 export function fieldsOf(rule, { defaults }) {
   const typed = (name, value) =>
     (SIZES.includes(name) ? (value ? exactSize(value) : "") : NUMBERS.includes(name) ? String(value) : value);
-  return Object.fromEntries(Object.keys(defaults).filter((name) => name !== "actions")
+  return Object.fromEntries(Object.keys(defaults).filter((name) => !LINES.includes(name))
     .map((name) => [name, typed(name, (rule ?? defaults)[name])]));
 }
 
@@ -60,13 +63,29 @@ export const stepOf = (card) => ({
   options: Object.fromEntries(Object.entries(card.options).filter(([name]) => !card.replaced.includes(name))),
 });
 
-export const hasResult = (kinds, { kind, options }) => kinds[kind].has_result || !!options[kinds[kind].result_needs];
+export const hasResult = (kinds, { kind, options }) => kinds[kind].has_result
+  || (!!kinds[kind].result_needs && !!(options[kinds[kind].result_needs] || options.name));
+
+/** Whether a kind of action writes files that can be private. */
+export const isProducer = (kinds, name) => kinds.copy.takes_private_result_of.includes(name);
 
 /** For each card, the card whose result it works on, or null for the source file. As in features/rules/inputs.py. */
-export function producersOf(kinds, cards) {
-  return cards.map(({ kind, options: { file } }, at) => cards.slice(0, at).findLast((earlier) =>
-    hasResult(kinds, earlier) && (file ? file === "result" : kinds[kind].takes_result_of.includes(earlier.kind)))
-    ?? null);
+export function producersOf(kinds, cards, arePrivate) {
+  const isPrivate = (card) => arePrivate && !card.options.to && (card.kind === "unzip" || hasResult(kinds, card));
+  const writes = (card) => isPrivate(card) || hasResult(kinds, card);
+  const found = cards.map(({ kind, options: { file } }, at) => {
+    const earlier = cards.slice(0, at).filter(writes);
+    const taken = earlier.findLast((card) => (file ? file === "result"
+      : kinds[kind][isPrivate(card) ? "takes_private_result_of" : "takes_result_of"].includes(card.kind)));
+    return taken && kind === "copy" ? earlier.at(-1) : taken ?? null;
+  });
+  const isUsed = (producer) => cards.some(({ kind }, at) =>
+    found[at] === producer && (kinds[kind].takes_unused_result || kinds[kind].takes_private_result_of.length > 0));
+  cards.forEach(({ kind, options: { file } }, at) => {
+    const latest = cards.slice(0, at).findLast(isPrivate);
+    if (latest && kinds[kind].takes_unused_result && !file && !isUsed(latest)) found[at] = latest;
+  });
+  return found;
 }
 
 /** Returns the typed fields that differ from `initial`. Settings of a trigger that is not chosen are reset. */
@@ -74,14 +93,15 @@ export function changedFields(fields, initial) {
   const effective = {
     ...fields,
     ...(!fields.on.includes(SCHEDULE) && { schedule: "" }),
-    ...(!fields.on.includes(INSPECT) && { hold: false, quarantine: "" }),
+    ...(fields.on.includes(INSPECT) ? { order: initial.order, results: initial.results }
+      : { hold: false, quarantine: "" }),
   };
   const text = (value) => JSON.stringify(Array.isArray(value) ? value.toSorted() : value);
   return Object.fromEntries(Object.entries(effective).filter(([name, value]) => text(value) !== text(initial[name])));
 }
 
-export const haveStepsChanged = (cards, rule) => !rule || cards.length !== rule.steps.length
-  || cards.some((card, at) => isChanged(card) || card.original.stored !== at + 1);
+export const haveStepsChanged = (cards, stored = []) => cards.length !== stored.length
+  || cards.some((card, at) => isChanged(card) || card.original.stored !== stored[at].stored);
 
 /** Converts typed fields for the API. Returns `{body, errors}`; a field that has an error is not in the body. */
 export async function bodyOf(typed, words) {

@@ -9,14 +9,16 @@ import { command, errorNotice, href, text, when } from "../widgets.js";
 import { Actions } from "./actions.js";
 import { Bound } from "./bound.js";
 import {
-  bodyOf, changedFields, FIELDS, fieldsOf, haveStepsChanged, INSPECT, LISTS, newCard, SCHEDULE, stepOf,
+  bodyOf, changedFields, FIELDS, fieldsOf, haveStepsChanged, INSPECT, LISTS, newCard, SCHEDULE, STEP_LISTS, stepOf,
 } from "./draft.js";
 
 const W = T.ruleEditor;
 const CHECK_PAUSE_MS = 300;
 const CONDITIONS = [
   "folders", "path", "names", "exclude", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
-const PLACED = ["note", "enabled", "on", SCHEDULE, "quarantine", "hold", ...CONDITIONS];
+const BATCHES = ["batch_marker", "batch_schedule"];
+const PLACED = [
+  "note", "enabled", "on", SCHEDULE, "quarantine", "hold", ...CONDITIONS, ...BATCHES, ...Object.keys(W.choices)];
 /** The last section has every field that no other section has. */
 const OTHERS = FIELDS.filter(({ name }) => !PLACED.includes(name));
 const pathOf = (name) => `/rules/${encodeURIComponent(name)}`;
@@ -44,27 +46,33 @@ export function RuleEditor({ query: { name } }) {
 /** Returns the request for the draft, and the node's verdict. Each error of an action has the id of its `card`. */
 async function checked({ name, rule, changes, cards }, signal) {
   const { body, errors } = await bodyOf(changes, W);
-  if (haveStepsChanged(cards, rule)) body.steps = cards.map(stepOf);
+  for (const list of STEP_LISTS) {
+    if (haveStepsChanged(cards[list], rule?.[list])) body[list] = cards[list].map(stepOf);
+  }
   const verdict = await ask("POST", "/rule-check", { body: { ...body, name, new: !rule }, signal });
   const all = [...errors, ...verdict.errors];
   const lacks = (field, isLacking, line) => isLacking && all.unshift({ step: 0, field, text: line });
   lacks("name", !name, W.noName);
   lacks("on", changes.on ? !changes.on.length : !rule, W.noTrigger);
-  lacks("steps", !cards.length, W.noAction);
-  return { ...verdict, body, errors: all.map((one) => ({ ...one, card: cards[one.step - 1]?.id })) };
+  lacks("steps", !cards.steps.length, W.noAction);
+  const numbered = STEP_LISTS.flatMap((list) => cards[list]);
+  return { ...verdict, body, errors: all.map((one) => ({ ...one, card: numbered[one.step - 1]?.id })) };
 }
 
 function Editor({ schema, rule, onReload }) {
   const form = useRef();
   const [initial] = useState(() => fieldsOf(rule, schema));
-  const [fields, setFields] = useState(initial);
+  const [start] = useState(() => ({ ...initial, ...(!rule && schema.recommended) }));
+  const [fields, setFields] = useState(start);
   const [name, setName] = useState(rule?.name ?? "");
-  const [cards, setCards] = useState(() => (rule?.steps ?? []).map((step) => newCard(step.kind, step)));
+  const [cards, setCards] = useState(() => Object.fromEntries(STEP_LISTS.map((list) =>
+    [list, (rule?.[list] ?? []).map((step) => newCard(step.kind, step))])));
   const [verdict, setVerdict] = useState({ errors: [], warnings: [] });
   const [{ isBusy, failure, newer }, setState] = useState({});
   const [refusals, setRefusals] = useState(0);
   const draft = { name: name.trim(), rule, cards, changes: changedFields(fields, initial) };
-  const isEdited = Object.keys(draft.changes).length > 0 || (rule ? haveStepsChanged(cards, rule) : cards.length > 0);
+  const isEdited = Object.keys(changedFields(fields, start)).length > 0
+    || STEP_LISTS.some((list) => haveStepsChanged(cards[list], rule?.[list]));
 
   useEffect(() => {
     const end = new AbortController();
@@ -146,6 +154,14 @@ function Editor({ schema, rule, onReload }) {
       <div>${content}</div>
     </section>`;
   const grid = (...content) => html`<div class="fields">${content}</div>`;
+  const choice = (field) =>
+    bound(field, Input, { choices: Object.keys(W.choices[field]), words: (value) => W.choices[field][value] });
+  const actions = (list, field, more) => html`
+    <${Actions} schema=${schema} cards=${cards[list]} on=${fields.on} rule=${draft.name}
+      setCards=${(change) => setCards((now) => ({ ...now, [list]: change(now[list]) }))}
+      arePrivate=${fields.results === "private"} errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
+      error=${errorOf(field) && W.reworded(errorOf(field))} ...${more} />`;
+  const inspects = fields.on.includes(INSPECT);
   const isValid = verdict.command && !verdict.errors.length;
   return html`
     <form ref=${form} class="rule-editor" novalidate onSubmit=${submit}>
@@ -165,14 +181,16 @@ function Editor({ schema, rule, onReload }) {
           <p key="next" class="next-run" aria-live="polite">
             ${verdict.next_run && html`<strong>${T.labels.next_run}</strong> ${when(verdict.next_run)}`}
           </p>`))}
-      ${fields.on.includes(INSPECT) && section("inspection", grid(
+      ${inspects && section("inspection", grid(
         bound("quarantine", Picker, { of: "folders" }), bound("hold", Input, { type: "checkbox" })))}
       ${conditions.length > 0 && section("conditions", grid(...conditions.map(condition)))}
-      ${section("actions", html`
-        <${Actions} ...${{ schema, cards, setCards }} on=${fields.on} rule=${draft.name}
-          errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
-          error=${errorOf("steps") && W.reworded(errorOf("steps"))} />`)}
-      ${section("delivery", grid(...OTHERS.map(other)))}
+      ${(fields.on.includes("upload") || BATCHES.some((one) => fields[one])) && section("batches", grid(
+        bound("batch_marker", Input), bound("batch_schedule", Input, { offers: W.schedules() })))}
+      ${section("actions", actions("steps", "steps", { first: 1 }))}
+      ${(!inspects || cards.failure_steps.length > 0) && section("failure",
+        actions("failure_steps", "on_failure", { first: cards.steps.length + 1, isOnFailure: true }))}
+      ${section("delivery", grid(...Object.keys(W.choices).map((one) => !inspects && choice(one)),
+        ...OTHERS.map(other)))}
       <div key="end" class="rule-end">
         ${verdict.warnings.map((line) => html`<p class="notice warn">${text(W.plainly(line))}</p>`)}
         ${errors.filter(({ step, field }) => !step && !field).map((one) => html`

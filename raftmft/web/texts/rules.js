@@ -13,13 +13,17 @@ const reworded = (line) => sentence(plainly(line
   .replace(/^[a-z]+: (?=[^ ])/, "")
   .replace(/^--on schedule and --schedule .*/, "enter a schedule")
   .replace(/^--hold, --quarantine, http and icap .*/, "scanning with HTTP or ICAP needs the trigger inspect")
+  .replace(/^--batch-\w+/, "this").replace("with --on upload", "with the trigger upload")
   .replace("; give --schedule and", "; choose schedule and")
   .replace("with --on inspect", "with the trigger inspect")));
 
 export const RULES = {
   pages: { "rule-editor": "Rule editor" },
   discardDraft: "This rule has unsaved changes. Leave the editor and discard them?",
-  labels: { steps: "Actions" },
+  labels: {
+    steps: "Actions", failure_steps: "Failure actions", order: "Order", results: "Intermediate results",
+    batch_marker: "Marker file", batch_schedule: "Batch schedule",
+  },
   words: { broken: "broken", failing: "failing" },
   actions: {
     ruleEnable: action("Enable", "The rule applies to activity from now on."),
@@ -39,7 +43,9 @@ export const RULES = {
       triggers: ["When", "Any one of these triggers starts the rule."],
       inspection: ["Inspection", "What happens to an upload during and after its scan."],
       conditions: ["Only if", "All conditions must match. An empty condition matches everything."],
+      batches: ["Batches", "Optionally, collect the files of each directory and process them together."],
       actions: ["Then", "The actions run in order. Each starts after the previous one has succeeded."],
+      failure: ["On failure", "These actions run when an event has failed and is no longer retried."],
       delivery: ["Delivery", "A failed action is retried with increasing delays."],
     },
     labels: {
@@ -58,7 +64,15 @@ export const RULES = {
       hold: "The upload is acknowledged at once. Otherwise the client waits for the verdict.",
       attempts: "For each action. 100 attempts take about 17 hours.",
       restorable: "How long files that this rule deletes or replaces after a download stay in the trash: 30d, or off.",
-      parallel: "The events of one session always run in order.",
+      parallel: "Events that must keep their order never run in parallel.",
+      batch_marker: "A file with such a name completes the batch, and is sent last. Example: *.done",
+      batch_schedule: "The times that complete a batch. Example: 0 18 * * mon-fri Europe/Berlin",
+      order: "These events run one at a time, in the order of their arrival.",
+      results: "The files that actions such as Decrypt write if they have no target.",
+    },
+    choices: {
+      order: { sender: "All events of a sender", session: "The events of one session" },
+      results: { private: "Private, deleted when the event ends", visible: "Stored beside the source file" },
     },
     schedules: () => ["*/15 * * * *", "0 * * * *", `0 6 * * * ${zone()}`, `30 6 * * mon-fri ${zone()}`],
     most: { attempts: 10_000, parallel: 64 },
@@ -74,6 +88,8 @@ export const RULES = {
     editEffect: "Events that are already waiting keep their old actions until you retry them.",
 
     addAction: "Add an action", moveUp: "Move up", moveDown: "Move down", remove: "Remove",
+    addFailureAction: "Add a failure action", numberedByDefault: "Default: add a number, unless Overwrite is set",
+    privateTarget: "Leave this empty to pass the result only to later actions. To store it, enter",
     actionName: (number, title) => `${number}. ${title}`,
     moved: (title, number) => `${title} is now action ${number}.`,
     removed: (title) => `${title} was removed.`,
