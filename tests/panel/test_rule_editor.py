@@ -1,18 +1,23 @@
 """The rule editor and the pages of rules, on one node."""
 
+import random
 import re
 import threading
+from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from playwright.sync_api import expect
 from standardwebhooks import Webhook
 
+from raftmft.features.rules import specs
 from raftmft.features.rules.actions.webhook import new_secret
+from raftmft.features.rules.model import Action
 from tests.support.browser.accessibility import faults
 from tests.support.browser.steps import ONE_NODE, picture, row, visit
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.action_samples import LINES
+from tests.support.rules.recording_partner import recording_partner
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -97,7 +102,8 @@ def build_a_rule(page, ann, hook, secret):
     webhook.get_by_role("button", name="Move up").press("Enter")
     expect(page.get_by_role("button", name="Move up: 1. Call a webhook")).to_be_focused()
     expect(page.locator(".command")).to_contain_text(
-        f"--user demo --names '*.csv' --do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to=")
+        "--user demo --names '*.csv' --order sender --results private "
+        f"--do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to=")
     assert secret not in page.content() and not faults(page)
     picture(page, "rule-editor")
     page.once("dialog", lambda question: question.dismiss())
@@ -173,3 +179,62 @@ def test_the_editor_sets_a_directory_and_exclusions(page, ann):
     save(page)
     expect(page.get_by_text("tmp, .*")).to_be_visible()
     ann.ask("DELETE", "/api/v1/rules/staged")
+
+
+@ONE_NODE
+def test_a_payment_batch_with_an_error_folder_is_built_in_the_panel(page, cluster, ann, tmp_path):
+    with recording_partner(tmp_path / "bank") as bank:
+        cluster.run("config", "set", "rules.allowed_hosts", bank.address)
+        cluster.run("connection", "add", "bank", *bank.arguments)
+        cluster.sftp("n1", "mkdir payments\n")
+        visit(page, "rule-editor")
+        page.get_by_label("Name", exact=True).fill("payments")
+        page.get_by_label("upload", exact=True).check()
+        page.get_by_label("Directory", exact=True).fill("/demo/payments")
+        page.get_by_label("Marker file").fill("*.done")
+        for title in ("Pack into a zip archive", "Push to a server", "Move the file"):
+            press(page.get_by_role("group", name="Add an action"), title)
+        expect(card(page, "1. Pack").get_by_label("Target", exact=True)).to_be_empty()
+        card(page, "2. Push").get_by_role("combobox", name="Connection").fill("ba")
+        page.get_by_role("option", name="bank").click()
+        expect(card(page, "3. Move")).to_contain_text("It gets the source file.")
+        card(page, "3. Move").get_by_label("Target", exact=True).fill("/demo/sent/")
+        card(page, "3. Move").get_by_label("If the target exists").select_option("number")
+        page.locator("summary", has_text="Add a failure action").click()
+        press(page.get_by_role("group", name="Add a failure action"), "Move the file")
+        press(page, "Save rule")
+        expect(target := card(page, "4. Move").get_by_label("Target", exact=True)).to_be_focused()
+        target.fill("/demo/errors/")
+        expect(page.locator(".command")).to_contain_text("--on-failure 'move to=/demo/errors/'")
+        assert not faults(page)
+        save(page)
+        expect(card(page, "4. Move")).to_contain_text("/demo/errors/")
+        rule = ann.ask("GET", "/api/v1/rules/payments").json
+        assert (rule["order"], rule["results"]) == ("sender", "private")
+
+        for _ in ("monday", "tuesday"):
+            cluster.sftp("n1", "".join(f"put {__file__} payments/{name}\n" for name in ("1.xml", "2.xml", "pay.done")))
+            wait_for("the batch", lambda: not ann.ask("GET", "/api/v1/rules/payments").json["waiting"])
+            assert [name for name, _ in bank.collect_all()] == ["pay.zip", "pay.done"]
+        ann.ask("DELETE", "/api/v1/rules/payments")
+
+
+@ONE_NODE
+def test_the_editor_and_the_node_agree_on_the_file_that_each_action_gets(page, ann):
+    lines = ["zip", "zip to=a", "unzip", "unzip to=a", "encrypt key=k", "encrypt key=k to=a", "decrypt key=k",
+             "convert", "command run=/a", "command run=/a to=a", "command run=/a name=a", "push connection=c",
+             "copy to=a", "move to=a", "delete"]
+    choose, rules, expected = random.Random(0).choice, [], []
+    while len(rules) < 1000:
+        chosen = [choose(lines) + choose(["", "", "", " file=source", " file=result"]) for _ in range(4)]
+        results = choose(["private", "visible"])
+        with suppress(ValueError):
+            expected.append(specs.inputs_of({"results": results, "actions": [{"line": line} for line in chosen]}))
+            rules.append([[{"kind": name, "options": given} for name, given in map(Action.parse, chosen)], results])
+    visit(page, "rule-editor")
+    assert expected == page.evaluate("""async ([schema, rules]) => {
+      const { producersOf } = (await import("/static/bundle.js")).$modules["rule-editor/draft.js"];
+      const kinds = Object.fromEntries(schema.kinds.map((kind) => [kind.name, kind]));
+      return rules.map(([cards, results]) =>
+        producersOf(kinds, cards, results === "private").map((card) => cards.indexOf(card) + 1));
+    }""", [ann.ask("GET", "/api/v1/rule-schema").json, rules])
