@@ -31,6 +31,7 @@ HERE = (
     *ROUTINE_OPERATIONS,
 )
 ELSEWHERE = {
+    "docs/automation/recipes.md": "tests/docs/test_recipes.py runs it for two days",
     "docs/accounts/invitations.md":
         "its commands need an HTTPS port; tests/panel/test_client_password_links.py runs them",
     "docs/automation/connections.md":
