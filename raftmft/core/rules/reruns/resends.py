@@ -16,7 +16,7 @@ from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules import detached
-from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN
+from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN, BatchStore
 from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, Stored
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.registry import Facts, Rule, is_marker, with_sent_names
@@ -38,9 +38,10 @@ def unfinished(description: str) -> Refuse:
 class Resends:
     """Applies TransferResend and DownloadResend."""
 
-    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore) -> None:
+    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore,
+                 batches: BatchStore) -> None:
         self._state, self._audit, self._fs, self._runs, self._trash = context.state, context.audit, fs, runs, trash
-        self._events, self._batches = rules.events, rules.batches.store
+        self._events, self._batches = rules.events, batches
         self.handlers: Handlers = {TransferResend: self._resend, DownloadResend: self._put_back}
 
     def facts(self, file: ResentFile) -> Facts:
