@@ -41,10 +41,10 @@ class Pusher:
 class PushPool:
     """The idle push processes of a node. They end at the latest with the event loop."""
 
-    max_idle: int = MAX_IDLE_PROCESSES
-    idle_s: float = MAX_IDLE_S
-    age_s: float = MAX_AGE_S
-    first_answer_s: float = MAX_FIRST_ANSWER_S
+    max_idle: int
+    idle_s: float
+    age_s: float
+    first_answer_s: float
     _idle: dict[Pusher, trio.Event] = field(default_factory=dict)
     """Each event is set when its process is taken."""
 
@@ -77,5 +77,5 @@ _POOL = trio.lowlevel.RunVar[PushPool | None]("push pool", None)
 def current() -> PushPool:
     """Returns this node's pool."""
     if (pool := _POOL.get()) is None:
-        _POOL.set(pool := PushPool())
+        _POOL.set(pool := PushPool(MAX_IDLE_PROCESSES, MAX_IDLE_S, MAX_AGE_S, MAX_FIRST_ANSWER_S))
     return pool
