@@ -54,6 +54,7 @@ nav:
       - accounts/import.md
   - Automate and track:
       - automation/rules.md
+      - automation/recipes.md
       - automation/actions.md
       - automation/failures.md
       - automation/inspection.md

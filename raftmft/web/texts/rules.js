@@ -88,7 +88,7 @@ export const RULES = {
     editEffect: "Events that are already waiting keep their old actions until you retry them.",
 
     addAction: "Add an action", moveUp: "Move up", moveDown: "Move down", remove: "Remove",
-    addFailureAction: "Add a failure action", numberedByDefault: "Default: add a number, unless Overwrite is set",
+    addFailureAction: "Add a failure action", numberedByDefault: "Default: add a number to the name",
     privateTarget: "Leave this empty to pass the result only to later actions. To store it, enter",
     actionName: (number, title) => `${number}. ${title}`,
     moved: (title, number) => `${title} is now action ${number}.`,
