@@ -127,7 +127,7 @@ class Domains:
         handlers |= self.batches.handlers
         actions = ActionsDomain(context, fs, rules, inspection, handlers)
         handlers |= actions.handlers
-        self.rule_runs = Runs(context, fs, rules, actions.deliveries)
+        self.rule_runs = Runs(context, fs, rules, actions.deliveries, self.batches.store)
         self.resends = Resends(context, fs, rules, self.rule_runs, self.retention.trash_store, self.batches.store)
         handlers |= combine(self.rule_runs, self.resends)
         handlers |= rules.with_move_budget(handlers)

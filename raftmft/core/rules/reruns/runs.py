@@ -16,6 +16,7 @@ from raftmft.core.names import path_text
 from raftmft.core.options import QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.rules import registry
+from raftmft.core.rules.batches.store import BatchStore
 from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.markers import SUFFIXES
@@ -65,9 +66,10 @@ def unfinished_events(db: sqlite3.Connection, version: int) -> dict[str, str]:
 class Runs:
     """Applies RuleRunBegin and RuleRun."""
 
-    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, deliveries: Deliveries) -> None:
+    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, deliveries: Deliveries,
+                 batches: BatchStore) -> None:
         self._state, _, self._options, self._audit = context
-        self._fs, self._rules, self._deliveries = fs, rules, deliveries
+        self._fs, self._rules, self._deliveries, self._batches = fs, rules, deliveries, batches
         self._namespace, self._rows = fs.namespace, fs.namespace.profiles.catalog.rows
         self.handlers: Handlers = {RuleRunBegin: self._begin, RuleRun: self._run}
 
@@ -103,8 +105,7 @@ class Runs:
         if self.space(rule) > self._options.get(QUEUE_KEY) // 2:
             return True
         where = is_batched(rule.spec) and self._namespace.sent_names.locate(location)
-        return bool(where and self._rules.batches.store.select("parent = ? AND rule = ? AND state = 'open'", where[0],
-                                                               rule.name))
+        return bool(where and self._batches.select("parent = ? AND rule = ? AND state = 'open'", where[0], rule.name))
 
     def is_being_uploaded(self, file: int) -> bool:
         """Returns whether a published file is still open for writing, or may get further blocks by FTP."""
