@@ -131,7 +131,7 @@ def test_each_recipe_works_twice_with_the_same_file_names(cluster, gpg, tmp_path
             assert "damaged.zip.pgp" in reader.run("errors, afterward")
 
             uploads = json.loads(cluster.run("transfer", "list", "--name", "orders.zip.pgp", "-o", "json").stdout)
-            latest = next(one["id"] for one in uploads["transfers"] if one["direction"] == "upload")
+            latest = next(one["id"] for one in uploads["transfers"] if one["kind"] == "upload")
             assert str(latest) in reader.run("find")
             reader.finish("resend", TRANSFER_ID=latest)
             assert erp.collect_all() == delivered

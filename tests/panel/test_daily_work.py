@@ -257,9 +257,9 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
     sent["post /rules//run"] = {"path", "dry_run", "resume"}  # one page of raftmft rule run
     sent["post /user-import"] = {"findings", "dry_run", "sync", "source", "complete", "adopt", "restore_deleted",
                                  "overwrite"}  # the panel sends the file to /panel/import
-    rule = {*Rule.fields(), "steps", "secrets"}  # sent by the rule editor, except what only commands need
+    rule = {*Rule.fields(), "steps", "failure_steps", "secrets"}  # the editor sends all but those for commands
     sent |= {"post /rules": {*rule, "name"}, "patch /rules/": {*rule, "version"},
-             "post /rule-check": {*rule, "name", "new"} - {"actions", "secrets"},
+             "post /rule-check": {*rule, "name", "new"} - {"actions", "on_failure", "secrets"},
              "post /action-test": {"step", "rule", "inspect"}}
     sent |= {"post /file/restores//start": set(), "delete /file/restores/": set(),  # later steps, in backup-jobs.js
              "post /recreate/finish": {"kind", "name", "from", "enable", "snapshot", "complete"}}

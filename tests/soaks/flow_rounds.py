@@ -160,7 +160,7 @@ class Round:
 
     def check_timelines(self, outcomes: dict[Upload, str]) -> None:
         listed = json.loads(self.cluster.run("transfer", "list", "--limit", "1000", "-o", "json").stdout)
-        transfers = [one for one in reversed(listed["transfers"]) if one["direction"] == "upload"]
+        transfers = [one for one in reversed(listed["transfers"]) if one["kind"] == "upload"]
         for upload, transfer in zip(self.uploads, transfers, strict=True):
             # A push that was complete but not confirmed may be reported as superseded.
             allowed = {outcomes.get(upload)} | ({"superseded"} if self.is_corrected(upload) else set())

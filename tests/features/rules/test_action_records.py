@@ -24,13 +24,13 @@ from tests.support.node.api_world import MEMBERS, Client, World
 
 @pytest.fixture
 def w(tmp_path, monkeypatch, request):
-    """The action `try` gives the answers in `w.answers`, and `convert` writes a file."""
+    """The action `try` gives the answers in `w.answers`, and `rewrite` writes a file."""
     async def answer(_options, _job):
         if isinstance(result := world.answers.pop(0), Exception):
             raise result
         return result
 
-    async def convert(_options, job):
+    async def rewrite(_options, job):
         async def pieces():
             yield b"x"
             job.set_answer("converted")
@@ -47,7 +47,7 @@ def w(tmp_path, monkeypatch, request):
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, answer, ("secret",),
                                                destination=lambda *_: "to host"))
-        monkeypatch.setitem(kinds, "convert", Kind({"overwrite": "no", "exists": ""}, len, None, convert))
+        monkeypatch.setitem(kinds, "rewrite", Kind({"overwrite": "no", "exists": ""}, len, None, rewrite))
     world, level = World(tmp_path), getattr(request, "param", EXPECTED_FILES)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
@@ -79,11 +79,11 @@ def attempts(w):
 
 
 async def test_every_attempt_is_recorded_in_the_entry_that_reports_it(w, nursery, autojump_clock):
-    await deliver(w, nursery, ["try secret=sesame", "convert", "move to=b", "try"],
+    await deliver(w, nursery, ["try secret=sesame", "rewrite", "move to=b", "try"],
                   Failed("see its log", answer="HTTP 503 Busy"), "HTTP 200 sesame", "queued")
     assert attempts(w) == [("/ann/a", 1, 4, 1, "try to host", "retrying: HTTP 503 Busy"),
                            ("/ann/a", 1, 4, 2, "try to host", "ok: HTTP 200 HIDDEN"),
-                           ("/ann/a", 2, 4, 1, "convert", "ok: converted"),
+                           ("/ann/a", 2, 4, 1, "rewrite", "ok: converted"),
                            ("/ann/a", 3, 4, 1, "move to /ann/b", "ok"),
                            ("/ann/b", 4, 4, 1, "try to host", "ok: queued")]
     assert len(w.commands) == 5
