@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import codecs
+import re
+import unicodedata
+from bisect import bisect
 from typing import cast
 
 from raftmft.features.rules.actions.formats.charsets import NL, Charset, charset_of
@@ -13,6 +16,9 @@ MAX_RECORD_CHARS = 32_760
 _MAX_STEP_BYTES, _MAX_PADDED_CHARS, _MAX_CHARACTER_BYTES = 64 << 10, 4 << 20, 4
 _BOMS = {codecs.BOM_UTF32_LE: "utf-32-le", codecs.BOM_UTF32_BE: "utf-32-be", codecs.BOM_UTF8: "utf-8",
          codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+_MARKS = "\u0300-\u036f\u0653-\u0655\u1160-\u11ff\u3099\u309a"  # accents, and the parts of Arabic, Hangul and kana
+_DECOMPOSED, _MAX_LETTER_CHARS = re.compile(f"[^{_MARKS}][{_MARKS}]{{1,3}}"), 4
+_LAST_LETTER = re.compile(rf"[^\r\n{_MARKS}][{_MARKS}]*\Z")
 
 
 class TextConverter:
@@ -30,6 +36,7 @@ class TextConverter:
         self._newline, self._source_record, self._target_record = newline, source_record, target_record
         self.step_bytes = min(_MAX_STEP_BYTES, _MAX_PADDED_CHARS // (target_record or 1))
         self._has_begun, self._undecoded = False, b""
+        self._decoded = ""
         # The position of the next character, counted from 0.
         self._line = self._column = self._offset = 0
 
@@ -45,9 +52,10 @@ class TextConverter:
         except UnicodeDecodeError as error:
             text, used = self._source.codec.decode(data[: error.start])
         is_invalid = len(data) - used >= (1 if is_last else _MAX_CHARACTER_BYTES)
-        if text.endswith("\r") and not (is_last or is_invalid):  # it may be the first half of a line end
-            text, used = text[:-1], used - len(self._source.codec.encode("\r")[0])
-        self._check(text)
+        if not (is_last or is_invalid) and (tail := self._unfinished(text)):
+            text, used = text.removesuffix(tail), used - len(self._source.codec.encode(tail)[0])
+        self._decoded = text
+        self._check(text := self._composed(text))
         if is_invalid:
             raise self._error(text, f"the byte 0x{data[used]:02X} is not valid {self._source.name}; set from= to the "
                                     "file's character set")
@@ -74,6 +82,27 @@ class TextConverter:
         elif self._undecoded and (name := self._source.name) in ("utf-16", "utf-32"):
             raise self._error("", f"the file has no byte order mark; set from={name}le or from={name}be")
         return "\ufeff" * self._target.has_bom
+
+    @property
+    def _composes(self) -> bool:
+        """False for fixed-length records, whose fields would shift."""
+        return self._source.name.startswith("utf") and not (self._target.name.startswith("utf") or self._source_record)
+
+    def _unfinished(self, text: str) -> str:
+        """Returns the end of the text if it may be half of a line end, or a letter whose accents follow."""
+        letter = self._composes and _LAST_LETTER.search(text[-_MAX_LETTER_CHARS:])
+        return letter[0] if letter else "\r" * text.endswith("\r")
+
+    def _composed(self, text: str) -> str:
+        """Joins letters and their separate accents, as macOS writes them, unless the target has them separately."""
+        def composed(letter: re.Match[str]) -> str:
+            try:
+                self._target.codec.encode(letter[0])
+            except UnicodeEncodeError:
+                return unicodedata.normalize("NFC", letter[0])
+            return letter[0]
+
+        return _DECOMPOSED.sub(composed, text) if self._composes and not text.isascii() else text
 
     def _check(self, text: str) -> None:
         """Raises Failed for the first character that cannot be converted."""
@@ -126,6 +155,8 @@ class TextConverter:
 
     def _error(self, before: str, cause: str) -> Failed:
         line, column = self._position_after(before)
-        offset = self._offset + len(self._source.codec.encode(before)[0])
+        text = self._decoded
+        length = bisect(range(len(text)), len(before), key=lambda last: len(self._composed(text[: last + 1])))
+        offset = self._offset + len(self._source.codec.encode(text[:length])[0])
         return Failed(f"{'record' if self._source_record else 'line'} {line + 1}, column {column + 1} (byte offset "
                       f"{offset}): {cause}", final=True)
