@@ -14,6 +14,7 @@ from raftmft.core.rules.store import all_actions
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.features.connections import document as connections
 from raftmft.features.rules import references, specs
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import Action, Rule
 from raftmft.node.config.common.references import in_option, is_escaped
 from raftmft.node.config.common.spelling import new_name
@@ -51,6 +52,8 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     spec = trio.from_thread.run(lambda: specs.assembled(before, fields, wanted, plan.keyring.vault, plan.stored.level,
                                                         may_lack_secrets=not before))
     for step, (one, action) in enumerate(zip(all_actions(wanted), all_actions(spec), strict=True), 1):
+        for line in dates.warnings(action["line"]):
+            plan.warn(f"rule {name}: {line}")
         if specs.lacks_secrets(action):
             is_inspection = INSPECT in spec["on"]
             effect = "no file passes this inspection" if is_inspection else "its events wait"

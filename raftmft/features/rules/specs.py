@@ -33,6 +33,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs
 from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
 from raftmft.node.config import selection
 from raftmft.node.config.common import references
@@ -220,6 +221,8 @@ def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
     except RaftmftError:
         return []
     return [*(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
+            *(f"{name}: {line}" for (name, _, options), stored in zip(actions, all_actions(spec), strict=True)
+              for line in dates.warnings(stored["line"] + options.get("headers", ""))),
             *inputs.warnings([(name, options) for name, _, options in actions[:len(spec["actions"])]],
                              private_steps(spec))]
 

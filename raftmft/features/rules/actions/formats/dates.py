@@ -23,12 +23,17 @@ _INTENDED = re.compile(r"\{\{\s*((?:date|time)\s*[:@][^{}]*)\}\}", re.IGNORECASE
 
 
 def check(template: str) -> None:
-    """Raises ValueError if a new template has something that looks like a formatted date but is not a valid one."""
+    """Raises ValueError if a formatted date has an unknown zone."""
     for text in map(str.strip, _INTENDED.findall(template)):
-        if not re.fullmatch(PATTERN, text):
-            raise ValueError(f"the placeholder '{clipped(text, 64)}' needs a valid format and a time zone, like "
-                             f"{{{{{EXAMPLE}}}}}; the codes are {' '.join('%' + code for code in _CODES)}")
-        zone_of(text.partition("@")[2])
+        if re.fullmatch(PATTERN, text):
+            zone_of(text.partition("@")[2])
+
+
+def warnings(template: str) -> list[str]:
+    """Returns a line for each literal text that looks like a formatted date."""
+    return [f"'{clipped(text, 64)}' is not replaced, because a date needs a valid format and a time zone, like "
+            f"{{{{{EXAMPLE}}}}}; the codes are {' '.join('%' + code for code in _CODES)}"
+            for text in map(str.strip, _INTENDED.findall(template)) if not re.fullmatch(PATTERN, text)]
 
 
 def formatted(placeholder: str, time: str) -> str:

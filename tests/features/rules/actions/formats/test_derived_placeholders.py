@@ -4,11 +4,14 @@ import json
 
 import pytest
 
+from raftmft.core.levels import RELEASE_0_4
+from raftmft.features.rules import specs
 from raftmft.features.rules.actions import bodies
 from raftmft.features.rules.actions.base import before_placeholders, fill
 from raftmft.features.rules.actions.command import arguments
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.actions.push import remote_path
+from raftmft.features.rules.drafts import DryRunSealer
 from raftmft.features.rules.model import Action
 from tests.support.rules.action_world import job
 
@@ -44,10 +47,11 @@ def test_a_date_works_in_every_kind_of_template():
 
 
 @pytest.mark.parametrize("text", ["{{date:%Y}}", "{{date:yyyyMMdd@UTC}}", "{{date:%c@UTC}}", "{{DATE:%Y@UTC}}"])
-def test_an_invalid_date_is_refused_in_a_new_action_and_is_literal_in_a_stored_one(text):
+async def test_an_invalid_date_is_literal_as_in_0_4_0_and_causes_a_warning(text):
+    vault = DryRunSealer(None)
     for action in (Action("move", {"to": text}), Action("webhook", {"url": "https://a.test", "headers": f"A: {text}"})):
-        with pytest.raises(ValueError, match="needs a valid format and a time zone"):
-            action.check()
+        spec = await specs.changed({}, {"on": ["upload"], "actions": [action.line]}, vault, RELEASE_0_4)
+        assert sum("needs a valid format and a time zone" in line for line in specs.warnings_of(spec, vault)) == 1
     assert arguments(f"/bin/x {text}", FACTS) == ["/bin/x", text]
 
 
