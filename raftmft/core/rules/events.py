@@ -70,7 +70,8 @@ class Events:
         self.collect: Callable[[Rule, Sequence[tuple[Facts, int]], int], None] = lambda rule, subjects, delay_ms: None
         self.on_delay: Callable[[int, int, int | None], None] = lambda file, version, due_ms: None
         self.on_end: Callable[[Event, bool], None] = lambda event, is_done: None
-        """These three hooks serve batches/."""
+        self.on_state: Callable[[Event, str], None] = lambda event, state: None
+        """These four hooks serve batches/."""
         self.destinations = DestinationStore(state, settings, registry.spec_of)
         self.files = FileLists(state, settings, registry)
         self.handlers: Handlers = {
@@ -417,6 +418,7 @@ class Events:
         if state != event.state:
             self._count(event.rule, **{state: 1, event.state: -1})
             self.order.update(event, is_done=state == DONE)
+            self.on_state(event, state)
             if state == FAILED:
                 self.on_failed(event, columns["error"])
         if state == DONE:

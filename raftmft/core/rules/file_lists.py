@@ -14,6 +14,7 @@ until EventFilesSweep has dealt with them.
 from __future__ import annotations
 
 import json
+import posixpath
 import shlex
 from typing import Any
 
@@ -21,7 +22,7 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.rules.commands import EventFilesSweep
 from raftmft.core.rules.event import Event
 from raftmft.core.rules.registry import Facts, RuleRegistry
-from raftmft.core.rules.store import FAILURE_FACTS
+from raftmft.core.rules.store import FAILURE_FACTS, NOTIFICATIONS
 from raftmft.core.rules.tables import PRIVATE_CONTENT
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -45,6 +46,7 @@ _LIST_FACTS = (*BATCH_FACTS, MARKER, SUBDIRECTORY, BASE, ENTRY, MADE_FROM, LIST_
 _SHARED = (FILES_OF, *BATCH_FACTS)
 
 FOR_EACH_FILE = ("push", "command", "copy", "move", "rename", "delete", "encrypt", "decrypt", "convert", "unzip")
+_PLACING = {"copy", "move", "rename"}
 _INCIDENTAL_OPTIONS = ("timeout", "overwrite", "exists", "limit", "entries", "temporary", "host_key", "key", "password",
                        "passphrase", "ssh_rsa")
 """Changing these does not make the files that a step has completed obsolete."""
@@ -75,6 +77,22 @@ def comparable_lines(spec: Spec) -> list[str]:
     """
     return [line + " private=yes" * (has_private_results(spec) and line.startswith("unzip") and "to" not in _work(line))
             for line in (action["line"] for action in spec["actions"])]
+
+
+def awaits_marker(spec: Spec, event: Event) -> bool:
+    """Returns whether a batch has put files into a place to which it has yet to deliver its marker."""
+    steps = [_work(action["line"]) for action in spec["actions"]]
+    current, *later = steps[event.step:]
+    # A command that precedes a delivery only checks or converts the files.
+    is_delivery = current.keys() & {"push", *_PLACING} or (
+        "command" in current and not current.keys() & {"to", "name"}
+        and not any(step.keys() & {"push", "copy"} for step in later))
+    if event.item and is_delivery:
+        return True
+    begun = steps[:event.step + bool(event.item or ("unzip" in current and event.progress))]
+    converted = {posixpath.dirname(step["to"] + "/" * ("unzip" in step)) for step in begun
+                 if "to" in step and not step.keys() & {"push", *_PLACING, *NOTIFICATIONS}}
+    return any(posixpath.dirname(step["to"]) in converted for step in (current, *later) if step.keys() & _PLACING)
 
 
 def _work(line: str) -> dict[str, str]:

@@ -119,9 +119,10 @@ _BATCHES = (
     """CREATE TABLE batches (
         event INTEGER PRIMARY KEY, rule TEXT NOT NULL, parent INTEGER NOT NULL, directory TEXT NOT NULL,
         since_ms INTEGER NOT NULL, state TEXT NOT NULL, marker INTEGER NOT NULL, source INTEGER NOT NULL,
-        files INTEGER NOT NULL, size INTEGER NOT NULL, used INTEGER NOT NULL, recorded INTEGER NOT NULL)""",
+        files INTEGER NOT NULL, size INTEGER NOT NULL, used INTEGER NOT NULL, recorded INTEGER NOT NULL,
+        standing INTEGER NOT NULL)""",
     "CREATE INDEX batches_by_parent ON batches (parent, rule)",
-    "CREATE INDEX batches_by_directory ON batches (rule, directory)",
+    "CREATE INDEX batches_by_directory ON batches (rule, directory, standing)",
     "CREATE INDEX batches_by_age ON batches (rule, state, since_ms)",
     "CREATE INDEX batches_closed ON batches (event) WHERE state = 'closed'",
     "CREATE INDEX batches_by_source ON batches (source) WHERE source > 0",

@@ -12,7 +12,7 @@ from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import BATCH_WAIT_KEY
 from raftmft.core.rules.batches.starter import AT_ONCE
-from raftmft.core.rules.batches.store import STARTED
+from raftmft.core.rules.batches.store import RETRIED, STARTED
 from raftmft.core.rules.commands import BatchesDue, BatchesStart
 from raftmft.core.rules.events import DONE, WAITING, Event
 from raftmft.core.rules.file_lists import BATCH, MARKER
@@ -81,7 +81,9 @@ def shown(machine: Machine, event: Event, now_ms: int) -> dict[str, Any]:
     if BATCH not in facts or facts["event"] != "upload":
         return {"batch": None}
     summary = {"directory": facts[BATCH], "state": STARTED, "count": facts["count"], "size": facts["size"]}
-    if (batch := machine.batches.store.unstarted(event.id)) is None:
+    if (batch := machine.batches.store.get(event.id)) and batch.standing == RETRIED:
+        return {"batch": summary, "waits_for": machine.batches.earlier(batch)}
+    if batch is None or batch.state == STARTED:
         file = event.state != DONE and machine.events.with_result(
             event, specs.inputs_of(machine.rules.spec_of(event.version))[event.step])
         return {"batch": summary, **({"progress": f"at {file.facts['name']}"} if file and file != event else {})}

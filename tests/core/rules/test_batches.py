@@ -27,7 +27,7 @@ def look(r):
     while r.ok(c.BatchesStart(tuple(one.event for one in machine.batches.store.select("1", limit=100))))["more"]:
         pass
     for event in map(machine.batches.store.event_of, machine.batches.store.select("1", limit=100)):
-        waits_for = batches.shown(machine, event, r.now_ms)["waits_for"] if event.blocked else ""
+        waits_for = batches.shown(machine, event, r.now_ms)["waits_for"] if event.blocked and not event.error else ""
         why = event.error.partition(";")[0] or waits_for
         assert (event.id in r.due()) == (not why)
         found.append(" ".join(one.facts["name"] for one in machine.events.files.page(event, 0)) + (why and f": {why}"))
@@ -67,10 +67,8 @@ def test_batches_with_the_same_names_never_interleave(r):
     assert look(r) == ["a b x.done", "a b x.done: event 1, an earlier batch"]
     assert (sizes(r), sizes(r, 2)) == ([1, 1, 0], [2, 2, 0])
     end(r, 1, "no")
-    r.ok(c.EventRetry((2,)))
-    assert look(r)[1].endswith("that has failed")
+    assert look(r) == ["a b x.done: no", "a b x.done"]
     r.ok(c.EventRetry((1,), True))
-    assert look(r) == ["a b x.done"]
     end(r, 2)
     send(r, "x.done")
     assert look(r) == ["x.done"]
@@ -246,3 +244,45 @@ def test_a_new_user_does_not_continue_the_batch_of_a_removed_one(r):
     r.put(r.login("eve"), "b")
     r.ok(c.BatchClose(1))
     assert look(r) == ["a", "b: the marker *.done"]
+
+
+@pytest.mark.parametrize(("lines", "turns", "blocks"), [
+    ("push", 0, False), ("push", 1, True), ("push", 2, True), ("push,webhook", 3, False), ("push,delete", 4, False),
+    ("decrypt,push", 1, False), ("command,push", 1, False), ("command,delete", 1, True), ("move to=out/", 1, True),
+    ("decrypt to=out/,move to=old/", 1, False), ("decrypt to=out/,move to=out/", 1, True)])
+def test_a_failed_batch_blocks_only_if_a_later_marker_would_announce_its_files(r, lines, turns, blocks):
+    r.rule(**MARKED, actions=[{"line": line} for line in lines.split(",")])
+    send(r, "a b x.done c x.done")
+    look(r)
+    for error in [""] * turns + ["bad"]:
+        end(r, 1, error)
+    assert look(r)[1] == "c x.done" + ": event 1, a partly delivered batch that has failed" * blocks
+
+
+@pytest.mark.parametrize("order", ["session", "sender"])
+def test_failed_scheduled_batches_block_nothing_and_are_retried_one_at_a_time(r, order):
+    r.rule(batch_schedule="daily", order=order, actions=[{"line": "push"}])
+    for number in (1, 2, 3):
+        send(r, "a b")
+        r.ok(c.BatchClose(number))
+        assert look(r)[-1] == "a b"
+        end(r, number)
+        if number < 3:
+            end(r, number, "bad")
+    r.ok(c.EventRetry((1, 2)))
+    for number in (3, 1, 2):
+        assert r.due() == [number]
+        end(r, number)
+    assert look(r) == []
+
+
+def test_an_incomplete_batch_takes_nothing_from_the_next_day(r):
+    r.rule(**MARKED)
+    uploads = [r.begin(r.ann, f"f/{name}", truncate=True)["upload"] for name in "ab"]
+    send(r, "x.done")
+    for upload in uploads:
+        r.ok(c.EndUpload(r.ann, upload, True))
+        assert "incomplete" in look(r)[0]
+    r.now_ms += 24 * HOUR_MS
+    send(r, "a b x.done")
+    assert look(r)[1] == "a b x.done"

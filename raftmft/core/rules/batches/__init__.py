@@ -4,8 +4,9 @@ A batch is a blocked event with a file list (file_lists.py), and has one of thes
 
 - OPEN: it takes the directory's uploads, until a marker, the rule's schedule or an administrator closes it.
 - CLOSED: it takes only the files that were on their way before its marker. If one of those is lost, the event fails.
-- STARTED: the event runs. A directory's next batch starts only after this one is done or dropped. Even a failed batch
-  blocks it, because its marker would also announce the files that the failed batch has already delivered.
+- STARTED: the event runs. Only one batch of a directory does so at a time.
+
+A failed batch is *set aside*, unless it has delivered files without its marker, which the next marker would announce.
 
     store.py      the batches, their files, and their *gaps*: the names that they lack
     collector.py  assigns files to batches, and follows what their senders do to them

@@ -12,6 +12,7 @@ from raftmft.core.rules.batches.store import (
     MAX_FILES,
     MAX_GAPS,
     OPEN,
+    SET_ASIDE,
     Batch,
     BatchStore,
     Entry,
@@ -27,6 +28,8 @@ from raftmft.core.state import State
 
 MAX_EXAMINED = 100
 """How many of a directory's newest batches can still get a late file."""
+LATE_MS = 3_600_000
+"""How long a failed batch still takes an awaited file or a repeated marker. Tomorrow's have the same names."""
 QUEUE_WAS_FULL = "files were missed while the rule's queue was full"
 NOT_COLLECTED = "arrived while the rule did not apply to it"
 Files = Sequence[tuple[Facts, int]]
@@ -191,6 +194,8 @@ class Collector:
                 "SELECT 1 FROM event_files WHERE event = ? AND step = 0 AND position = ?", batch.event,
                 MARKER_POSITION):
             return False
+        if batch.standing == SET_ASIDE and self._state.stamp_ms > store.event_of(batch).due_ms + LATE_MS:
+            return sequence <= batch.marker
         if sequence <= batch.marker or store.rows(
                 "SELECT 1 FROM batch_gaps WHERE event = ? AND name = ? AND reason = ''", batch.event, name):
             return True

@@ -13,9 +13,20 @@ from raftmft.core.names import text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.batches.collector import Collector
-from raftmft.core.rules.batches.store import CLOSED, MAX_RECORDED, OPEN, STARTED, Batch, BatchStore
+from raftmft.core.rules.batches.store import (
+    CLOSED,
+    IN_LINE,
+    MAX_RECORDED,
+    OPEN,
+    RETRIED,
+    SET_ASIDE,
+    STARTED,
+    Batch,
+    BatchStore,
+)
 from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesStart, EventRetry, EventStep
 from raftmft.core.rules.events import FAILED, HELD_MS, WAITING, Event, Events
+from raftmft.core.rules.file_lists import awaits_marker
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.store import is_batched
 from raftmft.core.state import Refuse
@@ -67,7 +78,7 @@ class Starter:
                 lost[name] = reason
         if not all(lost.values()):  # fail now, before a file of the next batch is taken for the lost one
             return Readiness("", lost)
-        return Readiness(waits_for or self._unfinished(batch, now_ms) or ("" if lost else self._earlier(batch)), lost)
+        return Readiness(waits_for or self._unfinished(batch, now_ms) or ("" if lost else self.earlier(batch)), lost)
 
     def can_advance(self, batch: Batch, now_ms: int) -> bool:
         """Returns whether BatchesStart would change a closed batch."""
@@ -100,14 +111,37 @@ class Starter:
             self.store.event_of(batch), 0, 0, min(batch.files, MAX_NAMES))]
         return "\n".join(names[:bisect(list(accumulate(len(name) + 1 for name in names)), MAX_NAMES_CHARS)])
 
-    def _earlier(self, batch: Batch) -> str:
-        for other in self.store.select("rule = ? AND directory = ? AND state != 'open' AND (event < ? OR state = ?)",
-                                       batch.rule, batch.directory, batch.event, STARTED):
-            has_failed = self.store.event_of(other).state == FAILED
-            return f"event {other.event}, an earlier batch{' that has failed' * has_failed}"
+    def earlier(self, batch: Batch) -> str:
+        """Describes the batch of the same directory that must end before this one runs, or returns ""."""
+        for other in self._neighbor(batch, IN_LINE, "(state = 'started' OR state = 'closed' AND event < ?)",
+                                    0 if batch.state == STARTED else batch.event):
+            if self.store.event_of(other).state == FAILED:
+                return f"event {other.event}, a partly delivered batch that has failed"
+            return f"event {other.event}, {'an earlier' if other.event < batch.event else 'a running'} batch"
         return ""
 
+    def _neighbor(self, batch: Batch, standing: int, where: str = "1", *values: int) -> list[Batch]:
+        return self.store.select(f"rule = ? AND directory = ? AND standing = ? AND {where}", batch.rule,
+                                 batch.directory, standing, *values)
+
     # --- apply ---------------------------------------------------------------------------------------------------
+    def changed(self, event: Event, state: str) -> None:
+        """Follows any event that gets another state: sets a failed batch aside, and takes a retried one back."""
+        store = self.store
+        if event.file or (batch := store.get(event.id)) is None:
+            return
+        if state == FAILED and not (batch.marker and awaits_marker(self._registry.spec_of(event.version), event)):
+            store.update(batch, standing=SET_ASIDE)
+            store.rows("UPDATE events SET blocked = 1, lane = '' WHERE id = ?", event.id)
+        elif state == WAITING and batch.standing == SET_ASIDE:
+            store.update(batch, standing=RETRIED if batch.state == STARTED else IN_LINE)
+        self._continue_retried(batch)
+
+    def _continue_retried(self, beside: Batch) -> None:
+        for batch in self._neighbor(beside, RETRIED):
+            if not self.earlier(batch):
+                self.store.start(batch, self.store.event_of(batch).version)
+
     def ended(self, event: Event, is_done: bool) -> None:
         """Follows any event that is done or deleted."""
         store = self.store
@@ -120,6 +154,7 @@ class Starter:
             store.rows("DELETE FROM batches WHERE event = ?", event.id)
             if is_done:
                 store.audit(batch, event.facts, BATCH_DONE)
+            self._continue_retried(batch)
 
     def _close_due(self, command: BatchesDue) -> dict[str, Any]:
         for batch in self.due(command.rule, command.due_ms, command.now_ms):

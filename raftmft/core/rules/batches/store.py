@@ -17,6 +17,8 @@ from raftmft.core.rules.registry import Facts, Rule
 from raftmft.core.wiring import Context
 
 OPEN, CLOSED, STARTED = "open", "closed", "started"
+IN_LINE, SET_ASIDE, RETRIED = range(3)
+"""A batch's `standing` in its directory. RETRIED means that it had started, was set aside, and waits to continue."""
 MAX_FILES, MAX_GAPS, MAX_RECORDED = 100_000, 1000, 250
 """The most files and lost files of a batch, and the most files whose joining one log entry audits."""
 MARKER_POSITION = 1 << 40
@@ -43,6 +45,7 @@ class Batch(NamedTuple):
     size: int = 0
     used: int = 0
     recorded: int = 0
+    standing: int = IN_LINE
 
 
 class Entry(NamedTuple):
@@ -99,8 +102,8 @@ class BatchStore:
         """
         return self.rows(
             "SELECT rule, sum(number), min(oldest) FROM (SELECT rule, state, count(*) AS number, min(event) AS oldest "
-            "FROM batches WHERE state != 'started' AND since_ms < ? GROUP BY rule, state) CROSS JOIN rules ON "
-            "name = rule CROSS JOIN rule_specs USING (version) WHERE state = 'closed' OR "
+            "FROM batches WHERE state != 'started' AND since_ms < ? AND NOT standing GROUP BY rule, state) CROSS JOIN "
+            "rules ON name = rule CROSS JOIN rule_specs USING (version) WHERE state = 'closed' OR "
             "json_extract(spec, '$.batch_schedule') IS NULL GROUP BY rule ORDER BY 3", before_ms)
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -123,14 +126,15 @@ class BatchStore:
 
     def start(self, batch: Batch, version: int) -> None:
         """Lets the event run with this version of its rule, after the sender's earlier ones if the rule says so."""
-        facts, events = self.event_of(batch).facts, self._events
+        event, events = self.event_of(batch), self._events
+        facts = event.facts
         lane = facts["user"] if events.order.is_by_sender(batch.rule) else ""
         self.forget_names(batch)
-        self.update(batch, state=STARTED)
+        self.update(batch, state=STARTED, standing=IN_LINE)
         self.rows("UPDATE events SET version = ?, lane = ?, blocked = ?, sequence = ?, error = '' WHERE id = ?",
                   version, lane, bool(lane), facts["sequence"], batch.event)
-        self.rows("UPDATE events SET destination = ? WHERE id = ?", events.destinations.target(version, 0).name,
-                  batch.event)
+        self.rows("UPDATE events SET destination = ? WHERE id = ?",
+                  events.destinations.target(version, event.step).name, batch.event)
         events.order.update(event := self.event_of(batch))
         events.stirred.add((event.member, batch.rule))
 

@@ -17,6 +17,7 @@ def wire_batches(context: Context, fs: FsDomain, rules: RulesDomain, inspection:
     collector = Collector(context.state, fs.namespace, rules.registry, events, rules.triggers.uploads, store)
     starter = Starter(context, fs.namespace, rules.registry, events, rules.attempts, store, collector)
     events.collect, events.on_delay, events.on_end = collector.add, collector.delayed, starter.ended
+    events.on_state = starter.changed
     inspection.on_lost, inspection.on_renamed = collector.refused, collector.renamed
     rules.triggers.on_name_left = collector.left
     return starter
