@@ -111,7 +111,7 @@ def rule() -> None:
     """
 
 
-@rule.command(epilog="Example: raftmft rule add orders --on upload --folder inbox --order sender --do 'move to=/:work/'")
+@rule.command(epilog="Example: raftmft rule add orders --on upload --folder in --order sender --do 'move to=/:work/'")
 @click.argument("name")
 @_rule_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
