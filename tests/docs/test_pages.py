@@ -212,6 +212,7 @@ def test_evidence(hosts: Hosts) -> None:
     with_a_file_of_acme(hosts)
     run_all(hosts.terminal("a"), "docs/automation/audit.md")
     run_all(hosts.terminal("a"), "docs/automation/expected-files.md")
+    run_all(hosts.terminal("a"), "docs/automation/failures.md")
 
 
 def test_pull_jobs(hosts: Hosts, sftp_partner: Partner) -> None:

@@ -8,6 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_5, Verdict
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
 from raftmft.core.rules.commands import EventRetry, EventStep
+from tests.support.core import ftp_sessions
 from tests.support.core.machine_world import content
 
 pytestmark = pytest.mark.slow
@@ -161,3 +162,29 @@ def test_rules_that_watch_each_others_error_folders_and_failures_do_not_loop(r):
         else:
             step(r, number, "bad")
     assert not r.machine.events.page(state="waiting")
+
+
+def test_the_fragment_of_an_ftp_upload_is_reported_but_not_moved(r):
+    rule(r, on_failure="move mail")
+    session = ftp_sessions.login(r)
+    r.publish(session, r.begin(session, "a", truncate=True, append=True)["upload"], 5)
+    r.ok(c.EndUpload(session, r.begin(session, "a", truncate=False, append=True)["upload"], True))
+    mail, upload = r.machine.events.page()
+    assert upload.state == "failed" and mail.facts["error"] == upload.error and not mail.file
+
+
+def test_the_work_for_an_event_does_not_grow_with_the_queue(r):
+    def work():
+        steps = []
+        r.machine._db.set_progress_handler(lambda: steps.append(1), 10)
+        send(r, "a.pgp", "a.done")
+        step(r, r.due(rule="open")[0], "bad")
+        r.machine._db.set_progress_handler(None, 0)
+        return len(steps)
+
+    rule(r, names="*.done")
+    rule(r, "open", "decrypt", names="*.pgp")
+    send(r, *["a.pgp"] * 30)
+    short = work()
+    send(r, *["a.pgp", "a.done"] * 300)
+    assert work() < 1.2 * short

@@ -8,10 +8,10 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import AUTOMATION, EVENT_ORDER
+from raftmft.core.levels import AUTOMATION, EVENT_ORDER, RELEASE_0_5
 from raftmft.core.manifest import Manifest
 from raftmft.core.rules.actions.commands import EventAction
-from raftmft.core.rules.commands import EventStep
+from raftmft.core.rules.commands import EventRetry, EventStep
 from raftmft.errors import NoQuorum
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery
@@ -133,6 +133,48 @@ async def test_the_next_attempt_gets_the_saved_progress_after_the_requested_dela
     await until(lambda: w.machine.rules.counts()["done"])
     assert [one.delay_ms for one in w.commands if isinstance(one, EventStep) and one.error] == [7_200_000]
     assert w.job.progress == "half done"
+
+
+async def test_failure_actions_need_the_new_level(w):
+    for newer in ({"on_failure": ["delete"]}, {"on": ["action-failed"]}, {"actions": ["move to={{error}}"]}):
+        body = {"name": "r", "on": ["upload"], "actions": ["try"], **newer}
+        assert "needs feature level 14" in (await w.api.refused("POST", RULES, body))[1]
+
+
+@pytest.mark.parametrize("w", [RELEASE_0_5], indirect=True)
+@pytest.mark.parametrize(("order", "attempts"), [("session", 2), ("sender", 1)])
+async def test_bad_input_fails_at_once_only_by_sender_and_its_reason_has_no_secret(
+        w, nursery, autojump_clock, order, attempts):
+    async def refuse():
+        if not w.job.facts["error"]:
+            raise Failed("hush now at https://example.com/token", bad_input=True)
+
+    await rule(w, order=order, attempts=2, on_failure=["try secret=other"])
+    shown = await w.api.get(f"{RULES}/r")
+    await w.api.do("PATCH", f"{RULES}/r", {"failure_steps": shown["failure_steps"]})
+    await w.api.do("PATCH", f"{RULES}/r", {"actions": shown["actions"]})
+    w.behave = refuse
+    w.login("ann")
+    nursery.start_soon(w.deliver)
+    await until(lambda: w.machine.rules.counts()["done"])
+    assert [secret for _, secret in w.tried] == ["hush now"] * attempts + ["other"]
+    assert w.job.facts["error"] == "HIDDEN at https://example.com" and shown["on_failure"] == ["try secret=HIDDEN"]
+
+
+@pytest.mark.parametrize("w", [RELEASE_0_5], indirect=True)
+async def test_a_retried_event_waits_for_the_attempt_of_its_successor(w, nursery, autojump_clock):
+    await rule(w, order="sender")
+    w.behave = (finish := trio.Event()).wait
+    for _ in range(2):
+        w.login("ann")
+    w.ok(EventStep(1, 0, "bad"))
+    nursery.start_soon(w.deliver)
+    await until(lambda: w.tried)
+    w.ok(EventRetry((1,)))
+    await trio.sleep(10)  # virtual time
+    assert len(w.tried) == 1
+    finish.set()
+    await until(lambda: w.machine.rules.counts()["done"] == 2)
 
 
 async def test_a_marker_is_not_delivered_after_its_data_was_given_up(w, nursery, autojump_clock):

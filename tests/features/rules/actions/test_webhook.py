@@ -104,7 +104,7 @@ async def test_dots_lead_to_no_other_path(nursery: trio.Nursery) -> None:
         await do("webhook", job(b".."), url=(await receiver(nursery))[0] + "/in/{{name}}/x")
 
 
-@pytest.mark.parametrize("status", [500, 404, 410, 307])
+@pytest.mark.parametrize("status", [500, 404, 410, 422, 307])
 async def test_other_answers_fail_and_no_redirect_or_proxy_is_used(nursery: trio.Nursery, status: int,
                                                                    monkeypatch: pytest.MonkeyPatch) -> None:
     other, strayed = await receiver(nursery)
@@ -113,6 +113,7 @@ async def test_other_answers_fail_and_no_redirect_or_proxy_is_used(nursery: trio
     with pytest.raises(Failed, match=f"answered {status}") as failure:
         await do("webhook", job(), url=url + "/token")
     assert failure.value.final == (status == 410) and "token" not in str(failure.value) and not strayed
+    assert failure.value.bad_input == (status == 422)
 
 
 async def test_of_100_mb_only_the_beginning_is_read(nursery: trio.Nursery) -> None:
