@@ -24,6 +24,7 @@ class Delayed:
     may_be_more: bool
     by_rule: Counter[str] = field(default_factory=Counter)
     error: str = ""
+    oldest: int = 0
 
 
 class Backlog:
@@ -49,19 +50,20 @@ class Backlog:
         events that wait for one of the `held` destinations, or are blocked in a rule that has such events.
         """
         rows = self._state.db.execute(
-            "SELECT rule, attempts, error, json_extract(facts, '$.time') < ?, "
+            "SELECT rule, id, attempts, error, json_extract(facts, '$.time') < ?, "
             f"{'destination, blocked' if held else '0, 0'} FROM events INDEXED BY events_by_state "
             f"WHERE state = 'waiting' AND rule != ? AND {_HAS_STARTED} ORDER BY id LIMIT ?",
             (before_ms, MAIL, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.exist else []
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
         retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
         held_rules = {rule for rule, *_, destination, _ in rows if destination in held}
-        for rule, its_attempts, error, is_old, destination, blocked in rows[:MAX_EVENTS_EXAMINED]:
+        for rule, number, its_attempts, error, is_old, destination, blocked in rows[:MAX_EVENTS_EXAMINED]:
             if destination in held or (blocked and rule in held_rules):
                 continue
             if its_attempts >= (1 if is_old else attempts):
                 retrying.by_rule[rule] += 1
                 retrying.error = retrying.error or error
+                retrying.oldest = retrying.oldest or number
             elif is_old and not error:
                 overdue.by_rule[rule] += 1
         return retrying, overdue

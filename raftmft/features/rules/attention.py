@@ -79,8 +79,11 @@ def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
     yield from held.entries()
     retrying, overdue = backlog.delayed(RETRYING_AFTER_ATTEMPTS, before_ms=now_ms - OVERDUE_MS, held=held.names)
     if retrying.by_rule:
+        oldest, order = machine.events.get(retrying.oldest), machine.events.order
+        blocks = oldest and order.is_by_sender(oldest.rule) and order.blocked_by(oldest)
+        effect = f", and event {retrying.oldest} blocks the later events of its sender" if blocks else ""
         yield _delayed("retrying-events", retrying, "keeps failing and is", "keep failing and are",
-                       f"being retried: {clipped_error(retrying.error)}")
+                       f"being retried{effect}: {clipped_error(retrying.error)}")
     if overdue.by_rule:
         yield _delayed("overdue-events", overdue, "has", "have",
                        f"been waiting for more than {OVERDUE_MS // 60_000} minutes.")
