@@ -7,11 +7,12 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+import asyncssh
 import pytest
 from asyncssh import constants as sftp
 from asyncssh.packet import String, UInt32
 
-from raftmft.outbound.remote.base import Entry, RemoteError, Truncated
+from raftmft.outbound.remote.base import Entry, LoginRefused, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import on_sshd
 from tests.support.partners.scripted_sftp import MTIME, ScriptedSftp, status
@@ -49,9 +50,20 @@ def test_the_password_is_sent_once_to_a_prompt_in_any_language(server: ScriptedS
     server.prompt = "Contraseña: ".encode("latin-1")
     assert_pulled(server)
     server.answers.clear()
-    with pytest.raises(RemoteError, match="refused the login"):
+    with pytest.raises(LoginRefused, match="refused the login"):
         connect(replace(server.endpoint, password="wrong"))
     assert server.answers == ["wrong"]
+
+
+@pytest.mark.parametrize("reason", ["Too many authentication failures", "Too many connections"])
+def test_a_disconnect_is_a_refused_login_if_it_says_so(server: ScriptedSftp, monkeypatch, reason: str) -> None:
+    def disconnect(*_: object) -> None:
+        raise asyncssh.ProtocolError(reason)
+
+    monkeypatch.setattr("tests.support.partners.scripted_sftp._Login.validate_kbdint_response", disconnect)
+    with pytest.raises(RemoteError, match=reason) as error:
+        connect(server.endpoint)
+    assert isinstance(error.value, LoginRefused) == ("authentication" in reason)
 
 
 @pytest.mark.parametrize("text", [b"", String(b"non trouv\xe9"), String(b"\xe9") + String(b"fran\xe7ais")])

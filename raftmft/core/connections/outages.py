@@ -163,7 +163,9 @@ class DestinationHandlers:
     def _rule_set(self, command: RuleSet) -> None:
         spec = self._registry.spec_of(self._state.index) if command.spec else {}
         for action in (*spec.get("actions", ()), *spec.get("on_failure", ())):
-            self._hasten(target_of_action(action).name, command.name)
+            target = target_of_action(action)
+            if target.has_login or self._store.get(target.name).result != REFUSED:  # else the password is not its own
+                self._hasten(target.name, command.name)
 
     def _retried(self, command: EventRetry) -> None:
         now_ms = self._state.stamp_ms

@@ -9,6 +9,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.commands import PullBegin, PullRewind
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.rules.destinations.health import REFUSED
+from raftmft.core.rules.destinations.names import CONNECTION, Target
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls.health import next_run
 from raftmft.node.members.view import ClusterView
@@ -21,6 +22,8 @@ from raftmft.raft.driver import RaftDriver
 
 LOOK_EVERY_S = 1.0
 PUSH_PROBE_MS = 60_000
+HEAD_START_MS = 10_000
+"""If jobs with one account are due together, the first has this long to find out that the password is stale."""
 MAX_UNFINISHED_RUNS = 1000
 """While the cluster has this many runs, further due jobs wait, and then start in the order of their due times."""
 
@@ -38,6 +41,8 @@ class PullScheduler:
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
         self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
         self._timetable = Timetable(machine.pulls.changed_since)
+        self._first: dict[str, tuple[int, int]] = {}
+        """The job that has recently had the head start, and when, by connection."""
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""
@@ -67,9 +72,17 @@ class PullScheduler:
         jobs = map(pulls.job, self._machine.connections.jobs_using(connection))
         return any(job and pulls.unfinished(job.id) for job in jobs)
 
+    def _follows_another(self, job: Job, now: int) -> bool:
+        """Returns whether another job has the head start. This job gets it if none has had it recently."""
+        if not self._machine.events.destinations.has_login(Target(CONNECTION + job.settings.connection)):
+            return False
+        first, began_ms = self._first.setdefault(job.settings.connection, (job.id, now))
+        return now < began_ms + HEAD_START_MS and self._machine.pulls.unfinished(first) is not None
+
     async def begin_due(self, now: int) -> None:
         """Starts the runs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
         pulls = self._machine.pulls
+        self._first = {name: first for name, first in self._first.items() if 0 <= now - first[1] < 3 * HEAD_START_MS}
 
         async def visit(name: str) -> int:
             if (job := pulls.job(name)) is None:
@@ -80,7 +93,7 @@ class PullScheduler:
                 if not 0 < (next_ms := next_run(job, now)) <= now:
                     is_scheduled = job.settings.enabled and job.settings.schedule
                     return next_ms or (now + schedules.UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
-                if self._must_wait(job.settings.connection, now):
+                if self._must_wait(job.settings.connection, now) or self._follows_another(job, now):
                     return now
                 if len(pulls.assignments()) >= MAX_UNFINISHED_RUNS:
                     raise RaftmftError("too many runs are in progress")

@@ -44,7 +44,7 @@ class RemoteError(RaftmftError):
 
 
 class LoginRefused(RemoteError):
-    """The server has rejected the credentials."""
+    """The server has rejected the credentials of an account that further attempts could lock, which S3 never does."""
 
 
 class FileError(RemoteError):

@@ -33,6 +33,9 @@ from raftmft.text.display import clipped
 MAX_REPLY_BYTES = 256 << 10
 MAX_COMMAND_BYTES = 4000
 MAX_PRELIMINARY_REPLIES = 16
+_SESSION_LIMIT = re.compile(
+    r"(?i)(too many|number of|maximum) (allowed |concurrent |simultaneous )?(clients|connections|sessions|users)")
+"""ProFTPD and others report this with 530, like a wrong password."""
 MAX_PIPELINED_COMMANDS = 64
 MAX_UNCHECKED_IDLE_S = 5.0
 MAX_CHECK_S = 10.0
@@ -314,6 +317,9 @@ class Control:
         if reply.code == 331:
             self._send("PASS " + password.encode(errors="surrogateescape").decode("latin-1"))
             reply = self.final_reply()
+        if not reply.is_ok and _SESSION_LIMIT.search(reply.text):
+            raise self.failure(f"the server allows no further session for {user} ({self.shown(reply)}); set the "
+                               "connection's --parallel, or ask its operator")
         if not reply.is_ok:
             raise (RemoteError if reply.is_temporary else LoginRefused)(
                 self.step, f"the server refused the login of {user} ({self.shown(reply)}); check the user and the "

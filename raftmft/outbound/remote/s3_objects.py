@@ -15,7 +15,7 @@ from xml.sax.saxutils import escape
 from raftmft.child import link
 from raftmft.outbound.network import PIECE_BYTES, Buffer, Retrier, TransientError
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import CannotResume, FileError, LoginRefused, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import CannotResume, FileError, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.s3 import responses
 from raftmft.outbound.s3.bucket import DEFAULT_REGION, Bucket
@@ -90,8 +90,6 @@ class Objects:
         text = str(self._service.error_of(response, method))
         if code in _REFUSALS_OF_OBJECTS or (key and responses.is_about_encryption(response)):  # keys differ by object
             return FileError(f"{_shown(key)}: {text}" if key else text)
-        if responses.refuses_credentials(response, method):
-            return LoginRefused(self.step, text)
         return RemoteError(Step.DIRECTORY if code == "NoSuchBucket" else self.step, text)
 
     def pages(self, prefix: str, **options: str) -> Iterator[responses.Page]:

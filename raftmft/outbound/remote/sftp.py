@@ -14,9 +14,18 @@ import asyncssh
 
 from raftmft.outbound import network
 from raftmft.outbound.network import PermanentError, TransientError
-from raftmft.outbound.push_link import PushError
+from raftmft.outbound.push_link import CredentialsRefused, PushError
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, OnPassed, RemoteError, Step, Truncated
+from raftmft.outbound.remote.base import (
+    CannotResume,
+    Entry,
+    FileError,
+    LoginRefused,
+    OnPassed,
+    RemoteError,
+    Step,
+    Truncated,
+)
 from raftmft.outbound.remote.comparer import Comparer
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.sftp import reading, session
@@ -177,6 +186,8 @@ class SftpRemote:
             text = str(error) if endpoint.host_keys else (f"no host key is pinned, and the server has "
                                                           f"{error.fingerprint}; confirm it with the server's operator")
             raise RemoteError(Step.VERIFY, text, error.fingerprint) from None
+        except CredentialsRefused as error:
+            raise LoginRefused(self._step, str(error)) from None
         except PushError as error:
             raise RemoteError(Step.LOGIN if isinstance(error, UnusableKey) else self._step, str(error)) from None
 

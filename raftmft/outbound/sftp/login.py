@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import importlib
+import re
 import socket
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -15,13 +16,14 @@ from typing import Any
 import asyncssh
 
 from raftmft.outbound import dialer
-from raftmft.outbound.push_link import CredentialsRefused, ServerError
+from raftmft.outbound.push_link import CredentialsRefused, ServerError, reason_of
 from raftmft.outbound.sftp import algorithms, tolerance
 from raftmft.outbound.sftp.algorithms import DSA, SHA1_RSA, Algorithms
 from raftmft.outbound.sftp.link import Login
 
 OnVerified = Callable[[asyncssh.SSHClientConnection], None]
 MAX_SILENCE_S = 30
+_ABOUT_CREDENTIALS = re.compile(r"(?i)(auth\w*|log[io]n) (fail|attempts)|password|\blocked")
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +145,11 @@ async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callabl
                 raise ServerError(mismatch) from None
             if not shown or shown[-1].get_fingerprint() in login.pins:
                 raise
+        except asyncssh.DisconnectError as error:  # such as OpenSSH's at MaxAuthTries
+            if not _ABOUT_CREDENTIALS.search(error.reason):
+                raise
+            raise CredentialsRefused(f"the server refused the login of {login.user} ({reason_of(error)}); check user, "
+                                     "key and password") from None
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
         if others in ([], wanted):
             break

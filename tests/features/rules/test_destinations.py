@@ -10,9 +10,10 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
+from raftmft.core.connections.outages import retry_period_ms
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.pulls.jobs import JobSettings
-from raftmft.core.rules.destinations.health import REFUSED
+from raftmft.core.rules.destinations.health import LOGIN_DELAYS_MS, REFUSED, Destination
 from raftmft.core.rules.destinations.names import target_of
 from raftmft.features.connections.api import ConnectionsApi
 from raftmft.features.pulls.scheduler import PullScheduler
@@ -144,18 +145,20 @@ async def test_hung_receivers_delay_no_local_step_and_no_other_destination(w, au
     assert (len(w.local), w.count("done", "other")) == (16, 1)
 
 
-@pytest.mark.parametrize("remedy", ["set", "rule", "retry", "resume", "test"])
+@pytest.mark.parametrize("remedy", ["set", "retry", "resume", "test"])
 async def test_a_stale_password_is_tried_once_until_an_administrator_acts(w, autojump_clock, remedy):
     await w.rule(PUSH)
     w.arrive(3)
     await trio.sleep(2)
     w.behave = refuses_logins
     w.arrive(count := 200 if remedy == "set" else 6)
-    await trio.sleep(70)
+    await trio.sleep(35)
+    await w.rule(PUSH)
+    await trio.sleep(35)
     assert len(w.tried) == 3 + 1 and len(w.commands) < 15 and w.problems() == ["down-destinations"]
     assert w.machine.outages.blocker(w.machine.events.get(9), w.now_ms).endswith("down: wrong password")
     w.behave, version = works, w.machine.connections.get("bank").version
-    await {"set": lambda: w.api.do("PATCH", BANK, {"password": "new"}), "rule": lambda: w.rule(PUSH),
+    await {"set": lambda: w.api.do("PATCH", BANK, {"password": "new"}),
            "retry": lambda: w.value(c.EventRetry((9,))), "resume": lambda: w.api.do("POST", f"{BANK}/resume"),
            "test": lambda: w.value(c.ConnectionUsed("bank", version, "test", "n1"))}[remedy]()
     await trio.sleep(30)
@@ -282,7 +285,7 @@ async def test_jobs_wait_for_a_pause_and_probe_a_refused_login_one_at_a_time(w, 
     w.ok(command)
     leader = PullScheduler(w.machine, w, None, None)
     leader.choose_member = lambda: IDS[0]
-    for after_ms, expected in ((899_000, 0), (901_000, runs)):
+    for after_ms, expected in ((899_000, 0), (901_000, 1), (912_000, runs)):
         await leader.begin_due(w.now_ms + after_ms)
         assert len(w.machine.pulls.running()) == expected
 
@@ -317,3 +320,15 @@ async def test_the_cost_of_waiting_does_not_grow_with_the_queue(w, autojump_cloc
         db.set_progress_handler(None, 0)
         costs.append(len(steps))
     assert costs[1] < 1.5 * costs[0] and not w.commands
+
+
+def test_the_delay_after_a_refused_login_grows_only_while_the_refusals_last():
+    one = Destination("bank")
+    for _ in range(3):
+        one = one.failed(REFUSED, 0, 0, NOW_MS)
+    assert one.retry_ms == NOW_MS + LOGIN_DELAYS_MS[0]
+    for _ in range(2):
+        one = one.failed(REFUSED, 0, 0, one.retry_ms)
+    assert one.retry_ms - NOW_MS == sum(LOGIN_DELAYS_MS) < retry_period_ms(100)
+    later = one.reached(one.failed_ms, needs_member=True).failed(REFUSED, 0, 0, one.retry_ms)
+    assert later.retry_ms - later.failed_ms == LOGIN_DELAYS_MS[0]

@@ -15,7 +15,8 @@ REACHED, BROKEN, UNREACHABLE, REFUSED = RESULTS = ("reached", "broken", "unreach
 """What an attempt has found: an answer, a failure after the login, one before it, or a refusal of the login."""
 WITNESSES = 3
 PROBE_DELAYS_MS = (1000, 2000, 4000, 8000, 15_000, 30_000, 60_000)
-LOGIN_DELAYS_MS = (900_000, 4 * 3_600_000, 24 * 3_600_000)
+LOGIN_DELAYS_MS = (900_000, 4 * 3_600_000, 12 * 3_600_000)
+"""Their sum is just below the time that the default number of attempts lasts."""
 KEEP_MEMBER_MS = 600_000
 """After an outage, the member that has reached the destination serves it for this long, since others may not."""
 MAX_SKEW_MS = 600_000
@@ -76,10 +77,15 @@ class Destination(NamedTuple):
         files, subjects = (_with(self.files, file), _with(self.subjects, subject)) if result == BROKEN else ("", "")
         if result == BROKEN and not self.failures and len(files.split()) < WITNESSES:
             return self._replace(files=files, subjects=subjects)
-        delays, count = (LOGIN_DELAYS_MS, self.refusals) if result == REFUSED else (PROBE_DELAYS_MS, self.failures)
+        since_ms = self.since_ms if self.failures else now_ms
+        delays: tuple[int, ...] = PROBE_DELAYS_MS
+        count = self.failures
+        if result == REFUSED:  # neither an earlier outage nor an administrator's probes lengthen the delay
+            delays = LOGIN_DELAYS_MS
+            count = min(self.refusals, sum(now_ms - since_ms >= delay - MAX_SKEW_MS for delay in delays))
         return self._replace(
             result=result, failures=self.failures + 1, refusals=self.refusals + (result == REFUSED), files=files,
-            subjects=subjects, since_ms=self.since_ms if self.failures else now_ms, failed_ms=now_ms, rule="",
+            subjects=subjects, since_ms=since_ms, failed_ms=now_ms, rule="",
             retry_ms=now_ms + delays[min(count, len(delays) - 1)])
 
     def reached(self, now_ms: int, *, needs_member: bool) -> Destination:

@@ -13,8 +13,8 @@ import json
 import math
 import posixpath
 import re
-from collections.abc import AsyncGenerator
-from contextlib import AsyncExitStack, aclosing, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import AsyncExitStack, ExitStack, aclosing, suppress
 from dataclasses import asdict, fields
 from typing import Any
 
@@ -111,6 +111,7 @@ class _Link:
 
     def __init__(self, job: Job) -> None:
         self.is_delivered = False
+        self._logging_in = ExitStack()
         self._job = job
         self._latest = job.progress
         self._saved: str | None = job.progress
@@ -134,6 +135,20 @@ class _Link:
                 await push_pool.current().release(pusher)
         return reason, fault
 
+    async def run_again(self, start: Callable[[], Awaitable[push_pool.Pusher]], order: dict[str, object],
+                        shared: push_pool.Reconnection, began_s: float) -> tuple[str, str]:
+        """Like `run` with a new process, unless the login of another push has failed since `began_s`."""
+        await shared.lock.acquire()
+        with self._logging_in:
+            self._logging_in.callback(shared.lock.release)
+            if shared.failed_s > began_s:
+                return shared.failure
+            reason, fault = await self.run(await start(), order)
+            is_logged_in = shared.lock.statistics().owner is not trio.lowlevel.current_task()
+            if fault in (Fault.LOGIN, Fault.SERVER) and not is_logged_in:
+                shared.failure, shared.failed_s = (reason, fault), trio.current_time()
+            return reason, fault
+
     async def _serve(self, child: children.Child, first_answer: trio.CancelScope) -> tuple[str, str]:
         while True:
             async with aclosing(self._job.content()) as content:
@@ -143,6 +158,7 @@ class _Link:
                             return error, fault
                         case ["alive"]:
                             first_answer.deadline = math.inf
+                            self._logging_in.close()
                             self._job.connected()
                         case ["read"]:
                             await child.send(await _next_piece(content))
@@ -232,6 +248,9 @@ def _account_and_key(job: Job, endpoint: Endpoint | None, order: dict[str, objec
 
 async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
     """Like `_Link.run`, with a kept process or a new one."""
+    async def start() -> push_pool.Pusher:
+        return push_pool.Pusher(account, key, await _start(endpoint))
+
     pool, (account, key) = push_pool.current(), _account_and_key(job, endpoint, order)
     is_mount = endpoint is not None and endpoint.kind == DIRECTORY  # a second process would only hang as well
     is_resumed = str(order["scope"]) in job.progress  # a session at its limit could hide what the last attempt left
@@ -239,6 +258,7 @@ async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict
     if kept and (kept.key != key or is_resumed):
         await kept.log_out()
     elif kept:
+        shared, began_s = pool.reconnections.setdefault(key, push_pool.Reconnection()), trio.current_time()
         with suppress(children.ChildFailed):
             if is_mount:
                 return await link.run(kept, order)
@@ -247,7 +267,9 @@ async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict
             if link.is_delivered or fault in (Fault.FINAL, Fault.LOGIN):
                 return reason, fault
         await link.save_for_next_attempt()
-    return await link.run(push_pool.Pusher(account, key, await _start(endpoint)), order)
+        if endpoint is None or endpoint.kind not in (S3, DIRECTORY):
+            return await link.run_again(start, order, shared, began_s)
+    return await link.run(await start(), order)
 
 
 async def _perform(options: Options, job: Job) -> str:

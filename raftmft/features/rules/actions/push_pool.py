@@ -6,8 +6,10 @@ change it is replaced, or expires. Both time limits exist because some partners 
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from dataclasses import dataclass, field
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -37,6 +39,15 @@ class Pusher:
                 await self.child.ask()
 
 
+@dataclass
+class Reconnection:
+    """Sessions that break together log in again one at a time, and share the error and Fault of a login that fails."""
+
+    lock: trio.Lock = field(default_factory=trio.Lock)
+    failure: tuple[str, str] = ("", "")
+    failed_s: float = -math.inf
+
+
 @dataclass(slots=True)
 class PushPool:
     """The idle push processes of a node. They end at the latest with the event loop."""
@@ -45,6 +56,8 @@ class PushPool:
     idle_s: float
     age_s: float
     first_answer_s: float
+    reconnections: WeakValueDictionary[str, Reconnection] = field(default_factory=WeakValueDictionary)
+    """By key, while a push uses a kept process."""
     _idle: dict[Pusher, trio.Event] = field(default_factory=dict)
     """Each event is set when its process is taken."""
 

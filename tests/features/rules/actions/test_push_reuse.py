@@ -17,7 +17,7 @@ from asyncssh import SFTPConnectionLost, SFTPFailure, SFTPPermissionDenied
 from raftmft.features.rules.actions import push_pool
 from raftmft.features.rules.actions.push_pool import PushPool
 from raftmft.node.egress.errors import Failed
-from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
+from raftmft.outbound.remote.endpoint import DIRECTORY, S3, Endpoint
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.lines import ServerLine
 from tests.support.partners import directories
@@ -151,7 +151,7 @@ async def test_a_refused_login_is_distinguished_from_other_failures(each_partner
     endpoint = each_partner.endpoint
     await push_through(endpoint, "a")
     stale = {"key": SECOND.export_private_key().decode()} if endpoint.key else {"password": "stale"}
-    assert await fault(replace(endpoint, **stale)) == (True, True)
+    assert await fault(replace(endpoint, **stale)) == (True, endpoint.kind != S3)
     assert await fault(replace(endpoint, uses_tls=True, ca="", host_keys=[HOST.get_fingerprint()])) == (True, False)
     each_partner.put("b", b"theirs")
     assert await fault(endpoint) == (False, False)
@@ -220,3 +220,23 @@ async def test_a_complete_leftover_is_renamed_only_after_another_commit(remote: 
     with pytest.raises(Failed, match="superseded"):
         await push("a", remote.options, progress=commits[-1], save_progress=refuse)
     assert "a" not in remote.files()
+
+
+@pytest.mark.parametrize(("reply", "is_refusal"), [
+    ("530 Too many failed logins", True),
+    ("530 Sorry, the maximum number of clients (3) for this user are already connected.", False)])
+async def test_sessions_that_break_together_try_one_login(pool: PushPool, reply: str, is_refusal: bool) -> None:
+    async def fail(name: str) -> None:
+        with pytest.raises(Failed, match=reply[4:20]) as failure:
+            await push_through(server.endpoint, name)
+        assert failure.value.unavailable and failure.value.login_refused == is_refusal
+
+    with ScriptedServer() as server:
+        async with trio.open_nursery() as nursery:
+            for name in "abc":
+                nursery.start_soon(push_through, server.endpoint, name)
+        server.script.update(STOR="421 Restarting", PASS=reply)
+        async with trio.open_nursery() as nursery:
+            for name in "def":
+                nursery.start_soon(fail, name)
+        assert len(server.sessions) == 3 + 1
