@@ -235,6 +235,9 @@ def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume
 
 def _run_pages(client: Client, name: str, body: dict[str, Any]) -> Iterator[dict[str, str]]:
     advanced_s = time.monotonic()
+    if not body["resume"] and not body["dry_run"]:
+        body["resume"] = client.call("POST", f"{_route(name)}/run", body | {"resume": "new"})["next"]
+        click.echo(f"if this run is interrupted, continue it with --resume {body['resume']}", err=True)
     try:
         with progress(f"rule {name}") as show:
             while body["resume"] is not None:

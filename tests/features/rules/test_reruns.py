@@ -4,6 +4,8 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
+from raftmft.core.outcome import Code
+from raftmft.core.rules.reruns.runs import MAX_RUNS
 from raftmft.features.rules.reruns.resends import ResendApi
 from raftmft.features.rules.reruns.runs import RuleRuns
 from raftmft.node.chunks.presence import ContentLost
@@ -143,6 +145,24 @@ async def test_a_run_is_no_arrival_of_an_expected_file():
     await w.send("01 01:00", "/g/a")
     version = w.index
     w.rule(actions=COPY)
+    w.ok(c.RuleRunBegin("r", "/:g"))
     w.ok(c.RuleRun("r", w.index, (("/:g/a", version, False),)))
     w.act(1, "copy", "/:f/a")
     assert not w.arrived()
+
+
+async def test_a_run_queues_no_file_twice_after_a_lost_response(w):
+    w.send("/f/a")
+    version = w.index
+    w.rule(actions=COPY)
+    cursor = (await w.run(resume="new"))["next"]
+    late = c.RuleRun("r", w.index, (("/:f/a", version, False),))
+    assert not w.events()
+    await w.run(resume=cursor)
+    w.attempt(1)
+    assert await w.run(resume=cursor) == {"files": [], "left": 0, "next": None}
+    w.ok(late)
+    assert len(w.events()) == 1
+    for _ in range(MAX_RUNS):
+        w.ok(c.RuleRunBegin("r", "/:f"))
+    assert w.refused(late) == Code.NOT_FOUND

@@ -33,6 +33,9 @@ from raftmft.text.display import clipped
 
 MAX_FILES = 100
 """The most files in one log entry."""
+MAX_RUNS = 100
+"""How many runs of a rule can be continued. Each has its position in a mark of the rule."""
+_MARKERS = 1 << 56
 UNFINISHED = "its upload is not finished"
 
 
@@ -61,6 +64,10 @@ def unfinished_events(db: sqlite3.Connection, version: int) -> dict[str, str]:
         "events ON id = event WHERE f.file_version = ?1 AND state != 'done' UNION ALL SELECT id, rule, state FROM "
         "event_results r CROSS JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 2, 1 DESC",
         (version,))}
+
+
+def _subject(run: int) -> str:
+    return f"run {run:016}"
 
 
 class Runs:
@@ -94,6 +101,12 @@ class Runs:
                                        f"have; use raftmft transfer resend ID --rule {rule.name}")
         if any(tree == f"/:{one.spec.get('quarantine')}" for one in self._rules.registry.on(INSPECT)):
             raise Refuse(Code.INVALID, f"{tree} is a quarantine, whose files were refused; have them uploaded again")
+
+    def position(self, rule: Rule, run: int) -> tuple[int, int]:
+        """Returns whether the last file that a run has queued is a marker, and its version. Raises Refuse."""
+        if not (mark := self._rules.events.mark(rule.name, _subject(run))):
+            raise Refuse(Code.NOT_FOUND, f"{run} is not a recent run of rule {rule.name}; omit --resume to start again")
+        return divmod(mark, _MARKERS)
 
     def space(self, rule: Rule) -> int:
         """Returns how many more events the rule's queue takes."""
@@ -151,16 +164,25 @@ class Runs:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _begin(self, command: RuleRunBegin) -> dict[str, Any]:
+        self._rules.events.set_mark(self.rule(command.rule).name, _subject(self._state.index), 1)
+        self._state.db.execute(
+            "DELETE FROM rule_marks WHERE rule = ?1 AND subject IN (SELECT subject FROM rule_marks WHERE rule = ?1 AND "
+            "subject GLOB 'run [0-9]*' ORDER BY subject DESC LIMIT -1 OFFSET ?2)", (command.rule, MAX_RUNS))
         self._audit.admin(clipped(f"rule run {command.rule} {command.path}", 1000), actor=command.actor)
         return {"run": self._state.index}
 
     def _run(self, command: RuleRun) -> dict[str, Any]:
         rule, skipped = self.rule(command.rule), []
+        reached = self.position(rule, command.run)
         for location, version, lacks_data in command.files[:MAX_FILES]:
             why, facts, file = self.examine(rule, location, version, lacks_data)
+            is_last = not why and is_marker(rule, location, facts["size"])
+            if not why and (is_last, version) <= reached:
+                why = "this run has already passed it"
             if not why:
                 if not self.has_space(rule, location):
                     break
+                self._rules.events.set_mark(rule.name, _subject(command.run), is_last * _MARKERS + version)
                 self._audit.record("admin", user=command.actor or None, path=location, size=facts["size"],
                                    digest=facts["digest"], target=f"rule run {rule.name}")
                 self._rules.events.add(rule, trigger_of(rule), facts | {

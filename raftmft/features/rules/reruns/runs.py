@@ -69,7 +69,8 @@ class RuleRuns:
             self._run, {"files": [{"path": str, "skipped": str}], "left": int, "next": (str, None)}, body=(
                 Field("path", "text", "a file or directory: /:FOLDER/path or /USER/path", required=True),
                 Field("dry_run", "flag", "only list the files"),
-                Field("resume", "text", "the value of `next` in the previous response", most=64)))]
+                Field("resume", "text", "the value of `next` in the previous response, or `new` to get one without "
+                      "queuing any files; a request with `next` can be repeated safely", most=64)))]
 
     async def _run(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -81,14 +82,18 @@ class RuleRuns:
 
     async def _page(self, rule: Rule, actor: str, path: str, dry_run: bool = False, resume: str = "") -> Any:
         runs = self._machine.rule_runs
-        runs.check(rule, path, must_exist=not resume)
-        if not resume:
+        runs.check(rule, path, must_exist=resume in ("", "new"))
+        if resume in ("", "new"):
             run = self._machine.applied if dry_run else (
                 await self._epoch.value(RuleRunBegin(rule.name, path, actor)))["run"]
+            if resume:
+                return {"files": [], "left": 0, "next": f"{run}.0.0"}
             resume = f"{run}.0.0"
         if (cursor := _CURSOR.fullmatch(resume)) is None or int(cursor[1]) > self._machine.applied:
             raise BadRequest(f"'{clipped(resume, 64)}' is not the position of a run; omit it to start again")
         run, after = int(cursor[1]), (int(cursor[2]), int(cursor[3]))
+        if not dry_run and (reached := runs.position(rule, run)) > after:  # a response was lost
+            after, resume = reached, ""
         known = self._listings.pop((rule.version, path, resume), None)
         files, left = known or await read_view(self._machine.path, lambda view: _listing(view, rule, path, run, after))
         page = files[:MAX_FILES]
