@@ -153,6 +153,17 @@ _CORRECTIONS = (
     """CREATE TABLE superseded (
         event INTEGER NOT NULL, step INTEGER NOT NULL, files INTEGER NOT NULL, reason TEXT NOT NULL,
         PRIMARY KEY (event, step)) WITHOUT ROWID""",
+    # An event gets a row of step -1 if a later one of its rule and path has overtaken it below this level, and has
+    # completed `files` steps. After a move, the original path is `before`.
+    """INSERT INTO superseded SELECT id, -1, max(reached), '' FROM (
+        SELECT id, state, step, size, max(iif(state = 'done', 1000, step)) OVER (
+            PARTITION BY rule, json_extract(facts, path)
+            ORDER BY coalesce(json_extract(facts, '$.sequence'), json_extract(facts, '$.index')) DESC
+            GROUPS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS reached
+        FROM events, (SELECT '$.file' AS path UNION ALL SELECT '$.before')
+        WHERE file > 0 AND rule IN (SELECT name FROM rules WHERE waiting + failed > 0)
+            AND (path = '$.file' OR json_type(facts, '$.chain') IS NOT NULL))
+        WHERE state != 'done' AND size > 0 AND reached > step GROUP BY id""",
     "CREATE TRIGGER superseded_deleted AFTER DELETE ON events BEGIN DELETE FROM superseded WHERE event = old.id; END",
     "CREATE TRIGGER superseded_repeated AFTER UPDATE OF step ON events WHEN new.step < old.step BEGIN "
     "DELETE FROM superseded WHERE event = new.id AND step > new.step; END",

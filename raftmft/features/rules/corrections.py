@@ -49,9 +49,13 @@ def is_withheld(machine: Machine, event: Event) -> bool:
 
 
 def remote_place(server: Endpoint, target: bytes) -> bytes:
-    """Returns the same key for all connections that lead to one path. Each account may have a root of its own."""
+    """Returns the same key for all connections that lead to one path. Each account may have a root of its own.
+
+    Relative paths are assumed to begin at / or /home/USER. If that is wrong, a file is at worst reported as superseded.
+    """
     path = posixpath.normpath(checks.joined(checks.directory_of(server), target))
-    account, path = (server.bucket, path.lstrip(b"/")) if server.kind == S3 else (server.user, path)
+    account = server.bucket if server.kind == S3 else server.user
+    path = path.removeprefix(f"/home/{server.user}/".encode()).lstrip(b"/")
     return place_of(server.kind, server.host.lower().rstrip("."), server.port, account, path.hex())
 
 

@@ -126,6 +126,22 @@ def test_a_file_that_was_delivered_before_level_14_is_replaced_but_kept(monkeypa
     assert (r.sizes("g"), trash(r, "/:g")) == ({"a": 2}, [1])
 
 
+@pytest.mark.parametrize("verb", ["copy", "move"])
+def test_an_event_that_was_overtaken_before_level_14_replaces_nothing(monkeypatch, verb):
+    with monkeypatch.context() as patch:
+        patch.setattr(Ruled, "rise", lambda world, *_: World.rise(world, RELEASE_0_4))
+        r = Ruled(":memory:")
+    r.rule(folders=["f"])
+    upload(r, 1, name="f/other")
+    upload(r, 2, 3, 4)
+    deliver(r, 3, verb)
+    r.rise(RELEASE_0_5)
+    assert r.refused(r.action(2, verb, "/:g/a", exists="overwrite")) == Code.INVALID
+    assert claim(r, 2)["final"] and trash(r) == [2]
+    push(r, 1, b"other")
+    push(r, 4)
+
+
 # --- pushes ----------------------------------------------------------------------------------------------------------
 def test_a_claim_excludes_other_pushes_and_passes_to_the_next_owner(w):
     upload(w, 1, 2)

@@ -75,6 +75,7 @@ def test_connections_that_lead_to_one_path_share_a_place():
     server = Endpoint(kind=SFTP, host="bank.example", port=22, addresses=[], user="us")
     place = corrections.remote_place(server, b"/in/a")
     assert place == corrections.remote_place(replace(server, host="BANK.example", directory="/in/"), b"a")
+    assert place == corrections.remote_place(server, b"in/a") == corrections.remote_place(server, b"/home/us/in/a")
     assert place != corrections.remote_place(replace(server, user="them"), b"/in/a")
 
 

@@ -384,6 +384,7 @@ class FileActions:
         if self._deliveries.is_on:
             record = Record.of(event, place_of(self._targets.text(parent, name)))
             self._deliveries.put(record._replace(version=event.file_version if file == event.file else file))
+            self._skips.note_arrival(event)
         if self._fresh.is_on and not event.size and (uid := self._uid(event)):
             self._fresh.delivered_empty(file, uid)
 

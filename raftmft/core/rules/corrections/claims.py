@@ -22,7 +22,6 @@ from raftmft.core.rules.corrections.commands import PushClaim
 from raftmft.core.rules.corrections.deliveries import DELIVERED, SENT, WRITING, Record
 from raftmft.core.rules.corrections.skips import FORCE, TOO_OLD, Skips
 from raftmft.core.rules.events import DONE, WAITING, Event, Events
-from raftmft.core.rules.registry import arrival_of
 from raftmft.core.state import Refuse, State
 
 
@@ -48,7 +47,7 @@ class Claims:
             self._skips.newer(file, records, stage) for stage in (SENT, DELIVERED))
 
     def _is_too_old(self, file: Event, records: list[Record]) -> bool:
-        return arrival_of(file.facts) < self._deliveries.horizon and all(one.stage != DELIVERED for one in records)
+        return self._skips.predates_records(file) and all(one.stage != DELIVERED for one in records)
 
     def _claim(self, command: PushClaim) -> dict[str, Any]:
         event = self._events.in_turn(command.event, command.turn)
@@ -73,6 +72,7 @@ class Claims:
                                        (record.event, record.step - 1))
                 self._deliveries.delete(record)
         self._deliveries.put(own)
+        self._skips.note_arrival(file)
         if command.progress:
             self._events.save_progress(EventProgress(event.id, event.turn, command.progress))
         return {"leftovers": [one.temporary for one in records if one.temporary and one.arrival < own.arrival]}

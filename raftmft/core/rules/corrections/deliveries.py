@@ -23,7 +23,7 @@ WRITING, SENT, DELIVERED = range(3)
 
 
 def place_of(*parts: object) -> bytes:
-    """Returns the key for a location, or for the values that identify a server and a path."""
+    """Returns the key for a location, a version, or the values that identify a server and a path."""
     return hashlib.sha256(json.dumps(parts).encode()).digest()[:16]
 
 
@@ -87,7 +87,9 @@ class Deliveries:
 
     def arrival_at(self, location: str) -> int:
         """Returns the arrival of the file at a location, its version if that is unknown, or 0 if there is no file."""
-        return (record.arrival or record.version) if (record := self.current(location)) else 0
+        if (record := self.current(location)) is None:
+            return 0
+        return max([record.arrival or record.version, *(one.arrival for one in self.at(place_of(record.version)))])
 
     def has_delivered(self, event: int, step: int) -> bool:
         """Returns whether a step has delivered a file that no rule has replaced since."""

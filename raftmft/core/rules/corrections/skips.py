@@ -16,6 +16,7 @@ from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.corrections.commands import EventSkip
 from raftmft.core.rules.corrections.deliveries import DELIVERED, Deliveries, Record, place_of
+from raftmft.core.rules.detached import REQUEST, is_resent
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import MARKER
 from raftmft.core.rules.registry import RuleRegistry, arrival_of
@@ -63,9 +64,14 @@ class Skips:
         if current and current.version not in (file.file_version, self._source(file).file_version):
             records.append(current)
         newer = self.newer(file, records)
-        if not newer and self.doubt_ms(file, location) and arrival_of(file.facts) < self.deliveries.horizon:
+        if not newer and self.doubt_ms(file, location) and self.predates_records(file):
             raise Refuse(Code.INVALID, f"{TOO_OLD}; drop the event, or remove {clipped(location)} and retry it")
         return newer
+
+    def predates_records(self, file: Event) -> bool:
+        """Returns whether a newer delivery may lack a record, which has expired or was due below level 14."""
+        return arrival_of(file.facts) < self.deliveries.horizon or bool(self._state.db.execute(
+            "SELECT 1 FROM superseded WHERE event = ? AND step = -1 AND files > ?", (file.id, file.step)).fetchone())
 
     def doubt_ms(self, file: Event, location: str) -> int:
         """Returns how long to keep the file at a location if it might be the newer one, and otherwise 0."""
@@ -85,9 +91,19 @@ class Skips:
         if not (kept := self.keep(file, result)):
             return None
         reason = f"superseded by the newer {newer.text}"
+        if (other := self._events.get(newer.event)) and is_resent(other.facts):  # a forced arrival is no transfer's ID
+            reason = f"superseded by the {other.facts[REQUEST]} (event {other.id})"
         self._state.db.execute("INSERT INTO superseded VALUES (?,?,1,?) ON CONFLICT (event, step) DO UPDATE SET "
                                "files = files + 1", (file.id, file.step + 1, f"{clipped(name)}, {reason}"))
         return ActionResult(SKIPPED, f"{reason}; {kept}")
+
+    def note_arrival(self, file: Event) -> None:
+        """Remembers if a source arrived later than its version, as by a rename, so that `rule run` gives it the same
+        arrival. It would otherwise be superseded by its own delivery.
+        """
+        source = self._source(file)
+        if 0 < source.file_version < (arrival := arrival_of(source.facts)) and not is_resent(source.facts):
+            self.deliveries.put(Record(place_of(source.file_version), arrival, 0, 0, source.size))
 
     def keep(self, file: Event, result: int) -> str:
         """Puts the file's sources into the trash, and says where. Returns "" if that needs another log entry."""
