@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raftmft.core.rules.detached import ORIGINAL_TIME, is_resent
 from raftmft.core.rules.event import Event
 from raftmft.core.rules.registry import Facts, RuleRegistry
 from raftmft.core.rules.store import NOTIFICATIONS, kind_of
@@ -44,10 +45,11 @@ class Markers:
             "(sequence, id) < (?, ?)", (event.session, event.rule, event.sequence, event.id)).fetchone()[0] or 0)
 
     def failed_of_sender(self, event: Event) -> int:
-        """Finds a failed event of the data that a marker announces."""
+        """Finds a failed event of the data that a marker announces. A new marker does not announce resent data."""
         row = event.role == MARKER and self._state.db.execute(
             f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
-            "(sequence, id) < (?, ?) LIMIT 1", (event.lane, event.rule, event.sequence, event.id)).fetchone()
+            f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) LIMIT 1",
+            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts))).fetchone()
         return int(row[0]) if row else self.in_other_rules(event, "failed")
 
     def in_other_rules(self, event: Event, state: str) -> int:
@@ -68,6 +70,8 @@ class Markers:
         """Returns whether an event of another rule is part of a marker's flow, rather than of one beside it."""
         registry, rules, chain = self._registry, self._registry.all, marker.facts.get("chain", ())
         if marker.rule in (data.rule, *data.facts.get("chain", ())):
+            return False
+        if is_resent(data.facts) and not is_resent(marker.facts):
             return False
         if data.rule in chain:
             return data.sequence < marker.sequence  # otherwise the marker is its own product

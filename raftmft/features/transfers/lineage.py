@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from raftmft.core.audit.kinds import ON_FAILURE
 from raftmft.features.transfers.database import first_key
-from raftmft.features.transfers.indexing.actions import MAX_MOVES_FOLLOWED
+from raftmft.features.transfers.indexing.actions import ADDED_TEXT, MAX_MOVES_FOLLOWED, REMOVED_TEXT
 from raftmft.features.transfers.indexing.places import Places, mark_of, next_move
 from raftmft.features.transfers.indexing.steps import ARRIVALS
 from raftmft.features.transfers.model import Transfer
@@ -124,9 +124,9 @@ class Lineage:
     def _note_action(self, rule: str, event: int, location: str, text: str) -> None:
         if event not in self.events and not self._is_of_download(event) and (stay := self.stay_at(location)):
             self.handled.setdefault(rule, []).append((event, stay))
-        if text.startswith("added to batch ") and (stay := self.stay_at(location)):
+        if text.startswith(ADDED_TEXT) and (stay := self.stay_at(location)):
             self.batches.setdefault(event, {})[location] = stay
-        elif text.startswith("removed from batch "):
+        elif text.startswith(REMOVED_TEXT):
             self.batches.get(event, {}).pop(location, None)
 
     def _is_of_download(self, event: int) -> bool:

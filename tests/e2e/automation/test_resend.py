@@ -113,6 +113,10 @@ def test_only_force_replaces_a_correction(site):
     site.resend(first, "--force")
     assert site.files() == {"bank/a": b"first"}
     assert site.api.get(f"/api/v1/transfers/{first}")["delivery"] == "done"
+    assert "a forced resend since" in site.resend(corrected)
+    assert f"by the resend of transfer {first}" in site.events()[-1]["superseded"]
+    site.resend(corrected, "--force")
+    assert site.files() == {"bank/a": b"right"}
 
 
 def test_a_chain_delivers_once_and_each_rule_gets_the_content_that_it_had(site):
@@ -183,10 +187,36 @@ def test_a_run_takes_the_selected_files_in_order_through_a_short_queue(site, opt
     site.rule("r", site.push, "copy to=copies/", options=f"--names !*.txt {options}")
     output = site.run("rule", "run", "r", "/demo/in", "--dry-run")
     assert "skipped /demo/in/no.txt: it does not meet the condition 'names'" in output and not site.events()
-    result = json.loads(site.run("rule", "run", "r", "/demo", "-o", "json"))
+    result = json.loads(site.cluster.run("rule", "run", "r", "/demo", "-o", "json").stdout)
     assert (result["queued"], result["skipped"]) == (5, 2)
     assert {event["state"] for event in site.events()} == {"done"}
     assert site.pushed() == ["c", "a", "b", "e", "all.done"] and not site.api.get("/api/v1/events")["missed"]
     assert "rule run r /demo" in [one["target"] for one in site.cluster.audit("--kind", "admin")]
     assert "was run on /demo/in/a by local administrator" in site.run("transfer", "show", site.transfer("/in/a"))
     assert b"there is no file" in site.cluster.run("rule", "run", "r", "/demo/no", check=False).stderr
+
+
+@pytest.mark.parametrize("options", ["--order sender", "--batch-marker *.done"])
+def test_a_failed_resend_does_not_stop_new_files(site, options):
+    site.rule("r", site.push, "move to=/demo/sent/", options=options)
+    transfer = site.put({"a": b"1", "a.done": b"x"})
+    site.sftp("rename bank/a.done bank/a")
+    site.resend(transfer, state="failed")
+    site.put({"b": b"2", "b.done": b"x"})
+    assert site.pushed()[-2:] == ["b", "b.done"]
+
+
+def test_a_file_that_had_a_temporary_name_does_not_supersede_itself(site):
+    site.rule("r", f"{site.push} overwrite=yes", "copy to=/demo/copies/ overwrite=yes")
+    transfer = site.put({"a.part": b"1"}, "rename in/a.part in/a")
+    for words in (("rule", "run", "r", "/demo/in"), ("transfer", "resend", transfer)):
+        site.sftp("rm bank/a", "rm copies/a")
+        site.run(*words)
+        assert not site.events()[-1]["superseded"] and len(site.files()) == 3
+
+
+def test_the_only_rule_that_pushes_needs_no_name(site):
+    site.rule("keep", "copy to=/demo/kept/")
+    site.rule("send", site.push)
+    assert "Rule keep does not run" in site.resend(site.put({"a": b"1"}))
+    assert [event["rule"] for event in site.events()] == ["keep", "send", "send"]

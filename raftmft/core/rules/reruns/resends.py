@@ -27,12 +27,14 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
+FORCED = "forced"
+"""The mark of a rule with the Raft index of its last forced resend."""
 _CONTENT_COLUMNS = ("file", "file_version", "tree", "size", "depth", "ids")
 
 
 def unfinished(description: str) -> Refuse:
     """Returns the refusal for a file that a rule is still working on."""
-    return Refuse(Code.CONFLICT, f"{description}; continue it with raftmft event retry, or drop it and then resend")
+    return Refuse(Code.CONFLICT, f"{description}; see raftmft event show, and resend after it is done or dropped")
 
 
 class Resends:
@@ -89,6 +91,8 @@ class Resends:
             if not command.run and (other := unfinished_events(self._state.db, position).get(rule.name)):
                 raise unfinished(other)
             self._record(command.actor, file, Resent(command.transfer, rule.name, command.force, file.key))
+        if command.force:
+            self._events.set_mark(rule.name, FORCED, index)
         common = {REQUEST: f"resend of transfer {command.transfer} by {command.actor}", "sequence": index,
                   **({"arrival": index} if command.force else {})}
         files = [self.facts(file) | common for file in command.files]

@@ -16,7 +16,7 @@ from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.reruns.commands import ResentFile
 from raftmft.core.rules.reruns.resends import unfinished
 from raftmft.core.rules.reruns.runs import event_text, is_marker, trigger_of, unfinished_events
-from raftmft.core.rules.store import Rule, is_batched
+from raftmft.core.rules.store import Rule, is_batched, kind_of
 from raftmft.core.state import Refuse
 from raftmft.features.transfers.indexing.batches import BatchMembers
 from raftmft.features.transfers.lineage import Content, Lineage, Stay, downloaded, was_removed
@@ -101,6 +101,12 @@ class Planner:
         names = [name for name, events in lineage.handled.items()
                  if (name not in self._rules or trigger_of(self._rules[name]))
                  and (not events[0][1].chain or self._batches.of(events[0][0], 1))]
+        pushing = [name for name in lineage.handled  # a removed rule may have pushed
+                   if name not in self._rules or "push" in map(kind_of, self._rules[name].spec["actions"])]
+        if len(pushing) == 1 and pushing[0] in names:
+            self._plan.impact.lines += [f"Rule {name} does not run, unless you choose it with --rule."
+                                        for name in names if name not in pushing]
+            return pushing[0]
         if len(names) > 1:
             raise Refuse(Code.CONFLICT, f"several rules have handled this file ({some_of(names)}); choose one with "
                                         "--rule")

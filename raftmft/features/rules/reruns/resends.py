@@ -12,6 +12,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.targets import OVERWRITE
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.reruns.commands import DownloadResend, TransferResend
+from raftmft.core.rules.reruns.resends import FORCED
 from raftmft.core.rules.reruns.runs import MAX_FILES
 from raftmft.core.rules.store import is_batched
 from raftmft.core.state import Refuse
@@ -150,3 +151,6 @@ class ResendApi(Previews):
             plan.impact.warnings.append("This file replaces whatever is at its target." if force else
                                         "The record of its delivery may have expired. An action that replaces files "
                                         "then fails, unless you add --force.")
+        elif replaces and self._machine.events.mark(rule.name, FORCED) > max(one.arrival for one in plan.files):
+            plan.impact.warnings.append("The rule has had a forced resend since. Wherever that has replaced this file, "
+                                        "it is skipped, unless you add --force.")

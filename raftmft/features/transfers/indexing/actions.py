@@ -22,6 +22,7 @@ from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, S
 from raftmft.features.transfers.indexing.writer import Record, Writer
 
 MAX_MOVES_FOLLOWED = 16
+ADDED_TEXT, REMOVED_TEXT = "added to batch ", "removed from batch "
 _RUNNING = ""
 _OUTCOMES = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED}
 _WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
@@ -96,7 +97,7 @@ class Actions:
                 self._batches.add(event, owner, batch.cause)
             else:
                 self._batches.remove(event, owner)
-            text = f"added to batch {event}" if is_added else f"removed from batch {event}, because {detail}"
+            text = f"{ADDED_TEXT}{event}" if is_added else f"{REMOVED_TEXT}{event}, because {detail}"
             self._writer.step(owner, record, "action ok", path, detail=f"Rule {rule}: {text}", event=event)
             self._update_delivery(owner)
 
