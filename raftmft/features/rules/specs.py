@@ -26,7 +26,7 @@ from raftmft.core.levels import (
     not_yet,
 )
 from raftmft.core.protocols import level_of_protocols
-from raftmft.core.rules.file_lists import has_private_results
+from raftmft.core.rules.file_lists import BATCH_FACTS, has_private_results
 from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS, all_actions, failure_spec, is_batched
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
@@ -54,7 +54,7 @@ _SEALED_AS = "secrets of an action"
 _LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES, FILE_MISSED: EXPECTED_FILES,
                      FILE_LATE: EXPECTED_FILES,
                      LINK_USED: WEB_ACCESS, ACTION_FAILED: RELEASE_0_5}
-_FAILURE_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join(FAILURE_FACTS) + r")\s*\}\}")
+_LEVEL_14_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join((*FAILURE_FACTS, *BATCH_FACTS)) + r")\s*\}\}")
 _SENT_NAME_PLACEHOLDER = re.compile(r"\{\{\s*sent_name\s*\}\}")
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
@@ -154,7 +154,7 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
     if level < RELEASE_0_4 and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
         raise ValueError(f"the placeholder sent_name: {not_yet(RELEASE_0_4, level)}")
-    if level < RELEASE_0_5 and (found := _FAILURE_PLACEHOLDER.search(action.line)):
+    if level < RELEASE_0_5 and (found := _LEVEL_14_PLACEHOLDER.search(action.line)):
         raise ValueError(f"the placeholder {found[1]}: {not_yet(RELEASE_0_5, level)}")
     if level < RELEASE_0_4 and action.uses_cluster_mail:
         raise Invalid(f"{action.name} needs server=; the cluster's mail server: {not_yet(RELEASE_0_4, level)}",

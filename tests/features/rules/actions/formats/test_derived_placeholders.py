@@ -64,3 +64,10 @@ def test_the_default_body_keeps_its_keys():
     assert " ".join(json.loads(bodies.body(bodies.OPTIONS, FACTS))) == (
         "event key rule time date index user address member folder path file name stem before size digest detail "
         "protocol sent_name")
+
+
+@pytest.mark.parametrize("name", ["ext", "date@UTC", "error", "count"])
+async def test_a_new_placeholder_in_a_secret_header_needs_the_feature_level(name):
+    rule = {"on": ["upload"], "actions": ["webhook url=https://a.test headers=A:{{" + name + "}}"]}
+    with pytest.raises(ValueError, match="feature level 14"):
+        await specs.changed({}, rule, DryRunSealer(None), RELEASE_0_4)
