@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
 from raftmft.core.lookups import scope_of
 from raftmft.core.members.commands import ClusterPause, ClusterResume
 from raftmft.core.outcome import Code
@@ -53,6 +53,14 @@ class Pause:
     backup_index: int
     last_event: int
     approved: str = ""
+
+    def droppable_events(self, level: int) -> str:
+        """Returns the SQL for the waiting events of the backup, except for batches that have collected files since."""
+        events = f"events WHERE state = 'waiting' AND id <= {self.last_event:d}"
+        return events if level < RELEASE_0_5 else (
+            f"{events} AND NOT EXISTS (SELECT 1 FROM (SELECT facts AS latest FROM event_files WHERE event = id AND "
+            "step = 0 ORDER BY position DESC LIMIT 2) "  # the marker and the newest other file
+            f"WHERE json_extract(latest, '$.index') > {self.backup_index:d})")
 
 
 def current_pause(settings: Settings) -> Pause | None:
@@ -113,8 +121,8 @@ class RestorePause:
             f"INSERT INTO rule_marks SELECT name, '{SCHEDULE} ' || version, ?1 FROM rules WHERE ?1 > 0 AND name IN "
             "(SELECT value FROM json_each(?2)) ON CONFLICT (rule, subject) DO UPDATE SET mark = ?1 WHERE mark < ?1",
             (pause.since_ms, json.dumps(self._rules.registry.lookup.names(scope_of(SCHEDULE)), ensure_ascii=False)))
-        rows = self._state.db.execute("SELECT id FROM events WHERE state = 'waiting' AND id <= ? ORDER BY id LIMIT ?",
-                                      (pause.last_event, limit)).fetchall()
+        rows = self._state.db.execute(
+            f"SELECT id FROM {pause.droppable_events(self._settings.level)} ORDER BY id LIMIT ?", (limit,)).fetchall()
         events.retry(EventRetry(tuple(number for number, in rows), drop=True, actor=actor))
         return len(rows)
 

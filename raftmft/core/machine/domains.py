@@ -209,6 +209,7 @@ class Domains:
         self._acme.abandon_job()
         self._pulls.jobs.restored()
         self.events.files.discard_all()
+        self.batches.store.restored()
 
     def _sweep_domains(self) -> bool:
         """Removes a bounded number of expired rows, and returns True if there may be more."""

@@ -33,8 +33,11 @@ async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_
 
 
 def _add_events(impact: Impact, view: StateView, pause: Pause, drop_events: bool) -> None:
-    old = dict(view.rows("SELECT rule, count(*) FROM events WHERE state = 'waiting' AND id <= ? GROUP BY rule",
-                         pause.last_event))
+    old = dict(view.rows(f"SELECT rule, count(*) FROM {pause.droppable_events(view.level)} GROUP BY rule"))
+    if mixed := view.total("events WHERE state = 'waiting' AND id <= ?", pause.last_event).number - sum(old.values()):
+        impact.warnings.append(f"Keeps {counted(mixed, 'batch event')} with files from both the backup and the time "
+                               "since the restore. The old cluster may have delivered the former; see raftmft event "
+                               "list --waiting.")
     new = view.total("events WHERE state = 'waiting' AND id > ?", pause.last_event).number
     sources = ["the cluster's own mail" if rule == MAIL else rule for rule in old]
     events = f"{counted(sum(old.values()), 'event')} from the backup ({some_of(sources)})"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from raftmft.core.command import AUTOMATION
+from raftmft.core.command import AUTOMATION, RELEASE_0_5
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -65,11 +65,12 @@ class RulePreviews(Previews):
 
 def event_drop(view: StateView, number: int | None, rule: str | None, waiting: bool) -> Impact:
     """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
+    size = "size" + " + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)" * (view.level >= RELEASE_0_5)
     if number is not None:
-        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size="size", level=AUTOMATION)
+        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size, level=AUTOMATION)
     else:
         events = view.total("events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED,
-                            size="size", level=AUTOMATION)
+                            size=size, level=AUTOMATION)
     impact = Impact()
     impact.lose("events", events)
     is_mail = rule == MAIL or view.total("events WHERE id = ? AND rule = ?", number, MAIL, level=AUTOMATION).number

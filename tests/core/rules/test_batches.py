@@ -6,6 +6,8 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.outcome import Code
 from raftmft.features.rules import batches
+from raftmft.features.rules.previews import event_drop
+from raftmft.node.config.view import StateView
 from tests.support.core.ftp_sessions import login
 from tests.support.core.machine_world import content, path
 
@@ -286,3 +288,18 @@ def test_an_incomplete_batch_takes_nothing_from_the_next_day(r):
     r.now_ms += 24 * HOUR_MS
     send(r, "a b x.done")
     assert look(r)[1] == "a b x.done"
+
+
+@pytest.mark.parametrize("drops", [False, True])
+def test_a_restored_batch_keeps_later_files_and_its_marker_needs_a_decision(r, drops):
+    r.rule(**MARKED)
+    send(r, "a d/old d/x.done")
+    r.ok(c.ClusterPause("backup", "snapshot", r.now_ms, r.index))
+    send(r, "b")
+    assert r.ok(c.ClusterResume(drop_events=drops))["dropped"] == drops
+    send(r, "x.done")
+    assert look(r) == ["a b x.done: the batch is incomplete: it was restored, and may lack files that arrived after "
+                       "the backup", *["old x.done"] * (not drops)]
+    assert "(20 B)" in str(event_drop(StateView(r.machine._db), 1, None, False).document())
+    r.ok(c.BatchClose(1))
+    assert look(r)[0] == "a b x.done"

@@ -197,6 +197,11 @@ class BatchStore:
         else:
             self.rows("INSERT OR IGNORE INTO batch_gaps VALUES (?,x'',0,'too many files are missing')", batch.event)
 
+    def restored(self) -> None:
+        """Keeps the markers of the open batches of a restored state from announcing files that were lost."""
+        self.rows("INSERT OR IGNORE INTO batch_gaps SELECT event, x'', 0, ? FROM batches WHERE state = 'open'",
+                  "it was restored, and may lack files that arrived after the backup")
+
     def record(self, batch: Batch, limit: int) -> int:
         """Audits the joining of up to `limit` further files, and returns their number."""
         end = min(batch.used, batch.recorded + limit)
