@@ -22,7 +22,6 @@ const KINDS = {
   "retrying-events": ["warn", events("waiting")],
   "overdue-batches": ["warn", events("waiting")],
   "overdue-events": ["warn", events("waiting")],
-  "down-destinations": ["bad", page("events", { state: "waiting" })],
   "paused-connections": ["warn", oneOrAll("connection", "connections"), "operator"],
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],

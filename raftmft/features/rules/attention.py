@@ -76,9 +76,9 @@ def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
 
 def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
     backlog, held = machine.backlog, HeldDestinations(machine, now_ms)
-    yield from held.entries()
     retrying, overdue = backlog.delayed(RETRYING_AFTER_ATTEMPTS, before_ms=now_ms - OVERDUE_MS, held=held.names)
-    if retrying.by_rule:
+    yield from held.entries(retrying)
+    if retrying.by_rule and not held.down:
         oldest, order = machine.events.get(retrying.oldest), machine.events.order
         blocks = oldest and order.is_by_sender(oldest.rule) and order.blocked_by(oldest)
         effect = f", and event {retrying.oldest} blocks the later events of its sender" if blocks else ""

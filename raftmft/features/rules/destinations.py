@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.rules.backlog import Delayed
 from raftmft.core.rules.destinations.health import REFUSED, Destination
 from raftmft.core.rules.destinations.names import CONNECTION, label_of
-from raftmft.core.rules.destinations.store import MAX_COUNTED, target_of_action
+from raftmft.core.rules.destinations.store import MAX_COUNTED, WAITING_FOR, target_of_action
 from raftmft.node.api.attention import Entry, clipped_error, command_for, named, only
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
-DOWN, PAUSED = "down-destinations", "paused-connections"
+RETRYING, PAUSED = "retrying-events", "paused-connections"
 
 
 def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: int) -> dict[str, Any]:
@@ -51,26 +53,30 @@ class HeldDestinations:
                      if one.needs_attention and not one.is_paused(now_ms) and self._store.waiting(one.name, 1)]
         self.names = {one.name for one in (*self.paused, *self.down)}
 
-    def waiting(self, destinations: list[Destination]) -> int:
-        """Returns the number of their events, up to MAX_COUNTED."""
-        count = 0
+    def waiting(self, destinations: list[Destination]) -> Counter[str]:
+        """Returns the number of their events by rule, up to MAX_COUNTED in all."""
+        rules: Counter[str] = Counter()
         for one in destinations:
-            count += self._store.waiting(one.name, MAX_COUNTED - count)
-        return count
+            rules.update(rule for rule, in self._store.rows(f"SELECT rule FROM {WAITING_FOR} ? LIMIT ?", one.name,
+                                                            MAX_COUNTED - rules.total()))
+        return rules
 
-    def entries(self) -> Iterator[Entry]:
-        """Yields at most one entry of each kind."""
+    def entries(self, retrying: Delayed) -> Iterator[Entry]:
+        """Yields at most one entry of each kind. Scripts know an outage as RETRYING, so that includes `retrying`."""
         if self.down:
             first = min(self.down, key=lambda one: one.since_ms)
             name = first.name.removeprefix(CONNECTION) if first.name.startswith(CONNECTION) else ""
             others = f", and so {'is 1 other' if len(self.down) == 2 else f'are {len(self.down) - 1} others'}"
             login = f" The next login is at {iso(first.retry_ms)}." * (
                 first.result == REFUSED and first.is_backing_off(self._now_ms))
-            yield Entry(DOWN, len(self.down), f"The {label_of(first.name).removeprefix('the ')} is down (for "
+            rules, count = self.waiting(self.down) + retrying.by_rule, retrying.by_rule.total()
+            rest = (f"{counted(count, 'event')} of {named('rule', retrying.by_rule)} "
+                    f"{'keeps' if count == 1 else 'keep'} failing for another reason. ") if count else ""
+            yield Entry(RETRYING, rules.total(), f"The {label_of(first.name).removeprefix('the ')} is down (for "
                         f"{self._age(first.since_ms)}){others * (len(self.down) > 1)}; {self._queue(self.down)}.{login}"
-                        f" Last error: {clipped_error(first.error)}",
-                        command_for("connection show", name) if name else "raftmft event list --waiting",
-                        name * (len(self.down) == 1))
+                        f" {rest}Last error of the outage: {clipped_error(first.error)}",
+                        command_for("connection show", name) if name and len(self.down) == 1 and not count
+                        else "raftmft event list --waiting", only(rules))
         if self.paused:
             names = [one.name.removeprefix(CONNECTION) for one in self.paused]
             first, name = min(self.paused, key=lambda one: one.paused_ms), only(names)
@@ -84,5 +90,5 @@ class HeldDestinations:
         return age_text(max(0, self._now_ms - since_ms) // 1000)
 
     def _queue(self, destinations: list[Destination]) -> str:
-        count = self.waiting(destinations)
+        count = self.waiting(destinations).total()
         return f"{'at least ' * (count >= MAX_COUNTED)}{counted(count, 'event is', 'events are')} waiting"

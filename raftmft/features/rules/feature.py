@@ -114,10 +114,9 @@ class RulesFeature(Feature):
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         held = HeldDestinations(self._machine, now_ms())
-        in_outage = held.waiting(held.down)
         return {**{metric: count_of(status, kind) for metric, kind in _FROM_ATTENTION.items()},
-                "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL) + in_outage,
-                "events_in_outage": in_outage, "destinations_down": len(held.down),
+                "events_retrying": count_of(status, "retrying-events") + count_of(status, DELAYED_MAIL),
+                "events_in_outage": held.waiting(held.down).total(), "destinations_down": len(held.down),
                 "connections_paused": len(held.paused),
                 **{f"events_{name}": count for name, count in self._machine.rules.counts().items()},
                 "inspector_failures": self._node.outages.inspector_failures,

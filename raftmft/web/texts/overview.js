@@ -51,7 +51,7 @@ export const OVERVIEW = {
     "gc-disagreements": ["Reference counts", "Show storage health"],
     "broken-rules": ["Broken rules", "Show the rule"], "blocked-symlinks": ["Symbolic links", "Show blocked links"],
     authority: ["Cluster CA", "Show certificates"], clock: ["Clock"], unchecked: ["Still checking"],
-    "down-destinations": ["Down", "Show waiting events"], "paused-connections": ["Paused", "Show connections"],
+    "paused-connections": ["Paused", "Show connections"],
     backups: ["Backups", "Show backups"], paused: ["Paused", "Show backups"],
   },
   upTo: (count) => `up to ${number(count)}`,

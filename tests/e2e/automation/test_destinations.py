@@ -21,7 +21,9 @@ def test_a_stale_password_and_a_pause_hold_pushes_and_jobs(cluster, ftps_partner
     for node in ("n1", "n2", "n3"):
         cluster.sftp(node, f"put {file} {node}\n")
     assert wait_for("the refusal", lambda: shown("connection", "show", "bank")["down"])["login_refused"]
-    assert [one["kind"] for one in shown("status")["attention"]] == ["down-destinations"]
+    (problem,) = shown("status")["attention"]
+    assert (problem["kind"], problem["count"], problem["name"]) == ("retrying-events", 3, "send")
+    assert problem["text"].startswith("The connection bank is down")
 
     cluster.run("connection", "pause", "bank")
     set_password(vsftpd.password)

@@ -155,7 +155,7 @@ async def test_a_stale_password_is_tried_once_until_an_administrator_acts(w, aut
     await trio.sleep(35)
     await w.rule(PUSH)
     await trio.sleep(35)
-    assert len(w.tried) == 3 + 1 and len(w.commands) < 15 and w.problems() == ["down-destinations"]
+    assert len(w.tried) == 3 + 1 and len(w.commands) < 15 and w.problems() == ["retrying-events"]
     assert w.machine.outages.blocker(w.machine.events.get(9), w.now_ms).endswith("down: wrong password")
     w.behave, version = works, w.machine.connections.get("bank").version
     await {"set": lambda: w.api.do("PATCH", BANK, {"password": "new"}),
@@ -189,7 +189,7 @@ async def test_probes_take_turns_survive_their_member_and_end_with_the_attempts(
     await trio.sleep(0.5)
     w.arrive(299)
     await trio.sleep(40)
-    assert {job.settings for job in w.tried} == set(IDS) and w.problems() == ["down-destinations"]
+    assert {job.settings for job in w.tried} == set(IDS) and w.problems() == ["retrying-events"]
     prober, before = w.machine.events.destinations.troubled()[0].member, len(w.tried)
     w.alive.pop(prober).cancel()
     w.ok(c.EventsTake(prober, tuple(w.alive)))
@@ -217,7 +217,7 @@ async def test_one_file_or_url_that_hangs_holds_no_other(w, autojump_clock, path
     w.behave = lambda options, job: (hangs if job.facts["user"] == "ann" else works)(options, job)
     w.arrive(files)
     await trio.sleep(300)
-    assert w.problems() == ["down-destinations" if path else "retrying-events"]
+    assert w.problems() == ["retrying-events"]
     w.arrive(1, "bob")
     await trio.sleep(1)
     assert w.count("done") == 1
