@@ -26,6 +26,7 @@ import trio
 
 from raftmft.cli.server.dev import free_ports
 from raftmft.core.names import text_of
+from raftmft.node.egress.asyncio_bridge import idle_loops
 from raftmft.node.egress.errors import Failed
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.action_world import CA, CA_PEM, NAMES, do, job
@@ -39,11 +40,15 @@ sed -i "s#=/usr/lib/erlang#=$PWD/usr/lib/erlang#" usr/lib/erlang/bin/erl
 
 
 def publish_all(kind: str, options: dict[str, str]) -> None:
-    times = []
-    for name in NAMES:
-        start = time.monotonic()
-        trio.run(partial(do, kind, job(name), **options))
-        times.append(time.monotonic() - start)
+    async def publish() -> None:
+        for name in NAMES:
+            start = time.monotonic()
+            await do(kind, job(name), **options)
+            times.append(time.monotonic() - start)
+        assert [loop.uses for loop in idle_loops().loops] == [len(NAMES)]
+
+    times: list[float] = []
+    trio.run(publish)
     print(f"{kind}, tls={options['tls']}: acknowledged after a median of {statistics.median(times) * 1000:.0f} ms")
 
 

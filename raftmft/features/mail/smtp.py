@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -18,7 +17,6 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 
 PORTS = {"starttls": 587, "implicit": 465, "no": 25}
-MAX_QUIT_S = 1.0
 _LOGIN_CODES = (530, 534, 535, 538)
 _ABOUT_SENDER = re.compile(
     r"(?i)relay|sender|authenticat|send ?as|not verified|sending (quota|limit)|client host|\b(helo|ehlo)\b")
@@ -55,7 +53,7 @@ class SessionRefused(Failed):
 
 async def send(machine: Machine, settings: Settings, server: Server, message: bytes, recipients: Recipients, *,
                tokens: Sequence[str] = (), checks_sender: bool = False) -> None:
-    """Runs one SMTP session, and records the replies in `recipients`. Raises Failed if it fails for all of them.
+    """Sends a message, and records the replies in `recipients`. Raises Failed if it fails for all of them.
 
     `tokens` are secrets in the message, which are removed from the replies. With `checks_sender`, a refusal of a
     recipient or of the content that is really about the sender raises SessionRefused.
@@ -63,13 +61,14 @@ async def send(machine: Machine, settings: Settings, server: Server, message: by
     hide = partial(_hidden, server, tokens)
     try:
         await asyncio_bridge.run(machine, settings, "aiosmtplib", server.endpoint[0],
-                                 partial(_session, server, message, recipients, hide, checks_sender))
+                                 partial(_session, server, message, recipients, hide, checks_sender), server)
     except Failed as failure:
         raise type(failure)(hide(str(failure)), final=failure.final).caused_by(failure) from None
 
 
 async def _session(server: Server, message: bytes, recipients: Recipients, hide: Callable[[str], str],
-                   checks_sender: bool) -> None:
+                   checks_sender: bool, session: asyncio_bridge.Session) -> None:
+    """Servers limit the messages of a session with all kinds of replies, so only a new session's refusal counts."""
     import aiosmtplib
 
     class Client(aiosmtplib.SMTP):
@@ -84,22 +83,28 @@ async def _session(server: Server, message: bytes, recipients: Recipients, hide:
                               unavailable=code == 421 or not recipients.has_session, login_refused=code in (534, 535))
 
     def reject(addresses: list[str], code: int, text: str) -> None:
+        if session.client:
+            raise asyncio_bridge.Stale("the server refuses a further message")
         if checks_sender and _is_about_sender(code, text):
             raise refusal(code, text) from None
         recipients.reject(addresses, code, hide(text))
 
     host, port = server.endpoint
-    client = Client(
+    client = session.client or Client(
         hostname=host, port=port, use_tls=server.tls == "implicit", start_tls=server.tls == "starttls", timeout=None,
         tls_context=None if server.tls == "no" else allowed_addresses.tls_context(server.ca),
         username=server.user if server.password else None, password=server.password or None,
         local_hostname=server.sender.split("@")[1])
     try:
-        await client.connect()
-        if server.access_token:
-            await client.auth_xoauth2(server.user, server.access_token)
-        recipients.has_session = True
-        await client.mail(server.sender)
+        if session.client:
+            await asyncio_bridge.first_answer(client.mail(server.sender))
+            recipients.has_session = True
+        else:
+            await client.connect()
+            if server.access_token:
+                await client.auth_xoauth2(server.user, server.access_token)
+            recipients.has_session = True
+            await client.mail(server.sender)
     except aiosmtplib.SMTPResponseException as error:
         raise refusal(error.code, error.message) from None
     except aiosmtplib.SMTPServerDisconnected:
@@ -118,10 +123,10 @@ async def _session(server: Server, message: bytes, recipients: Recipients, hide:
         try:
             reply = await client.data(message)
             recipients.accept(envelope, reply.code, hide(reply.message))
+            session.client = None if recipients.refused or recipients.deferred else client  # servers count errors
         except aiosmtplib.SMTPDataError as error:
             reject(envelope, error.code, error.message)
-    with suppress(aiosmtplib.SMTPException, OSError):
-        await client.quit(timeout=MAX_QUIT_S)
+    session.goodbye = client.quit
 
 
 def _is_about_sender(code: int, text: str) -> bool:

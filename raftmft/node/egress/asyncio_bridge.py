@@ -3,21 +3,28 @@
 The loop opens the library's connections, so allowed_addresses.py checks all of them, including those to which a server
 redirects the client, as Kafka's brokers do. The loop also limits the received bytes, and closes the connections at the
 end.
+
+After a success, the loop is stopped and kept for a moment, with its connections, for the next operation with the same
+key. It has no thread meanwhile.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import select
 import socket
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Any
 
 import trio
 
 from raftmft.core.machine.state_machine import Machine
-from raftmft.node.egress import allowed_addresses
+from raftmft.core.options import HOSTS_KEY
+from raftmft.node.egress import allowed_addresses, keep_alive
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound import dialer
@@ -28,9 +35,34 @@ MAX_THREADS = 640
 MAX_CONNECTIONS = 64
 MAX_RECEIVED_BYTES = 4 << 20
 MAX_END_S = 1.0
+MAX_FIRST_ANSWER_S = 3.0
+MAX_IDLE, MAX_USES = 32, 100
 LOOK_EVERY_S = 0.1
 _THREADS = trio.CapacityLimiter(MAX_THREADS)
-Operation = Callable[[], Coroutine[Any, Any, None]]
+
+
+@dataclass(slots=True)
+class Session:
+    """An operation stores the library's `client` here for the next one, and a function that ends it properly."""
+
+    client: Any = None
+    goodbye: Callable[[], Awaitable[object]] | None = None
+
+
+class Stale(Failed):
+    """A kept session has certainly not delivered the message, so the operation is repeated with a new one."""
+
+
+Operation = Callable[[Session], Coroutine[Any, Any, None]]
+
+
+async def first_answer(request: Awaitable[Any]) -> Any:
+    """Returns the answer to a harmless request in a kept session. Raises Stale."""
+    task = asyncio.ensure_future(request)
+    await asyncio.wait([task], timeout=MAX_FIRST_ANSWER_S)
+    if not task.done() or task.cancelled() or task.exception():
+        raise Stale("the session has ended")
+    return task.result()
 
 
 class _Socket(socket.socket):
@@ -56,6 +88,7 @@ class _Loop(asyncio.SelectorEventLoop):
         super().__init__()
         self.machine, self.settings = machine, settings
         self.received, self.refusal, self.last_error = 0, "", ""
+        self.session, self.uses = Session(), 0
         self.sockets: list[_Socket] = []
         self.transports: list[asyncio.Transport] = []
         self.set_exception_handler(lambda *_: None)
@@ -104,26 +137,108 @@ class _Loop(asyncio.SelectorEventLoop):
             self.refusal = f"the server sent more than {MAX_RECEIVED_BYTES >> 20} MiB; check its name and port"
             raise ConnectionError
 
+    def has_input(self) -> bool:
+        """Whether a server has closed a connection, or has sent something unasked."""
+        poll = select.poll()
+        for made in self.sockets:
+            if made.fileno() >= 0:
+                poll.register(made, select.POLLIN)
+        return bool(poll.poll(0))
+
     async def supervise(self, operation: Operation, is_over: threading.Event) -> None:
-        task = self.create_task(operation())
+        self.received, self.last_error, self.uses = 0, "", self.uses + 1
+        task = self.create_task(operation(self.session))
         while not (task.done() or self.refusal or is_over.is_set()):
             await asyncio.wait([task], timeout=LOOK_EVERY_S)
+        if not task.done():
+            self.session.goodbye = None
+            raise asyncio.CancelledError
+        task.result()
+
+    def end(self) -> None:
+        """Says goodbye, and closes the connections and the loop. Errors cannot affect a message any more."""
+        try:
+            self.run_until_complete(self._end())
+        finally:
+            self.close()
+            for made in self.sockets:
+                made.close()
+
+    async def _end(self) -> None:
+        if self.session.goodbye:
+            await asyncio.wait([asyncio.ensure_future(self.session.goodbye())], timeout=MAX_END_S)
         for transport in self.transports:
             if not transport.is_closing():
                 transport.abort()
         for other in (others := asyncio.all_tasks() - {asyncio.current_task()}):
             other.cancel()
-        await asyncio.wait({task, *others}, timeout=MAX_END_S)
-        task.result()
+        if others:
+            await asyncio.wait(others, timeout=MAX_END_S)
 
 
-async def run(machine: Machine, settings: Settings, library: str, where: str, operation: Operation) -> None:
-    """Runs the operation. Raises Failed for every error. If this is cancelled, the thread ends shortly afterwards."""
+@dataclass(slots=True)
+class IdleLoops:
+    """The kept loops of a node, with their keys, and the events that are set when they are taken."""
+
+    idle_s: float = keep_alive.IDLE_S
+    loops: dict[_Loop, tuple[Hashable, trio.Event]] = field(default_factory=dict)
+
+    def take(self, key: Hashable) -> _Loop | None:
+        """Removes and returns the loop that was used last, so that surplus ones expire."""
+        if loop := next((one for one in reversed(self.loops) if self.loops[one][0] == key), None):
+            self.loops.pop(loop)[1].set()
+        return loop
+
+    def keep(self, loop: _Loop, key: Hashable) -> bool:
+        """Returns whether the loop is kept. If so, it is ended unless it is taken in time."""
+        if not loop.session.client or loop.refusal or loop.uses >= MAX_USES or len(self.loops) >= MAX_IDLE:
+            return False
+        trio.lowlevel.spawn_system_task(self._expire, loop, taken := trio.Event())
+        self.loops[loop] = key, taken
+        return True
+
+    async def _expire(self, loop: _Loop, taken: trio.Event) -> None:
+        try:
+            with trio.move_on_after(self.idle_s):
+                await taken.wait()
+        finally:
+            if not taken.is_set():
+                del self.loops[loop]
+                with trio.CancelScope(shield=True), suppress(Exception):
+                    await trio.to_thread.run_sync(loop.end, limiter=_THREADS)
+
+
+_IDLE = trio.lowlevel.RunVar[IdleLoops | None]("idle asyncio loops", None)
+
+
+def idle_loops() -> IdleLoops:
+    """Returns this node's kept loops."""
+    if (idle := _IDLE.get()) is None:
+        _IDLE.set(idle := IdleLoops())
+    return idle
+
+
+async def run(machine: Machine, settings: Settings, library: str, where: str, operation: Operation,
+              login: Hashable) -> None:
+    """Runs the operation. `login` has all that its session depends on.
+
+    Raises Failed for every error. If this is cancelled, the thread ends shortly afterwards.
+    """
     def work() -> None:
         logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # The event reports the failure, without secrets.
-        loop = _Loop(machine, settings)
+        if kept := trio.from_thread.run_sync(idle.take, key):
+            with suppress(Stale):
+                return work_on(kept)
+        work_on(_Loop(machine, settings))
+
+    def work_on(loop: _Loop) -> None:
+        is_kept = False
         try:
+            if loop.has_input():
+                loop.session.goodbye = None
+                raise Stale("the session has ended")
             loop.run_until_complete(loop.supervise(operation, is_over))
+            is_kept = trio.from_thread.run_sync(idle.keep, loop, key)
         except Failed:
             raise
         except ImportError:
@@ -133,10 +248,10 @@ async def run(machine: Machine, settings: Settings, library: str, where: str, op
             raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}",
                          unavailable=True) from None
         finally:
-            loop.close()
-            for made in loop.sockets:
-                made.close()
+            if not is_kept:
+                loop.end()
 
+    idle, key = idle_loops(), (library, login, tuple(machine.options.get(HOSTS_KEY)))
     is_over = threading.Event()
     try:
         await trio.to_thread.run_sync(work, limiter=_THREADS, abandon_on_cancel=True)

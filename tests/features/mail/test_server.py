@@ -78,7 +78,8 @@ async def test_a_refused_login_is_retried_until_it_is_corrected(w):
 
 
 @WITH_TLS
-async def test_an_access_token_is_cached_and_renewed_after_a_refusal(w, nursery):
+async def test_an_access_token_is_cached_and_renewed_after_a_refusal(w, nursery, monkeypatch):
+    monkeypatch.setattr("raftmft.node.egress.asyncio_bridge.MAX_USES", 1)
     url, requests = await provider(nursery, 200, access_token="t0ken" * 400, expires_in=3599)
     w.mailbox.access_tokens = {"t0ken" * 400}
     await w.set_server(**CLIENT, token_url=url, scope="mail")

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable
-from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -23,7 +21,6 @@ from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
 MAX_ROUTING_KEY_BYTES = 255
-MAX_GOODBYE_S = 1.0
 MAX_REQUEST_MS = 10_000
 """Shorter than the action's timeout, so that the event gets the Kafka client's more specific error."""
 _MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
@@ -41,10 +38,8 @@ def _test_headers(job: Job) -> dict[str, str]:
     return {"raftmft-test": "true"} if job.facts["event"] == TEST_EVENT else {}
 
 
-async def _leave(goodbye: Awaitable[object]) -> None:
-    """Closes a connection and ignores errors, which cannot affect the message any more."""
-    with suppress(Exception):
-        await asyncio.wait_for(goodbye, MAX_GOODBYE_S)
+def _login(options: Options) -> tuple[str, ...]:
+    return tuple(options.get(name, "") for name in ("server", "tls", "ca", "user", "password", "vhost", "mechanism"))
 
 
 def _routing_key(options: Options, facts: Facts) -> str:
@@ -97,15 +92,21 @@ async def _amqp(options: Options, job: Job) -> str:
     server, has_tls, key = _amqp_server(options), is_yes(options, "tls"), _routing_key(options, job.facts)
     user, password, vhost = (quote(options[name].rstrip("\r\n"), safe="") for name in ("user", "password", "vhost"))
 
-    async def publish() -> None:
+    async def publish(session: asyncio_bridge.Session) -> None:
         import aiormq
 
-        connection = aiormq.Connection(f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}",
-                                       context=allowed_addresses.tls_context(options["ca"]) if has_tls else None)
         try:
-            await _amqp_login(connection, server, options["user"])
-            trio.from_thread.run_sync(job.connected)
-            channel = await connection.channel(publisher_confirms=True, on_return_raises=True)
+            if channel := session.client:
+                await asyncio_bridge.first_answer(channel.basic_qos())  # changes nothing
+                trio.from_thread.run_sync(job.connected)
+            else:
+                context = allowed_addresses.tls_context(options["ca"]) if has_tls else None
+                connection = aiormq.Connection(f"{'amqps' if has_tls else 'amqp'}://{user}:{password}@{server}/{vhost}",
+                                               context=context)
+                session.goodbye = connection.close
+                await _amqp_login(connection, server, options["user"])
+                trio.from_thread.run_sync(job.connected)
+                channel = session.client = await connection.channel(publisher_confirms=True, on_return_raises=True)
             await channel.basic_publish(
                 bodies.body(options, job.facts), exchange=options["exchange"], routing_key=key, mandatory=True,
                 properties=aiormq.spec.Basic.Properties(content_type=options["type"], delivery_mode=2,
@@ -117,10 +118,8 @@ async def _amqp(options: Options, job: Job) -> str:
             raise Failed(f"{server} has no queue for '{key}'; declare or bind one") from None
         except aiormq.DeliveryError:
             raise Failed(f"{server} rejected the message; check whether the queue is full") from None
-        finally:
-            await _leave(connection.close())
 
-    await asyncio_bridge.run(job.machine, job.settings, "aiormq", server, publish)
+    await asyncio_bridge.run(job.machine, job.settings, "aiormq", server, publish, _login(options))
     return "the broker confirmed the message"
 
 
@@ -150,8 +149,7 @@ def _describe_kafka(options: Options, facts: Facts) -> str:
 async def _kafka(options: Options, job: Job) -> str:
     has_tls, answer = is_yes(options, "tls"), ""
 
-    async def publish() -> None:
-        nonlocal answer
+    async def connect(session: asyncio_bridge.Session) -> None:
         import aiokafka
 
         from raftmft.features.rules.actions import kafka_login
@@ -163,15 +161,23 @@ async def _kafka(options: Options, job: Job) -> str:
             "sasl_mechanism": options["mechanism"].upper(), "sasl_plain_username": options["user"],
             "sasl_plain_password": options["password"].rstrip("\r\n")}
         producer = aiokafka.AIOKafkaProducer(bootstrap_servers=_brokers(options), acks="all", **client_options)
+        session.client, session.goodbye = producer, producer.stop
         try:
-            try:
-                await producer.start()
-            except aiokafka.errors.KafkaConnectionError:
-                if problem := await kafka_login.diagnose(_brokers(options), client_options):
-                    raise Failed(problem, unavailable=True, login_refused="authentication of" in problem) from None
-                raise
-            trio.from_thread.run_sync(job.connected)
-            stored = await producer.send_and_wait(
+            await producer.start()
+        except aiokafka.errors.KafkaConnectionError:
+            if problem := await kafka_login.diagnose(_brokers(options), client_options):
+                raise Failed(problem, unavailable=True, login_refused="authentication of" in problem) from None
+            raise
+
+    async def publish(session: asyncio_bridge.Session) -> None:
+        nonlocal answer
+        import aiokafka
+
+        if not session.client:
+            await connect(session)
+        trio.from_thread.run_sync(job.connected)
+        try:
+            stored = await session.client.send_and_wait(
                 options["topic"], bodies.body(options, job.facts),
                 key=fill(options["key"], job.facts, str).encode() or None,
                 headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode()),
@@ -179,10 +185,8 @@ async def _kafka(options: Options, job: Job) -> str:
             answer = f"acknowledged at partition {stored.partition}, offset {stored.offset}"
         except aiokafka.errors.MessageSizeTooLargeError:
             raise Failed("the message is too large for the broker; shorten template=", bad_input=True) from None
-        finally:
-            await _leave(producer.stop())
 
-    await asyncio_bridge.run(job.machine, job.settings, "aiokafka", options["server"], publish)
+    await asyncio_bridge.run(job.machine, job.settings, "aiokafka", options["server"], publish, _login(options))
     return answer
 
 
