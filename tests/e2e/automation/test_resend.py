@@ -220,3 +220,13 @@ def test_the_only_rule_that_pushes_needs_no_name(site):
     site.rule("send", site.push)
     assert "Rule keep does not run" in site.resend(site.put({"a": b"1"}))
     assert [event["rule"] for event in site.events()] == ["keep", "send", "send"]
+
+
+def test_a_run_on_an_older_batch_does_not_replace_the_newer_archive(site):
+    site.rule("r", "zip", f"{site.push} overwrite=yes", options="--batch-marker *.done --results private")
+    for day in ("monday", "tuesday"):
+        site.sftp(f"mkdir in/{day}")
+        site.put({f"{day}/a": day.encode(), f"{day}/x.part": b"x"}, f"rename in/{day}/x.part in/{day}/x.done")
+    for day, count in (("monday", 2), ("tuesday", 3)):
+        site.run("rule", "run", "r", f"/demo/in/{day}")
+        assert site.events()[-1]["state"] == "done" and site.pushed() == ["x.zip", "x.done"] * count

@@ -27,7 +27,7 @@ from raftmft.core.rules.batches.store import (
 from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesStart, EventRetry, EventStep
 from raftmft.core.rules.events import FAILED, HELD_MS, WAITING, Event, Events
 from raftmft.core.rules.file_lists import awaits_marker
-from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.rules.registry import RuleRegistry, arrival_of
 from raftmft.core.rules.store import is_batched
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
@@ -179,7 +179,7 @@ class Starter:
                                    "names": self._names(batch)}
             self._events.restate(event, facts)
             store.audit(batch, facts, BATCH_CLOSED,  # a resend reads these numbers
-                        f"{counted(batch.files, 'file')}, closed at index {facts['sequence']}, time {facts['time']}")
+                        f"{counted(batch.files, 'file')}, as of index {arrival_of(facts)}, time {facts['time']}")
             if lost:
                 self._fail(batch, lost)
             elif not batch.files and not batch.marker:

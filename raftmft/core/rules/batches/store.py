@@ -10,10 +10,11 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.kinds import ACTION, FILE_ADDED, FILE_REMOVED, BatchChange
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import bytes_of
+from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import BATCH, MARKER
-from raftmft.core.rules.registry import Facts, Rule
+from raftmft.core.rules.registry import Facts, Rule, arrival_of
 from raftmft.core.wiring import Context
 
 OPEN, CLOSED, STARTED = "open", "closed", "started"
@@ -63,7 +64,8 @@ class Entry(NamedTuple):
 class BatchStore:
     """Reads and changes the batches. A Batch is a snapshot, which a change makes stale."""
 
-    def __init__(self, context: Context, events: Events) -> None:
+    def __init__(self, context: Context, events: Events, deliveries: Deliveries) -> None:
+        self._deliveries = deliveries
         self._state, self._settings, self._audit, self._events = context.state, context.settings, context.audit, events
 
     def rows(self, query: str, *values: Any) -> list[Any]:
@@ -152,6 +154,7 @@ class BatchStore:
             own = _named(event.facts, f"{label}-{time:%Y%m%d-%H%M%S}")
         else:
             own = _named(marker, marker["name"]) | ({REQUEST: marker[REQUEST]} if REQUEST in marker else {})
+            own["arrival"] = max(event.facts.get("arrival", 0), arrival_of(marker | {"index": state.index}))
         directory = own["file"].rpartition("/")[0]
         self._events.restate(event, event.facts | own | {BATCH: directory, "time": state.now_ms,
                                                          "sequence": state.index})
@@ -169,6 +172,12 @@ class BatchStore:
             [(batch.event, at, _encode(facts | stamp), file) for at, (facts, file) in placed])
         db.executemany("INSERT OR REPLACE INTO batch_names VALUES (?,?,?,?,?)",
                        [(batch.event, bytes_of(facts["name"]), at, file, due_ms) for at, (facts, file) in placed])
+        # An archive of the batch is as new as its newest file, even if a retry or `rule run` has collected it later.
+        arrival, newest = max((arrival_of(facts | stamp), file) for facts, file in files)
+        for version, in self.rows("SELECT version FROM inodes WHERE id = ?", newest):
+            self._deliveries.note_arrival(version, arrival)
+        if batch.state == OPEN and arrival > (event := self.event_of(batch)).facts.get("arrival", 0):
+            self._events.restate(event, event.facts | {"arrival": arrival})
         if is_marker:
             self.audit(batch, files[0][0] | stamp, FILE_ADDED)
             return

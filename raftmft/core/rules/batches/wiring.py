@@ -7,13 +7,14 @@ from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.rules.batches.collector import Collector
 from raftmft.core.rules.batches.starter import Starter
 from raftmft.core.rules.batches.store import BatchStore
+from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.wiring import Context
 
 
 def wire_batches(context: Context, fs: FsDomain, rules: RulesDomain, inspection: Inspection) -> Starter:
     """Connects batches to the events and to inspection, and returns the component that has their handlers."""
-    events, store = rules.events, BatchStore(context, rules.events)
+    events, store = rules.events, BatchStore(context, rules.events, Deliveries(context.state, fs.namespace))
     collector = Collector(context.state, fs.namespace, rules.registry, events, rules.triggers.uploads, store)
     starter = Starter(context, fs.namespace, rules.registry, events, rules.attempts, store, collector)
     events.collect, events.on_delay, events.on_end = collector.add, collector.delayed, starter.ended

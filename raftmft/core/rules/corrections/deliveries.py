@@ -106,6 +106,13 @@ class Deliveries:
                    "SET stage = max(stage, excluded.stage), turn = excluded.turn, temporary = excluded.temporary",
                    record)
 
+    def note_arrival(self, version: int, arrival: int) -> None:
+        """Remembers if a file arrived later than its version, as by a rename, so that `rule run` gives it the same
+        arrival. It would otherwise be superseded by its own delivery.
+        """
+        if 0 < version < arrival:
+            self.put(Record(place_of(version), arrival, 0, 0, 0))
+
     def delete(self, record: Record) -> None:
         """Deletes a record."""
         self._state.db.execute("DELETE FROM deliveries WHERE place = ? AND arrival = ? AND event = ?", record[:3])

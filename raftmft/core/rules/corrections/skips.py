@@ -98,12 +98,9 @@ class Skips:
         return ActionResult(SKIPPED, f"{reason}; {kept}")
 
     def note_arrival(self, file: Event) -> None:
-        """Remembers if a source arrived later than its version, as by a rename, so that `rule run` gives it the same
-        arrival. It would otherwise be superseded by its own delivery.
-        """
-        source = self._source(file)
-        if 0 < source.file_version < (arrival := arrival_of(source.facts)) and not is_resent(source.facts):
-            self.deliveries.put(Record(place_of(source.file_version), arrival, 0, 0, source.size))
+        """Calls `Deliveries.note_arrival` for the source of a file."""
+        if not is_resent((source := self._source(file)).facts):
+            self.deliveries.note_arrival(source.file_version, arrival_of(source.facts))
 
     def keep(self, file: Event, result: int) -> str:
         """Puts the file's sources into the trash, and says where. Returns "" if that needs another log entry."""
