@@ -7,10 +7,12 @@ by listing the server again.
 from __future__ import annotations
 
 import logging
+import math
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from posixpath import dirname
 from typing import TypeVar
 
 import trio
@@ -18,7 +20,7 @@ import trio
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
-from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, TAKEN, WAITING, RemoteFile
+from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, SKIPPED, TAKEN, WAITING, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, REPLACE, Job
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import MAX_FILES
@@ -74,6 +76,7 @@ LOSING = ("files were lost when they were downloaded, so the job opens no others
           "shows, and then run raftmft job acknowledge")
 MAX_RESCUED_FILES, MAX_RESCUED_BYTES = 10, 1 << 30
 AFTER_RESCUED = "it waits for a rescued earlier version, which would replace it; see raftmft inspection list"
+AWAITS_DATA = "it is a marker for a rule, and a file before it has not been stored"
 RESCUING = ("the job has rescued as much as it may, so it opens no other files; fix the cause that raftmft inspection "
             "list shows and run the job, or delete the files with raftmft inspection drop")
 _T = TypeVar("_T")
@@ -197,6 +200,9 @@ class Attempt:
         done = [one.file for one in decisions if one.action == Action.DONE]
         touched = [one for one in decisions if one.reason == TOUCHED]
         decisions = sorted((one for one in decisions if one.action != Action.DONE), key=oldest_first)
+        markers = {one.file async for one in sliced(decisions)
+                   if one.action == Action.TAKE and self._planner.is_rule_marker(one.file)}
+        decisions.sort(key=lambda one: (one.file.mtime or 0, one.file in markers))
         ready: list[Decision] = []
         others: list[Decision] = []
         async for decision in sliced(decisions):
@@ -214,7 +220,10 @@ class Attempt:
         if ready and len(lost & self._taker.wasted) >= MAX_WASTED_FILES:
             raise KeepsLosing(LOSING)
 
+        gaps: dict[bytes, int] = {}
         async for decision in sliced(others):
+            if markers and decision.action != Action.SKIP:
+                self._note_gap(gaps, decision.file)
             if decision.must_settle:
                 self._leave_unsettled(decision.file)
             else:
@@ -227,7 +236,12 @@ class Attempt:
                 self._has_checked_waste = True
                 await self._removal.record()
                 return await self._work_through(await self._list(), rechecks=rechecks)
+            if (file := decision.file) in markers and gaps.get(dirname(file.path), math.inf) <= (file.mtime or 0):
+                self._count(self._planner.unless_overdue(Decision(file, Action.WAIT, AWAITS_DATA)))
+                continue
             await self._handle(decision, listing)
+            if markers:
+                self._note_gap(gaps, file)
         self._progress.files_left = 0
         async for decision in sliced(touched):
             if decision.must_settle and not self._has_settled(decision.file, listing):
@@ -236,6 +250,12 @@ class Attempt:
                 self.has_unsettled |= await self._persistently(partial(self._taker.is_rewritten, decision.file, taken))
         if rechecks and self._planner.is_accounting:
             await self._recheck([file for file in done if not file.has_time and not file.etag])
+
+    def _note_gap(self, gaps: dict[bytes, int], file: RemoteFile) -> None:
+        """Keeps, for each directory, the time of the oldest file that has yet to be stored."""
+        if self._state_of(file) not in (*READ, SKIPPED):
+            directory, time = dirname(file.path), file.mtime or 0
+            gaps[directory] = min(time, gaps.get(directory, time))
 
     async def _record_ready(self, decisions: list[Decision]) -> None:
         """Records the next files before any of them is opened."""

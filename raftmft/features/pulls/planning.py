@@ -7,10 +7,15 @@ from typing import NamedTuple
 
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import text_of
+from raftmft.core.names import path_text, text_of
+from raftmft.core.protocols import PULL
 from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
 from raftmft.core.pulls.records import MAX_PAUSE_MS
+from raftmft.core.rules.registry import SIZES, without
+from raftmft.core.rules.reruns.runs import is_marker
+from raftmft.core.rules.store import is_batched
+from raftmft.core.rules.uploads import UPLOAD
 from raftmft.core.state import Refuse
 from raftmft.features.pulls.directories import Directories
 from raftmft.features.pulls.listing import Listing
@@ -180,6 +185,17 @@ class Planner:
         file = listing.files[key]
         marker = listing.markers.get(self.selection.marker_of(file.path))
         return file if marker is None else file._replace(marker=marker.key(self._settings.connection))
+
+    def is_rule_marker(self, file: RemoteFile) -> bool:
+        """Returns whether a rule will take a stored file for the marker of the files before it."""
+        rules = self._machine.rules
+        if self.level < RELEASE_0_5 or not rules.has(UPLOAD):
+            return False
+        facts = rules.facts(user=self._settings.user, path=path_text(self.selection.local_path(file.path)))
+        return any((is_batched(rule.spec) or rule.spec.get("order") == "sender")
+                   and is_marker(rule, facts["file"], file.size != 0)
+                   and not rules.unmet(without(rule, *SIZES, "networks"), facts | {"protocol": PULL})
+                   for rule in rules.candidates(UPLOAD, facts))
 
     def records_of_others(self, file: RemoteFile) -> list[tuple[Job, FileRecord | None]]:
         """Returns the other jobs that want a file, each with its record of it."""

@@ -1,4 +1,4 @@
-"""On a mount, the ctime shows the changes that a file's size and mtime hide."""
+"""On a mount, the ctime shows the changes that a file's size and mtime hide. A marker follows its files."""
 
 import os
 
@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.cluster.haproxy import add_settings
 from tests.support.cluster.pull_jobs import Jobs, digests
+from tests.support.cluster.rule_events import events
 from tests.support.partners.mounts import marked
 
 pytestmark = [pytest.mark.slow, pytest.mark.timings({"features.pulls.calls.TICK_S": 0.01})]
@@ -17,17 +18,43 @@ def write_in_place(path, content):
     os.utime(path, (1000, 1000))
 
 
-def test_a_taken_file_arrives_again_only_if_its_content_has_changed(module_clusters, tmp_path):
+@pytest.fixture(scope="module")
+def site(module_clusters, tmp_path_factory):
+    cluster, nas = module_clusters(1), marked(tmp_path_factory.mktemp("mounts") / "nas")
+    add_settings(cluster, "n1", directories=[str(nas)])
+    cluster.kill("n1")
+    cluster.restart("n1")
+    cluster.wait_ready("n1")
+    return cluster, nas
+
+
+def test_the_marker_of_a_batch_is_stored_after_its_files(site):
+    cluster, nas = site
+    jobs, source = Jobs(cluster), nas / "batch"
+    source.mkdir()
+    for name, size in (("0.done", 1), ("a", 1), ("b", 2000)):
+        (source / name).touch()
+        write_in_place(source / name, bytes(size))
+    cluster.run("rule", "add", "r", "--on", "upload", "--path", "batch", "--batch-marker", "*.done", "--do", "zip")
+    jobs.call("POST", "connections", {"name": "batch", "url": f"file://{source}"})
+    jobs.call("POST", "jobs", {"name": "batch", "connection": "batch", "user": "demo", "to": "/batch",
+                               "stable_for_s": 0, "after": "delete"})
+    for limit, left in (("1K", ["0.done", "b"]), ("1M", [])):
+        cluster.run("user", "set", "demo", "--max-upload", limit)
+        jobs.start("batch")
+        jobs.finish("batch")
+        assert sorted(os.listdir(source)) == left
+    events(cluster, "r", "done")
+    assert jobs.call("GET", "events/1")["facts"]["names"] == "a\nb"
+
+
+def test_a_taken_file_arrives_again_only_if_its_content_has_changed(site, tmp_path):
     def poll():
         jobs.start("nas")
         assert not jobs.finish("nas")["failures"]
         return jobs.published("nas")
 
-    cluster, nas = module_clusters(1), marked(tmp_path / "nas")
-    add_settings(cluster, "n1", directories=[str(nas)])
-    cluster.kill("n1")
-    cluster.restart("n1")
-    cluster.wait_ready("n1")
+    cluster, nas = site
     jobs, path = Jobs(cluster), nas / "a.bin"
     path.write_bytes(bytes(4))
     write_in_place(path, b"1")
