@@ -97,6 +97,13 @@ class BatchClose(Command):
     actor: str = ""
 
 
+@command(918, RELEASE_0_5)
+class BatchesLack(Command):
+    """Reports refused uploads, each as its user, its path and the last Raft index before the refusal. Value: {}."""
+
+    uploads: tuple[tuple[str, str, int], ...]
+
+
 @command(134, AUTOMATION)
 class EventsTake(Command):
     """Distributes a batch of the waiting events of an unavailable member among the members in `heirs`. Value: {}."""

@@ -417,7 +417,7 @@ class Events:
                                (state, *columns.values(), event.id))
         if state != event.state:
             self._count(event.rule, **{state: 1, event.state: -1})
-            self.order.update(event, is_done=state == DONE)
+            self.order.update(event, state)
             self.on_state(event, state)
             if state == FAILED:
                 self.on_failed(event, columns["error"])

@@ -8,7 +8,9 @@ failed. It only ever waits for an earlier event, so there is no deadlock.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
+from posixpath import splitext
 
 from raftmft.core.rules.detached import ORIGINAL_TIME, is_resent
 from raftmft.core.rules.event import Event
@@ -19,6 +21,8 @@ from raftmft.core.state import State
 
 SOURCE = "uploaded_as"
 SUFFIXES = (".done", ".ok", ".trg")
+_IS_FOR = "coalesce(json_extract(facts, '$.own_marker') = ?, 1)"
+"""Data that has failed a marker of its own name concerns no other marker."""
 MAX_EXAMINED = 16
 """How many events of each other rule are examined for a marker. The events of one rule and directory rarely differ."""
 
@@ -28,6 +32,11 @@ def role_of(facts: Facts, file: int, size: int) -> int:
     if not file or facts["event"] != "upload" or "failed_event" in facts:
         return 0
     return MARKER if not size or facts[SOURCE].lower().endswith(SUFFIXES) else DATA
+
+
+def is_named_after(marker: str, data: str) -> bool:
+    """Returns whether a name or path such as a.done or a.xml.done is that of the marker for one file, such as a.xml."""
+    return f"{data}.".startswith(f"{splitext(marker)[0]}.")
 
 
 class Markers:
@@ -48,8 +57,9 @@ class Markers:
         """Finds a failed event of the data that a marker announces. A new marker does not announce resent data."""
         row = event.role == MARKER and self._state.db.execute(
             f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
-            f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) LIMIT 1",
-            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts))).fetchone()
+            f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
+            "ORDER BY sequence, id LIMIT 1",
+            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts), event.source)).fetchone()
         return int(row[0]) if row else self.in_other_rules(event, "failed")
 
     def in_other_rules(self, event: Event, state: str) -> int:
@@ -60,8 +70,9 @@ class Markers:
         while event.role == MARKER and (row := db.execute(
                 f"SELECT rule {where} AND rule > ? ORDER BY rule LIMIT 1", (*key, rule)).fetchone()):
             for number, in db.execute(
-                    f"SELECT id {where} AND rule = ? AND (sequence, id) < (?, ?) ORDER BY sequence DESC, id DESC "
-                    "LIMIT ?", (*key, rule := row[0], event.sequence, event.id, MAX_EXAMINED)).fetchall():
+                    f"SELECT id {where} AND rule = ? AND (sequence, id) < (?, ?) AND {_IS_FOR} "
+                    "ORDER BY sequence DESC, id DESC LIMIT ?",
+                    (*key, rule := row[0], event.sequence, event.id, event.source, MAX_EXAMINED)).fetchall():
                 if (data := self._get(number)) is not None and self.announces(event, data):
                     return data.id
         return 0
@@ -81,6 +92,12 @@ class Markers:
         uploaded = marker.facts | registry.facts(user=marker.lane, address=marker.facts["address"], size=marker.size,
                                                  path=marker.source, file=marker.source)
         return "push" not in kinds or bool(registry.unmet(rules[data.rule], uploaded))  # or it sends its own marker
+
+    def failed(self, marker: Event) -> None:
+        """Keeps a bad file that has its own marker from failing the markers of the files after it."""
+        if (data := self._get(self.failed_of_sender(marker))) and is_named_after(marker.source, data.source):
+            self._state.db.execute("UPDATE events SET facts = ? WHERE id = ?",
+                                   (json.dumps(data.facts | {"own_marker": marker.source}, sort_keys=True), data.id))
 
     def corrected(self, done: Event) -> None:
         """Keeps the failed events of earlier uploads of the same file from failing further markers."""

@@ -90,7 +90,7 @@ class EventOrder:
         return self._markers.failed_of_sender(event) if is_lane else self._markers.failed_of_session(event)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def update(self, event: Event, *, is_done: bool = False) -> None:
+    def update(self, event: Event, state: str = "") -> None:
         """Recomputes which events may run. Call this whenever one starts or stops waiting, with its former row."""
         if event.state == "failed" and self._queue(event)[0] is _LANE:  # it must not be mistaken for the running one
             self._state.db.execute("UPDATE events SET blocked = 1 WHERE id = ?", (event.id,))
@@ -99,9 +99,11 @@ class EventOrder:
             return
         if not self.is_by_sender(event.rule):
             self._advance_lane(event.lane, event.rule)
+        elif event.role == MARKER and state == "failed":
+            self._markers.failed(event)
         if event.role != DATA:
             return
-        if is_done:
+        if state == "done":
             self._markers.corrected(event)
         for rule in self._rules(_MARKERS, event.lane):
             running = self._first(_LANE, event.lane, rule, 0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
@@ -14,11 +15,13 @@ from raftmft.core.options import BATCH_WAIT_KEY
 from raftmft.core.rules.batches.starter import AT_ONCE
 from raftmft.core.rules.batches.store import RETRIED, STARTED
 from raftmft.core.rules.commands import BatchesDue, BatchesStart
-from raftmft.core.rules.events import DONE, WAITING, Event
+from raftmft.core.rules.events import WAITING, Event
 from raftmft.core.rules.file_lists import BATCH, MARKER
 from raftmft.core.rules.registry import Facts, is_marker
 from raftmft.core.rules.store import is_batched
 from raftmft.features.rules import specs
+from raftmft.features.transfers.indexing.batches import BatchMembers
+from raftmft.features.transfers.lineage import Lineage
 from raftmft.node.api.attention import Entry, command_for, named, only
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -84,7 +87,7 @@ def shown(machine: Machine, event: Event, now_ms: int) -> dict[str, Any]:
     if (batch := machine.batches.store.get(event.id)) and batch.standing == RETRIED:
         return {"batch": summary, "waits_for": machine.batches.earlier(batch)}
     if batch is None or batch.state == STARTED:
-        file = event.state != DONE and machine.events.with_result(
+        file = event.state == WAITING and not event.attempts and machine.events.with_result(
             event, specs.inputs_of(machine.rules.spec_of(event.version))[event.step])
         return {"batch": summary, **({"progress": f"at {file.facts['name']}"} if file and file != event else {})}
     return {"batch": summary | {"state": batch.state, "count": batch.files, "size": batch.size},
@@ -97,6 +100,18 @@ def listed(machine: Machine, event: Event, start: int) -> dict[str, Any]:
     return {"files": [{"position": one.item, "file": one.facts["file"], "size": one.size, "user": one.facts["user"],
                        "marker": MARKER in one.facts} for one in page[:MAX_LISTED]],
             "next_file": page[-1].item if len(page) > MAX_LISTED else None}
+
+
+def recorded(event: Event, start: int, db: sqlite3.Connection) -> dict[str, Any]:
+    """Like `listed` for a finished batch, from the transfer index. The files of one transfer share a position."""
+    files: list[dict[str, Any]] = []
+    for position, transfer in enumerate(BatchMembers(db).of(event.id)[start:], start):
+        if len(files) >= MAX_LISTED:
+            return {"files": files, "next_file": position}
+        files += [{"position": position, "file": location, "size": stay.content.size, "user": stay.user,
+                   "marker": location == event.facts["file"]}
+                  for location, stay in Lineage(db, transfer).batches.get(event.id, {}).items()]
+    return {"files": files, "next_file": None}
 
 
 def role_of(spec: specs.Spec, facts: Facts) -> str:

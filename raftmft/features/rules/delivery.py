@@ -18,6 +18,7 @@ from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, Event
+from raftmft.core.rules.file_lists import BATCH
 from raftmft.core.rules.store import MAIL
 from raftmft.errors import RaftmftError
 from raftmft.features.rules.attempt import Attempt, Services
@@ -30,6 +31,7 @@ from raftmft.node.runtime.backoff import delay_ms
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import contain, note_run
+from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 
@@ -115,6 +117,9 @@ class Delivery:
             failure = replace(failure, action=attempt.label, answer=attempt.sanitized(answer or text),
                               result=attempt.input_step)
         if isinstance(attempt, Attempt):  # failure actions pass the error on
+            file = self._machine.events.files.current(event, attempt.input_step) if BATCH in event.facts else None
+            if file and file != event:
+                text = f"{clipped(file.facts['name'])}: {text}"
             failure = replace(failure, error=without_secrets(text, attempt.secrets)[:500])
         if is_final or event.attempts + 1 >= spec["attempts"]:
             log.warning("giving up on event %d of rule %s: %s", event.id, event.rule, text,

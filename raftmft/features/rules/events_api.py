@@ -15,6 +15,7 @@ from raftmft.core.rules.commands import BatchClose, EventRetry
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.detached import ORIGINAL_TIME, REQUEST
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, MAX_RETRIED, STATES, WAITING, Event, page_of
+from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import batches
 from raftmft.features.rules.facts import placeholder_values
@@ -22,6 +23,7 @@ from raftmft.features.rules.history import ATTEMPT, attempts_of
 from raftmft.features.rules.private_results import entry_progress
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.features.rules.unpacking import progress_text
+from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.config.view import read_view
@@ -44,8 +46,8 @@ class EventsApi:
     """The operations behind `raftmft event`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks,
-                 reader: AuditReader | None = None) -> None:
-        self._checks, self._reader = checks, reader
+                 reader: AuditReader | None = None, transfers: Transfers | None = None) -> None:
+        self._checks, self._reader, self._transfers = checks, reader, transfers
         self._machine, self._epoch = state.machine, epoch
 
     def operations(self) -> list[Operation]:
@@ -84,6 +86,10 @@ class EventsApi:
         event = self._known(call.path["id"])
         shown = {**self._shown(event), "history": [],
                  **batches.listed(self._machine, event, call.query.get("start", 0))}
+        if self._transfers and shown["batch"] and event.state == DONE:
+            shown |= {"files": [], "next_file": None}  # its list may not be deleted completely yet
+            with suppress(RaftmftError):  # without the index, the fact `names` remains
+                shown |= await self._transfers.read(partial(batches.recorded, event, call.query.get("start", 0)))
         if self._reader is not None and event.turn and self._machine.settings.level >= EXPECTED_FILES:
             with suppress(PackUnreadable):  # the event itself is still worth showing
                 shown["history"] = await self._reader.read(lambda audit: attempts_of(audit, event))

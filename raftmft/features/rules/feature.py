@@ -99,7 +99,8 @@ class RulesFeature(Feature):
         reuse = ReuseChecks(self._machine, node.presence)
         return [*RulesApi(state, epoch, node.vault, reader, node.settings, self._transfers,
                           node.features.kinds).operations(),
-                *EventsApi(state, epoch, reuse, reader).operations(), *InspectionApi(state, epoch, reuse).operations(),
+                *EventsApi(state, epoch, reuse, reader, self._transfers).operations(),
+                *InspectionApi(state, epoch, reuse).operations(),
                 *ResendApi(state, epoch, self._transfers, node.presence).operations(),
                 *RuleRuns(self._machine, epoch).operations(),
                 *RulePreviews(state, epoch).operations()]

@@ -21,13 +21,16 @@ from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.rules.batches.starter import AT_ONCE
+from raftmft.core.rules.commands import BatchesLack
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import meters
+from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.tasks import note_run
-from raftmft.node.services.failure_limits import Failed, FailureLimiter
+from raftmft.node.services.failure_limits import MAX_WAITING, Failed, FailureLimiter
 from raftmft.node.services.files import own_session
 from raftmft.node.workers.workers import Worker
 from raftmft.text.display import clipped
@@ -55,6 +58,8 @@ class Failures:
         self._batch: RecordFailures | None = None
         self._committing, self._wake = trio.Lock(), trio.Event()
         self._is_failing = False
+        self._lacking: Batcher[tuple[str, str, int]] = Batcher(
+            self._commit_lacking, delay_s=0, most_at_once=AT_ONCE, most_waiting=MAX_WAITING)
 
     @handles
     def _report(self, worker: Worker, report: OperationFailed) -> None:
@@ -67,6 +72,10 @@ class Failures:
         meters.FAILURES[kind, report.reason].inc()
         if self._machine.settings.level < EXPECTED_FILES:
             return
+        if kind == UPLOAD_FAILED and report.reason in ("quota", "too large", "no space"):
+            text = path_text(self._resolved(user, path, follow=True))
+            if self._machine.batches.collector.awaiting(self._machine.rules.facts(user=user, path=text)):
+                self._lacking.add((user, text, self._machine.applied))
         detail = f"{report.operation}: {report.detail}" if kind == OPERATION_FAILED else report.detail
         size = None if report.size is None else min(max(0, report.size), MAX_SIZE)
         self._limiter.add(Failed(
@@ -85,6 +94,19 @@ class Failures:
 
     async def run(self) -> None:
         """Commits records until cancelled. Call `finish` afterwards for the remaining ones."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._lacking.run)
+            await self._commit_records()
+
+    async def _commit_lacking(self, uploads: list[tuple[str, str, int]]) -> None:
+        """Reports files that a rule's batch lacks. Their audit records could follow its marker, or have no path."""
+        try:
+            await self._epoch.value(BatchesLack(tuple(uploads)))
+        except RaftmftError:
+            await trio.sleep(PAUSE_S)
+            raise
+
+    async def _commit_records(self) -> None:
         while True:
             if self._batch is None and not self._limiter.ready:
                 with trio.move_on_at(self._limiter.next_due_s):

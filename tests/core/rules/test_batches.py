@@ -303,3 +303,30 @@ def test_a_restored_batch_keeps_later_files_and_its_marker_needs_a_decision(r, d
     assert "(20 B)" in str(event_drop(StateView(r.machine._db), 1, None, False).document())
     r.ok(c.BatchClose(1))
     assert look(r)[0] == "a b x.done"
+
+
+@pytest.mark.parametrize(("meanwhile", "later", "is_whole"), [
+    ("", "x.done", False), ("x.done", "", False), ("", "a x.done", True), ("a x.done", "", True)])
+def test_an_upload_over_quota_is_missing_even_if_its_report_is_late(r, meanwhile, later, is_whole):
+    r.rule(**MARKED, names="a")
+    report = c.BatchesLack((("ann", "/f/a", r.index), ("ann", "/f/other", r.index)))
+    send(r, meanwhile)
+    r.ok(report)
+    send(r, later)
+    assert look(r) == ["a x.done" if is_whole else
+                       "x.done: the batch is incomplete: a was refused for its size or a quota"]
+
+
+def test_a_marker_does_not_go_without_its_file_in_a_failed_batch(r):
+    r.rule(**MARKED)
+    send(r, "a.xml b.xml a.done c.xml b.done c.done b.xml b.done d.xml d.done")
+    look(r)
+    end(r, 1, "bad")
+    assert look(r)[1:4] == ["c.xml b.done: the batch is incomplete: b.xml is in batch 1, which has failed",
+                            "c.done: the batch is incomplete: it has only a marker, and batch 2 before it has failed",
+                            "b.xml b.done"]
+    end(r, 4)
+    assert r.due() == [5], "without waiting for the leader's next round"
+    end(r, 5)
+    r.ok(c.BatchClose(3))
+    assert look(r)[2] == "c.done"

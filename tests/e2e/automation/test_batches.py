@@ -42,3 +42,10 @@ def test_an_archive_precedes_its_marker_twice_and_each_timeline_has_it(cluster, 
     assert b"/demo/in/c.xml" in cluster.run("event", "show", "3").stdout
     cluster.run("event", "close", "3")
     events(cluster, "r", *["done"] * 3)
+    assert [(one["file"], one["marker"]) for one in shown(cluster, "event", "show", "1")["files"]] == [
+        ("/demo/in/a.xml", False), ("/demo/in/b.xml", False), ("/demo/in/all.done", True)]
+
+    cluster.run("user", "set", "demo", "--quota", "100K")
+    (large := tmp_path / "large").write_bytes(bytes(200_000))
+    cluster.sftp("n2", f"-put {large} in/a.xml\nput {data} in/all.done\n")
+    wait_for("the failure", lambda: "a.xml was refused" in shown(cluster, "event", "show", "4")["error"])

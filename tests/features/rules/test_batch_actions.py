@@ -59,6 +59,7 @@ async def test_a_failed_file_holds_back_the_marker_and_failure_actions_get_the_w
     for name, data in ((b"a", archive(b"a")), (b"b", b"bad"), (b"x.done", b"2")):
         node.upload(name, data)
     assert await look(node) and (await node.attempt()).state == "failed"
+    assert node.machine.events.get(2).facts["error"].startswith("b: ")
     await node.attempt(2)
     assert list(node.files()) == ["error-2", "error-2/a", "error-2/b", "error-2/x.done"]
 

@@ -49,7 +49,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.RuleRunBegin("r", "/ann", "root"), c.RuleRun("r", 1, (("/ann/a", 2, False),), "root"),
     c.TransferResend("2", "r", 1, (c.ResentFile(1, 2, "/ann/a", 3, "d", chain=("q",), copies=(4,)),)),
     c.DownloadResend("3", c.ResentFile(1, 2, "/ann/a", 3, "d"), "root"),
-    c.BatchesDue("r", 1, 2), c.BatchesStart((1, 2)), c.BatchClose(1, "root"),
+    c.BatchesDue("r", 1, 2), c.BatchesStart((1, 2)), c.BatchClose(1, "root"), c.BatchesLack((("ann", "/a", 1),)),
     c.MemberWrites("m"), c.HeldVerdict(1, c.Verdict((1,), "r", "no", True)), c.HeldDecide(1, True, "root"),
     c.ScreenedPublish(1, 2, Manifest(0), 3, "d", c.Attrs(), 4, True, c.Verdict()),
     c.ScreenedRename(1, (b"a",), (b"b",), True, 2, c.Verdict()),

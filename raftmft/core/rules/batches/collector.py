@@ -32,6 +32,7 @@ LATE_MS = 3_600_000
 """How long a failed batch still takes an awaited file or a repeated marker. Tomorrow's have the same names."""
 QUEUE_WAS_FULL = "files were missed while the rule's queue was full"
 NOT_COLLECTED = "arrived while the rule did not apply to it"
+NO_SPACE = "was refused for its size or a quota"
 Files = Sequence[tuple[Facts, int]]
 
 
@@ -61,16 +62,22 @@ class Collector:
             for group in filter(None, (files, *([(facts | {MARKER: True}, file)] for facts, file in markers))):
                 self._add(rule, group, delay_ms and self._state.stamp_ms + delay_ms)
 
-    def refused(self, facts: Facts, sequence: int = 0) -> None:
-        """Notes that inspection has not let a file through. `sequence` is its ID if it was pending."""
+    def awaiting(self, facts: Facts) -> list[Rule]:
+        """Returns the rules whose next marker would announce a file that has not been published."""
+        return [rule for rule in self._registry.candidates(UPLOAD, facts, any_name=True)
+                if rule.spec.get("batch_marker") and rule.name not in facts.get("chain", ())
+                and not is_marker(rule.spec, facts)
+                and self.may_select(rule, facts, bytes_of(facts["name"]), facts["user"])]
+
+    def refused(self, facts: Facts, sequence: int = 0, reason: str = "did not pass inspection") -> None:
+        """Notes that a file was not let through. `sequence` is its position, unless that is the current entry."""
         if (where := self._namespace.sent_names.locate(facts["file"])) is None:
             return
         facts = facts | {"sequence": sequence or self._state.index}
-        for rule in self._registry.candidates(UPLOAD, facts, any_name=True):
-            if (rule.spec.get("batch_marker") and rule.name not in facts.get("chain", ())
-                    and not is_marker(rule.spec, facts) and self.may_select(rule, facts, where[1], facts["user"])
-                    and (batch := self._batch_for(rule, where[0], facts))):
-                self._store.add_gap(batch, where[1], reason="did not pass inspection")
+        for rule in self.awaiting(facts):
+            if (batch := self._batch_for(rule, where[0], facts)) and not self._store.entries(
+                    batch, "name = ? AND file_version >= ? AND ?", where[1], sequence, reason == NO_SPACE):
+                self._store.add_gap(batch, where[1], reason=reason)
 
     def left(self, record: dict[str, Any]) -> None:
         """Follows the audit record of a removal or a rename. Only its sender can take a file out of a batch."""

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.kinds import BATCH_CLOSED, BATCH_DONE, GAVE_UP, ActionResult
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import Namespace
-from raftmft.core.names import text_of
+from raftmft.core.names import bytes_of, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.attempts import Attempts
-from raftmft.core.rules.batches.collector import Collector
+from raftmft.core.rules.batches.collector import NO_SPACE, Collector
 from raftmft.core.rules.batches.store import (
     CLOSED,
     IN_LINE,
@@ -24,9 +24,10 @@ from raftmft.core.rules.batches.store import (
     Batch,
     BatchStore,
 )
-from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesStart, EventRetry, EventStep
+from raftmft.core.rules.commands import BatchClose, BatchesDue, BatchesLack, BatchesStart, EventRetry, EventStep
 from raftmft.core.rules.events import FAILED, HELD_MS, WAITING, Event, Events
 from raftmft.core.rules.file_lists import awaits_marker
+from raftmft.core.rules.markers import is_named_after
 from raftmft.core.rules.registry import RuleRegistry, arrival_of
 from raftmft.core.rules.store import is_batched
 from raftmft.core.state import Refuse
@@ -37,6 +38,8 @@ AT_ONCE = 100
 """The most batches that one log entry closes or starts."""
 MAX_NAMES, MAX_NAMES_CHARS = 100, 4000
 """Limit the fact `names`."""
+MAX_FAILED = 4
+"""How many of a directory's failed batches are searched for the file of a marker."""
 AHEAD_MS = 600_000
 """A time that is this far in the future was recorded before the clock was set back."""
 NOT_UPLOADED = "was not uploaded completely"
@@ -61,7 +64,8 @@ class Starter:
                  attempts: Attempts, store: BatchStore, collector: Collector) -> None:
         self._state, self._audit, self._namespace, self._registry = context.state, context.audit, namespace, registry
         self._events, self._attempts, self.store, self.collector = events, attempts, store, collector
-        self.handlers: Handlers = {BatchesDue: self._close_due, BatchesStart: self._start_all, BatchClose: self._force}
+        self.handlers: Handlers = {BatchesDue: self._close_due, BatchesStart: self._start_all, BatchClose: self._force,
+                                   BatchesLack: self._lack}
 
     def readiness(self, batch: Batch, now_ms: int) -> Readiness:
         """Examines a batch that has not started."""
@@ -120,6 +124,20 @@ class Starter:
             return f"event {other.event}, {'an earlier' if other.event < batch.event else 'a running'} batch"
         return ""
 
+    def _left_behind(self, batch: Batch, marker: str) -> dict[bytes, str]:
+        """Finds a file of a failed batch that this marker announces, because it is alone or is named after the file."""
+        for number, in self.store.rows(
+                "SELECT event FROM batches WHERE rule = ? AND directory = ? AND standing = ? AND event < ? ORDER BY "
+                "event DESC LIMIT ?", batch.rule, batch.directory, SET_ASIDE, batch.event,
+                MAX_FAILED if batch.marker > 1 else 0):
+            if not batch.files:
+                return {b"": f"it has only a marker, and batch {number} before it has failed"}
+            for name, in self.store.rows("SELECT json_extract(facts, '$.name') FROM event_files WHERE event = ? AND "
+                                         "step = 0 ORDER BY position DESC LIMIT ?", number, MAX_NAMES):
+                if is_named_after(marker, name) and not self.store.entries(batch, "name = ?", bytes_of(name)):
+                    return {bytes_of(name): f"is in batch {number}, which has failed"}
+        return {}
+
     def _neighbor(self, batch: Batch, standing: int, where: str = "1", *values: int) -> list[Batch]:
         return self.store.select(f"rule = ? AND directory = ? AND standing = ? AND {where}", batch.rule,
                                  batch.directory, standing, *values)
@@ -155,6 +173,14 @@ class Starter:
             if is_done:
                 store.audit(batch, event.facts, BATCH_DONE)
             self._continue_retried(batch)
+            if is_done:  # the leader would start only one batch of a directory in each round
+                for following in self._neighbor(batch, IN_LINE):
+                    self._start_all(BatchesStart((following.event,)))
+
+    def _lack(self, command: BatchesLack) -> dict[str, Any]:
+        for user, path, index in command.uploads[:AT_ONCE]:
+            self.collector.refused(self._registry.facts(user=user, path=path), index + 1, NO_SPACE)
+        return {}
 
     def _close_due(self, command: BatchesDue) -> dict[str, Any]:
         for batch in self.due(command.rule, command.due_ms, command.now_ms):
@@ -180,7 +206,7 @@ class Starter:
             self._events.restate(event, facts)
             store.audit(batch, facts, BATCH_CLOSED,  # a resend reads these numbers
                         f"{counted(batch.files, 'file')}, as of index {arrival_of(facts)}, time {facts['time']}")
-            if lost:
+            if lost := lost or self._left_behind(batch, facts["name"]):
                 self._fail(batch, lost)
             elif not batch.files and not batch.marker:
                 self._events.delete(event)
