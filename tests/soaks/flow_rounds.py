@@ -156,7 +156,7 @@ class Round:
         self.cluster.sftp("n1", f"get -R errors {self.folder}/\n")
         set_aside = sorted(file.read_bytes() for file in (self.folder / "errors").iterdir())
         assert set_aside == sorted(one.content for one in failing), "the error folder has the wrong files"
-        self.check_timelines({**dict.fromkeys(delivered, "ok"), **dict.fromkeys(failing, "failed")})
+        self.check_timelines({**dict.fromkeys(delivered, "done"), **dict.fromkeys(failing, "failed")})
 
     def check_timelines(self, outcomes: dict[Upload, str]) -> None:
         listed = json.loads(self.cluster.run("transfer", "list", "--limit", "1000", "-o", "json").stdout)

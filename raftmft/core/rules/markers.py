@@ -23,6 +23,10 @@ SOURCE = "uploaded_as"
 SUFFIXES = (".done", ".ok", ".trg")
 _IS_FOR = "coalesce(json_extract(facts, '$.own_marker') = ?, 1)"
 """Data that has failed a marker of its own name concerns no other marker."""
+_IS_WITHIN = "(json_extract(facts, '$.has_marker') IS NULL OR instr(source, ?) = 1)"
+"""Data that has failed a marker in its own directory concerns only the markers in and above that directory."""
+MAX_MARKED = 2000
+"""How many failed events one marker records that for. Any others continue to fail all markers."""
 MAX_EXAMINED = 16
 """How many events of each other rule are examined for a marker. The events of one rule and directory rarely differ."""
 
@@ -37,6 +41,10 @@ def role_of(facts: Facts, file: int, size: int) -> int:
 def is_named_after(marker: str, data: str) -> bool:
     """Returns whether a name or path such as a.done or a.xml.done is that of the marker for one file, such as a.xml."""
     return f"{data}.".startswith(f"{splitext(marker)[0]}.")
+
+
+def _directory(event: Event) -> str:
+    return event.source.rpartition("/")[0] + "/"
 
 
 class Markers:
@@ -58,15 +66,16 @@ class Markers:
         row = event.role == MARKER and self._state.db.execute(
             f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
             f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
-            "ORDER BY sequence, id LIMIT 1",
-            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts), event.source)).fetchone()
+            f"AND {_IS_WITHIN} ORDER BY sequence, id LIMIT 1",
+            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts), event.source,
+             _directory(event))).fetchone()
         return int(row[0]) if row else self.in_other_rules(event, "failed")
 
     def in_other_rules(self, event: Event, state: str) -> int:
         """Finds an event in this state in which another rule handles data that a marker announces."""
         where = (f"FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND {SOURCE_DIRECTORY} = ? "
                  "AND state = ?")
-        db, key, rule = self._state.db, (event.lane, event.source.rpartition("/")[0] + "/", state), ""
+        db, key, rule = self._state.db, (event.lane, _directory(event), state), ""
         while event.role == MARKER and (row := db.execute(
                 f"SELECT rule {where} AND rule > ? ORDER BY rule LIMIT 1", (*key, rule)).fetchone()):
             for number, in db.execute(
@@ -96,8 +105,17 @@ class Markers:
     def failed(self, marker: Event) -> None:
         """Keeps a bad file that has its own marker from failing the markers of the files after it."""
         if (data := self._get(self.failed_of_sender(marker))) and is_named_after(marker.source, data.source):
-            self._state.db.execute("UPDATE events SET facts = ? WHERE id = ?",
-                                   (json.dumps(data.facts | {"own_marker": marker.source}, sort_keys=True), data.id))
+            self._note(data.id, data.facts | {"own_marker": marker.source})
+        for number, facts in self._state.db.execute(
+                f"SELECT id, facts FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND "
+                f"{SOURCE_DIRECTORY} = ? AND state = ? AND rule = ? AND sequence <= ? "
+                "ORDER BY sequence DESC, id DESC LIMIT ?",
+                (marker.lane, _directory(marker), "failed", marker.rule, marker.sequence, MAX_MARKED)).fetchall():
+            if "has_marker" not in (known := json.loads(facts)):
+                self._note(number, known | {"has_marker": True})
+
+    def _note(self, number: int, facts: Facts) -> None:
+        self._state.db.execute("UPDATE events SET facts = ? WHERE id = ?", (json.dumps(facts, sort_keys=True), number))
 
     def corrected(self, done: Event) -> None:
         """Keeps the failed events of earlier uploads of the same file from failing further markers."""

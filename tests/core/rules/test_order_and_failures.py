@@ -95,6 +95,17 @@ def test_a_marker_does_not_wait_for_another_flow(r, do, names, data, waits):
     assert bool(r.due()) != waits
 
 
+def test_a_bad_file_whose_directory_has_a_marker_fails_none_in_other_directories(r):
+    rule(r)
+    for name in (b"mon", b"tue"):
+        r.ok(c.Mkdir(r.login("ann"), (name,)))
+    send(r, "mon/a", "mon/all.done", "tue/all.done", "mon/all.done", "all.done")
+    step(r, 1, "bad")
+    assert failed_before(r, 3) == 1
+    step(r, 2, "marker")
+    assert [failed_before(r, number) for number in (3, 4, 5)] == [0, 1, 1]
+
+
 def test_failed_data_fails_markers_until_a_correction_has_succeeded(r):
     rule(r)
     send(r, "a", "b", "all.done", "a", "all.done")
