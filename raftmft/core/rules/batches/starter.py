@@ -206,7 +206,7 @@ class Starter:
             self._events.restate(event, facts)
             store.audit(batch, facts, BATCH_CLOSED,  # a resend reads these numbers
                         f"{counted(batch.files, 'file')}, as of index {arrival_of(facts)}, time {facts['time']}")
-            if lost := lost or self._left_behind(batch, facts["name"]):
+            if lost := lost or self._left_behind(batch, event.facts["name"]):
                 self._fail(batch, lost)
             elif not batch.files and not batch.marker:
                 self._events.delete(event)
