@@ -21,8 +21,11 @@ from raftmft.core.state import State
 
 SOURCE = "uploaded_as"
 SUFFIXES = (".done", ".ok", ".trg")
-_IS_FOR = "coalesce(json_extract(facts, '$.own_marker') = ?, 1)"
-"""Data that has failed a marker of its own name concerns no other marker."""
+MAX_SEARCHED = 2000
+"""How many events before a marker are searched for a file of its name. Without one, it announces all files."""
+_IS_FOR = ("(coalesce(json_extract(facts, '$.own_marker') = ?, 1) OR NOT EXISTS (SELECT 1 FROM events WHERE "
+           f"id BETWEEN ? AND ? AND +role = {DATA} AND instr(source || '.', ?) = 1))")
+"""Data that has failed a marker of its own name does not concern the marker of another file."""
 _IS_WITHIN = "(json_extract(facts, '$.has_marker') IS NULL OR instr(source, ?) = 1)"
 """Data that has failed a marker in its own directory concerns only the markers in and above that directory."""
 MAX_MARKED = 2000
@@ -41,6 +44,10 @@ def role_of(facts: Facts, file: int, size: int) -> int:
 def is_named_after(marker: str, data: str) -> bool:
     """Returns whether a name or path such as a.done or a.xml.done is that of the marker for one file, such as a.xml."""
     return f"{data}.".startswith(f"{splitext(marker)[0]}.")
+
+
+def _is_for_values(marker: Event) -> tuple[str, int, int, str]:
+    return marker.source, marker.id - MAX_SEARCHED, marker.id, f"{splitext(marker.source)[0]}."
 
 
 def _directory(event: Event) -> str:
@@ -67,7 +74,7 @@ class Markers:
             f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
             f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
             f"AND {_IS_WITHIN} ORDER BY sequence, id LIMIT 1",
-            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts), event.source,
+            (event.lane, event.rule, event.sequence, event.id, is_resent(event.facts), *_is_for_values(event),
              _directory(event))).fetchone()
         return int(row[0]) if row else self.in_other_rules(event, "failed")
 
@@ -81,7 +88,7 @@ class Markers:
             for number, in db.execute(
                     f"SELECT id {where} AND rule = ? AND (sequence, id) < (?, ?) AND {_IS_FOR} "
                     "ORDER BY sequence DESC, id DESC LIMIT ?",
-                    (*key, rule := row[0], event.sequence, event.id, event.source, MAX_EXAMINED)).fetchall():
+                    (*key, rule := row[0], event.sequence, event.id, *_is_for_values(event), MAX_EXAMINED)).fetchall():
                 if (data := self._get(number)) is not None and self.announces(event, data):
                     return data.id
         return 0

@@ -201,9 +201,9 @@ def test_the_work_for_an_event_does_not_grow_with_the_queue(r):
     assert work() < 1.2 * short
 
 
-def test_a_bad_file_with_its_own_marker_fails_no_other_marker(r):
+def test_a_bad_file_with_its_own_marker_fails_no_marker_of_another_file(r):
     rule(r)
-    send(r, "a.xml", "a.done", "b.xml", "b.done", "a.done")
+    send(r, "a.xml", "a.done", "b.xml", "b.done", "a.done", "all.done")
     step(r, 1, "bad")
     step(r, 2, "marker")
-    assert [failed_before(r, number) for number in (2, 4, 5)] == [1, 0, 1]
+    assert [failed_before(r, number) for number in (2, 4, 5, 6)] == [1, 0, 1, 1]
