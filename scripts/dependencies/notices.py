@@ -26,7 +26,7 @@ distributed under the EPL, not under the GPL.
 
 The exception is inflate64, which is a shared library in that directory and may
 be replaced too. It is distributed under version 3 of the LGPL. The source code
-of each of its versions is at https://pypi.org/project/inflate64/#history.
+of each of its versions is at https://github.com/miurahr/inflate64.
 """
 
 
