@@ -35,7 +35,8 @@ def test_an_open_batch_lists_its_files_and_is_closed_by_hand(page, cluster):
     assert not faults(page)
     page.get_by_role("button", name="Close batch").click()
     page.get_by_role("dialog").get_by_role("button", name="Close batch").click()
-    expect(page.get_by_text("a.pay, b.pay")).to_be_visible()
+    expect(page.get_by_role("heading", name="batch of 2 files in /demo done")).to_be_visible()
+    expect(page.get_by_role("group", name="Files").get_by_role("link")).to_have_text(["/demo/a.pay", "/demo/b.pay"])
 
 
 @SHARED_TAB
