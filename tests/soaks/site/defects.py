@@ -1,0 +1,37 @@
+"""Deliberate defects in a copy of the product, which show that each check of the soak can fail."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+SOURCE = Path(__file__).parents[3] / "raftmft"
+
+
+@dataclass(frozen=True)
+class Defect:
+    """Replaces the text `old` with `new` in a file below raftmft/. `check` is the check that must then fail."""
+
+    check: str
+    file: str
+    old: str
+    new: str
+
+    def patched(self) -> str:
+        text = (SOURCE / self.file).read_text()
+        assert text.count(self.old) == 1, f"{self.file} must contain {self.old!r} exactly once"
+        return text.replace(self.old, self.new)
+
+    def install(self, folder: Path) -> Path:
+        """Copies the product with this defect into `folder`, and returns that for use as PYTHONPATH."""
+        shutil.copytree(SOURCE, folder / "raftmft", ignore=shutil.ignore_patterns("__pycache__"))
+        (folder / "raftmft" / self.file).write_text(self.patched())
+        return folder
+
+    def is_found(self, violations: list[str]) -> bool:
+        return any(one.startswith(f"{self.check}:") for one in violations)
+
+
+DEFECTS: dict[str, Defect] = {
+}
