@@ -16,7 +16,7 @@ from tests.support import tiers
 pytestmark = pytest.mark.slow
 
 CHECKOUT = Path(__file__).parents[2]
-PROMISES = re.findall(r"^(\d+)\. \*\*.*?\*\*.*?\*Tests:\*(.*?)(?=^\d+\. |^## )",
+PROMISES = re.findall(r"^### (\d+)\. .*?\*Tests:\*(.*?)(?=^##)",
                       (CHECKOUT / "docs/contract.md").read_text(), re.DOTALL | re.MULTILINE)
 COLLECTOR = """
 import json, pathlib, sys, pytest
