@@ -116,6 +116,21 @@ def test_the_readme_is_short() -> None:
     assert (CHECKOUT / "README.md").read_text().count("\n") <= 100
 
 
+def test_the_contract_opens_with_a_link_to_each_promise() -> None:
+    summary, _, details = (CHECKOUT / "docs/contract.md").read_text().partition("\n## Terms\n")
+    linked = re.findall(r"(?m)^(\d+)\. \[.*\]\(#\1-", summary)
+    assert linked and linked == re.findall(r"(?m)^### (\d+)\. ", details)
+
+
+def test_each_release_begins_with_upgrade_steps_and_five_highlights() -> None:
+    _, *releases, _first = (CHECKOUT / "CHANGELOG.md").read_text().split("\n## ")
+    assert releases
+    for release in releases:
+        _, steps, highlights, *_ = release.split("\n### ")
+        assert steps.startswith("Upgrade steps\n") and highlights.startswith("Highlights\n")
+        assert highlights.count("\n- ") == 5
+
+
 def test_every_page_of_the_manual_is_reachable_from_the_readme() -> None:
     pages = {CHECKOUT / page: page for page in PAGES}
     reached = ["README.md"]
