@@ -66,7 +66,7 @@ def check_service(site: Site) -> None:
     site.wait_for_uploads(SERVED_WITHIN_S)
     site.stop_clients()
     uploads, nodes = site.load.acknowledged, site.working()
-    others = [node for node in nodes if node not in site.plan.events.values()]
+    others = [node for node in nodes if node not in site.affected]
     shares = {node: uploads[number :: len(others)] for number, node in enumerate(others)}
     with ThreadPoolExecutor(len(nodes)) as threads:
         list(threads.map(lambda node: compare(site, node, shares.get(node, uploads), SERVED_WITHIN_S), nodes))
@@ -86,7 +86,7 @@ def run_round(site: Site) -> None:
     if site.old_names and count > 1:  # an old release acknowledges a file before its third copy is stored
         site.stop_clients()
         count = wait_for_promise(site)
-    affected = {*site.plan.events.values(), *site.names[site.plan.members:]}
+    affected = {*site.affected, *site.names[site.plan.members:]}
     status = site.status(min(site.working(), key=affected.__contains__))
     # An election can also hide a defect, because a new leader starts to replicate to each follower from scratch.
     spares_leader = site.rng.random() < 0.3 or "reverted-member" in site.plan.events

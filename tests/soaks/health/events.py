@@ -29,7 +29,7 @@ def _assign_role(site: Site, name: str, leads: bool) -> None:
     if leads:
         site.make_leader(name)
     elif site.status(name).get("leader") == name:
-        site.make_leader(next(other for other in site.names if other not in site.plan.events.values()))
+        site.make_leader(next(other for other in site.names if other not in site.affected))
 
 
 def slow_disk(site: Site, name: str, *, leads: bool, delay_s: float) -> Ending:
@@ -92,15 +92,9 @@ def _recover(site: Site, survivor: str) -> None:
     site.switch_on(survivor)
     site.wait_ready(survivor)
     for name in sorted(site.switched_off):
-        _join(site, name, survivor, "--replace")
+        site.join(name, survivor, "--replace")
         site.switch_on(name)
     site.wait_until_ok()
-
-
-def _join(site: Site, name: str, through: str, *options: str) -> None:
-    token = site.folder / f"{name}.token"
-    token.write_text(site.run_at(through, "token", "create").splitlines()[-1])
-    site.run_at(name, "join", "--token-file", str(token), *options)
 
 
 def _add_host(site: Site) -> str:
@@ -113,8 +107,8 @@ def _add_host(site: Site) -> str:
 
 def join(site: Site, _: str) -> None:
     name = _add_host(site)
-    _join(site, name, site.names[0], "--name", name, "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
-          *port_options())
+    site.join(name, site.names[0], "--name", name, "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
+              *port_options())
     port = load(site.folder / name).sftp_port
     site.node(name)["sftp"] = f"127.0.0.1:{port}"
     with open(site.about["known_hosts"], "a") as known_hosts:
@@ -133,9 +127,7 @@ def clone(site: Site, original: str) -> None:
                                settings.read_text()))
     assert "clone" in _refusal(site, name), "the clone has exited for another reason"
     assert (site.pid(original), key.read_bytes()) == before, f"the clone has displaced {original}"
-    site.about["nodes"].pop()
-    site.switched_off.remove(name)
-    shutil.rmtree(site.folder / name)
+    site.discard(name)
 
 
 def _refusal(site: Site, name: str) -> str:
@@ -179,6 +171,7 @@ def _boot_later(site: Site, days: int) -> None:
 def _boot_without_content(site: Site, name: str) -> str:
     site.switch_off(name)
     chunks = site.folder / name / "chunks"
+    shutil.rmtree(site.folder / f"{name}.disk", ignore_errors=True)
     chunks.rename(site.folder / f"{name}.disk")
     chunks.mkdir(0o700)
     message = _refusal(site, name)

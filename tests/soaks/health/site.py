@@ -38,6 +38,8 @@ class Site(MixedCluster):
         self.rng = random.Random(plan.seed)
         self.load = UploadLoad(self, SIZES, timeout_s=10, files_per_session=10, pause_s=plan.members / 5)
         self.clock_offset_s = 0
+        self.affected = set(plan.events.values())
+        """The members that the events aim at."""
         self.impaired: set[str] = set()
         """The members that cannot work until their fault ends."""
         self.switched_off: set[str] = set()
@@ -108,6 +110,17 @@ class Site(MixedCluster):
         """Runs a command with that host's data directory and clock, and returns its output."""
         return self.run(*words, "--data-dir", str(self.folder / name)).stdout.decode()
 
+    def join(self, name: str, through: str, *options: str) -> None:
+        token = self.folder / f"{name}.token"
+        token.write_text(self.run_at(through, "token", "create").splitlines()[-1])
+        self.run_at(name, "join", "--token-file", str(token), *options)
+
+    def discard(self, name: str) -> None:
+        """Forgets a stopped host that is not a member."""
+        self.about["nodes"].remove(self.node(name))
+        self.switched_off.remove(name)
+        shutil.rmtree(self.folder / name)
+
     def make_leader(self, name: str) -> None:
         self.wait(f"{name} to take the lead", lambda: self.status(name).get("leader") == name or self.run(
             "member", "transfer-leader", name, node=name, check=False).returncode == 0)
@@ -118,7 +131,7 @@ class Site(MixedCluster):
         def supervised() -> T:
             for name in set(self.names) - self.switched_off - set(self.running()):
                 ending = f"{name} has exited: {self.log(name).splitlines()[-1]}"
-                assert name in self.plan.events.values() and self._restarts[name] < MAX_RESTARTS, ending
+                assert name in self.affected and self._restarts[name] < MAX_RESTARTS, ending
                 self.report(ending)
                 self._restarts[name] += 1
                 self.restart(name)

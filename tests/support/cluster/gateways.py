@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
 from collections.abc import Iterator
@@ -30,6 +31,8 @@ class Gateway:
         self.token = json.loads(cluster.run("gateway", "add", name, "--address", f"{HOST}:{self.member_port}",
                                             "-o", "json").stdout)["token"]
         self.process: subprocess.Popen[bytes] | None = None
+        self.program: Path | None = None
+        """The directory with the package to run, if that is not the checkout's."""
         self.front = Cluster(cluster.folder)
         self.front.about = {**cluster.about, "known_hosts": str(self._known_hosts()), "nodes": [
             {**node, "sftp": f"{HOST}:{self.sftp_port}", "https": f"https://{HOST}:{self.https_port}",
@@ -46,8 +49,10 @@ class Gateway:
         words = ["gateway", "run", "--data-dir", self.data_dir, "--listen", HOST, "--sftp-port", self.sftp_port,
                  "--https-port", self.https_port, "--ftp-port", self.ftp_port,
                  "--ftp-implicit-port", self.implicit_port, "--member-port", self.member_port, *options]
+        env = {**os.environ, "PYTHONPATH": str(self.program)} if self.program else None
         with open(self.data_dir.with_suffix(".log"), "ab") as log:
             self.process = forked.popen([*RAFTMFT, *map(str, words)], stdout=log, stderr=log, start_new_session=True,
+                                        cwd=self.program, env=env,
                                         prelude=prelude(self.data_dir, self._timings) if self._timings else "")
 
     def start(self, *options: object) -> None:
