@@ -60,6 +60,10 @@ class Upload(Request):
     """Uploads with the same sequence must arrive at a server in the order in which they were sent."""
     announces: tuple[str, ...] = ()
     """For a marker, the digests of the files of its batch."""
+    entries: tuple[tuple[str, str], ...] = ()
+    """For an archive that a rule unpacks, the name and digest of each entry. They must arrive in its place."""
+    is_archived: bool = False
+    """Whether a rule must put a copy into the folder `archive`."""
     temporary_path: str = ""
     is_resumed: bool = False
     is_infected: bool = False
