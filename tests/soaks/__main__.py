@@ -41,6 +41,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
               seeds("tests.soaks.kill_rounds", 10, "--rounds")),
     "health": ("slow, hung, reverted and damaged hosts; then as many members are killed as `status` allows",
                seeds("tests.soaks.health", 6, "--rounds")),
+    "site": ("the example site with real partners, through an upgrade, faults and a restore; one run of --minutes",
+             lambda: iter([["tests.soaks.site"]])),
     "resume": ("uploads whose node is killed go on through another", seeds("tests.soaks.resume_rounds", 10, "--rounds",
                                                                            "--kind", "all")),
     "flows": ("rules deliver corrections, batches and bad files during outages and kills",
@@ -96,6 +98,8 @@ def main() -> int:
         began = time.monotonic()
         for done, words in enumerate(KINDS[kind][1](), 1):
             command = [sys.executable, "-m", *words, *passed_on]
+            if kind == "site":
+                command += ["--minutes", f"{options.minutes:g}"]
             variables = {"PYTHONHASHSEED": "0", SOAK_VARIABLE: MODES.get(kind, "full")}
             shown = shlex.join([*(f"{name}={value}" for name, value in variables.items()), *command])
             print(f"--- {kind}, round {done}: {shown}", flush=True)

@@ -125,16 +125,20 @@ class Site(MixedCluster):
         self.wait(f"{name} to take the lead", lambda: self.status(name).get("leader") == name or self.run(
             "member", "transfer-leader", name, node=name, check=False).returncode == 0)
 
+    def supervise(self) -> None:
+        """A node that an event has affected may exit, and is restarted. No other node may exit."""
+        for name in set(self.names) - self.switched_off - set(self.running()):
+            ending = f"{name} has exited: {self.log(name).splitlines()[-1]}"
+            assert name in self.affected and self._restarts[name] < MAX_RESTARTS, ending
+            self.report(ending)
+            self._restarts[name] += 1
+            self.restart(name)
+
     def wait(self, what: str, condition: Callable[[], T], limit_s: float = LIMIT_S) -> T:
-        """As `wait_for`. A node that an event has affected may exit, and is restarted. No other node may exit."""
+        """As `wait_for`, and supervises the nodes meanwhile."""
 
         def supervised() -> T:
-            for name in set(self.names) - self.switched_off - set(self.running()):
-                ending = f"{name} has exited: {self.log(name).splitlines()[-1]}"
-                assert name in self.affected and self._restarts[name] < MAX_RESTARTS, ending
-                self.report(ending)
-                self._restarts[name] += 1
-                self.restart(name)
+            self.supervise()
             return condition()
 
         return wait_for(what, supervised, limit_s)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -10,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 from raftmft.cli.common.client import Client
 from tests.soaks.health.plan import Plan
@@ -25,6 +27,8 @@ from tests.support.suite.forked import RAFTMFT
 MEMBERS = 3
 PASSIVE_PORTS = 200
 COMMAND_LIMIT_S = 600
+SETTINGS = {"workers": 1, "segment_mib": 8}
+"""With small segments, space is reclaimed within a run."""
 
 
 class Hosts(Site):
@@ -42,7 +46,7 @@ class Hosts(Site):
 
     def start(self) -> Hosts:
         super().start()
-        if not self.is_released and self.program != CHECKOUT:
+        if not self.is_released:  # `raftmft dev` uses neither `program` nor SETTINGS
             self.stop()
             self.switch_on(*self.names)
         self.wait_until_ok()
@@ -64,6 +68,12 @@ class Hosts(Site):
 
     def program_of(self, name: str) -> Path:
         return super().program_of(name) if name in self.old_names else self.program
+
+    def start_node(self, name: str, *options: str, **popen_options: Any) -> subprocess.Popen[bytes]:
+        file = self.folder / name / "raftmft.toml"
+        others = re.sub(rf"(?m)^({'|'.join(SETTINGS)}) = .*\n", "", file.read_text())
+        file.write_text("".join(f"{key} = {value}\n" for key, value in SETTINGS.items()) + others)
+        return super().start_node(name, *options, **popen_options)
 
     def take_port(self) -> int:
         """A port that stays free while its server is stopped."""
@@ -119,6 +129,11 @@ class Hosts(Site):
         self.old_names = [other for other in self.old_names if other != name]
         self.switch_on(name)
         self.wait_ready(name)
+
+    def retire(self, name: str) -> None:
+        self.admin("member", "remove", name, "--yes")
+        self.switch_off(name)
+        self.discard(name)
 
     def lose(self, *names: str) -> None:
         """Destroys these hosts. Their disks are set aside, for the analysis of a failed run."""

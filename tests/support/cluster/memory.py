@@ -35,6 +35,11 @@ def resident_mib(pid: int) -> float:
     return _status(pid, "VmRSS") / 1024
 
 
+def anonymous_mib(pid: int) -> float:
+    """What is resident now, without mapped files, in MiB."""
+    return _status(pid, "RssAnon") / 1024
+
+
 def _status(pid: int, field: str) -> int:
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return int(next(line for line in lines if line.startswith(f"{field}:")).split()[1])

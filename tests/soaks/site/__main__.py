@@ -1,0 +1,163 @@
+"""Runs the example site with real partners for many short days, and compares it with an independent ledger.
+
+The site starts on the latest release, and is upgraded under load. Seeded events then interrupt its days. After further
+days without events, the cluster is destroyed and restored from its backup.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import random
+import shlex
+import shutil
+import signal
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Collection
+from pathlib import Path
+
+from tests.soaks.site import checks
+from tests.soaks.site.company import Company
+from tests.soaks.site.defects import DEFECTS
+from tests.soaks.site.events import Events
+from tests.soaks.site.growth import MIN_DAYS, GrowthCheck
+from tests.soaks.site.hosts import Hosts, running_hosts
+from tests.soaks.site.ledger import Ledger
+from tests.soaks.site.plan import CLOCK_EVENTS, EVENTS, events_of, plan_steps
+from tests.soaks.site.status import StatusCheck
+from tests.support.cluster.released import CHECKOUT
+
+EVENTFUL_SHARE = 0.7
+"""The events are repeated until this share of the time is over."""
+WARM_UP_DAYS = 2
+UNEXPECTED = "^(?!(missed-files|short-passwords|clock): )"
+"""Any problem of a settled site, except those that the days, the upgrade and the wrong clocks leave on purpose."""
+
+
+class Run:
+    """A failed check adds to `violations`. AssertionError means that the run cannot continue."""
+
+    def __init__(self, hosts: Hosts, company: Company, ledger: Ledger, violations: list[str]) -> None:
+        self._hosts, self._company, self._ledger, self._violations = hosts, company, ledger, violations
+        self._status = StatusCheck(hosts)
+        self._events = Events(hosts, company, self._status)
+
+    def perform(self, events: Collection[str], seed: int, duration_s: float) -> None:
+        began, rng = time.monotonic(), random.Random(seed)
+        self._set_up()
+        self._interrupt(set(events) - set(CLOCK_EVENTS), rng, began + EVENTFUL_SHARE * duration_s)
+        if duration_s:
+            self._measure_growth(began + duration_s)
+        self._verify()
+        for step in plan_steps(set(events) & set(CLOCK_EVENTS), rng):
+            self._events.perform(step)
+            self._verify()
+        self._hosts.report(f"status: {self._status.faults} lasting faults were shown")
+        if not self._violations:
+            self._restore()
+            self._verify()
+            self._company.start_days()
+            self._company.wait_for_days(1)
+            self._verify()
+
+    def _set_up(self) -> None:
+        company = self._company
+        if self._hosts.is_released:
+            self._ledger.reached("released")
+            company.configure(released=True)
+            company.start_days()
+            company.wait_for_days(WARM_UP_DAYS)
+            self._events.upgrade()
+        self._hosts.report("--- the whole example")
+        company.configure(released=False)
+        self._ledger.reached("upgraded")
+        company.start_days()
+        company.wait_for_days(WARM_UP_DAYS)
+
+    def _interrupt(self, events: Collection[str], rng: random.Random, until: float) -> None:
+        """Each event takes place at least once, however long that takes."""
+        for step in plan_steps(events, rng):
+            self._events.perform(step)
+        while events and time.monotonic() < until:
+            self._events.perform(plan_steps(events, rng)[0])
+
+    def _measure_growth(self, until: float) -> None:
+        self._hosts.report("--- days without events")
+        self._company.wait_for_days(WARM_UP_DAYS)
+        growth = GrowthCheck(self._hosts)
+        while growth.days < MIN_DAYS or time.monotonic() < until:
+            self._company.wait_for_days(1)
+            growth.sample()
+        self._violations += growth.violations()
+
+    def _verify(self) -> None:
+        self._hosts.report("--- checks")
+        self._company.stop_days()
+        self._company.settle()
+        self._violations += checks.verify(self._hosts, self._ledger)
+        self._status.expect_none(UNEXPECTED)
+
+    def _restore(self) -> None:
+        hosts = self._hosts
+        hosts.report("--- backup, loss of all members, and restore")
+        self._events.back_up()
+        hosts.lose(*hosts.names)
+        hosts.restore(self._company.backup_arguments)
+        self._ledger.reached("restored")
+        hosts.admin("resume", "--yes")
+        hosts.reconnect_clients()
+        hosts.wait_until_ok()
+
+
+def find_violations(folder: Path, options: argparse.Namespace) -> list[str]:
+    program = DEFECTS[options.defect].install(folder / "defective") if options.defect else CHECKOUT
+    events = events_of(options.seed) if options.events is None else set(options.events) - {"none"}
+    ledger = Ledger(folder / "ledger.jsonl")
+    violations: list[str] = []
+    (folder / "company").mkdir()
+    with (running_hosts(folder, options.seed, released=not options.no_upgrade, program=program) as hosts,
+          Company(hosts, ledger, options.seed, folder / "company") as company):
+        try:
+            Run(hosts, company, ledger, violations).perform(events, options.seed, options.minutes * 60)
+        except Exception as error:
+            traceback.print_exc()
+            violations.append(str(error) or repr(error))
+        for name in hosts.working():
+            (folder / f"{name}.status.json").write_text(json.dumps(hosts.status(name), indent=1))
+    logs = [*hosts.folder.glob("*.log"), *folder.glob("gateway-*.log")]
+    return violations + [f"{log.name} contains a traceback" for log in logs if b"Traceback" in log.read_bytes()]
+
+
+def main() -> int:
+    """1 if the run failed, or if it has not found the deliberate defect."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--seed", type=int, default=0, help="seeds 0 to 4 together contain every event")
+    parser.add_argument("--minutes", type=float, default=20.0,
+                        help="the least duration of the days; with 0, growth is not measured")
+    parser.add_argument("--events", nargs="*", choices=(*EVENTS, "none"), metavar="EVENT",
+                        help=f"apply only these, or none: {', '.join(EVENTS)}")
+    parser.add_argument("--no-upgrade", action="store_true", help="start on this version")
+    parser.add_argument("--defect", choices=DEFECTS, help="run a defective product, and succeed if its check fails")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the nodes would outlive this process
+    folder = Path(tempfile.mkdtemp(prefix="soak-site-"))
+    print(f"seed {options.seed}, logs and data: {folder}", flush=True)
+    violations = find_violations(folder, options)
+    for violation in dict.fromkeys(violations):
+        print(f"FAILED {violation}")
+    has_passed = not violations
+    if options.defect:
+        has_passed = DEFECTS[options.defect].is_found(violations)
+        print(f"the check of {DEFECTS[options.defect].check} has {'found' if has_passed else 'MISSED'} the defect")
+    if not has_passed:
+        print(f"logs and data: {folder}\nto repeat this run: ./scripts/soak site {shlex.join(sys.argv[1:])}")
+        return 1
+    shutil.rmtree(folder)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
