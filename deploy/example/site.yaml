@@ -170,9 +170,26 @@ rules:
     names: "*.xml"
     batch_marker: "*.done"
     order: sender
+    results: private
     actions:
+      - convert charset=ascii  # if one file has a character that the bank does not accept, the whole batch fails
       - push connection=bank to=in/
       - move to=/:archive/payments/{{date}}/ exists=number
+    on_failure:
+      - move to=/{{user}}/rejected/
+
+  # The bank keeps one list of approved payees. After an outage, an older list never replaces its correction.
+  payees:
+    "on": upload
+    folders: [payments]
+    names: payees.csv
+    results: private
+    actions:
+      - convert charset=ascii
+      - push connection=bank to=lists/ overwrite=yes
+      - delete
+    on_failure:
+      - move to=/{{user}}/rejected/
 
   # A file is deleted only after the retailer has confirmed it with a signed receipt.
   invoices:
