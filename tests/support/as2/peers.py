@@ -66,9 +66,9 @@ class Received(NamedTuple):
     mdn: Entity | None
 
 
-def post(url: str, entity: Entity, ca: str | None = None) -> Entity:
+def post(url: str, entity: Entity, ca: str | None = None, timeout_s: float | None = None) -> Entity:
     """Sends a message or an MDN, and returns the response."""
-    with urllib3.PoolManager(ca_certs=ca, retries=False) as pool:
+    with urllib3.PoolManager(ca_certs=ca, retries=False, timeout=timeout_s) as pool:
         response = pool.request("POST", url, body=entity.body, headers=entity.headers)
     return Entity(dict(response.headers), response.data, response.status)
 
@@ -85,6 +85,7 @@ class Peer:
         self.id, self.their_id, self.their_certificate, self.terms = as2_id, "", "", Terms()
         self.url, self.mdn_url = f"http://127.0.0.1:{port}/as2", f"http://127.0.0.1:{port}/mdn"
         self.received: queue.Queue[Received] = queue.Queue()
+        self.on_message = self.received.put
         self.mdns: queue.Queue[Entity] = queue.Queue()
         self.key_file, self.certificate_file = folder / f"{port}.key", folder / f"{port}.crt"
         subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-noenc", "-days", "730", "-subj",
@@ -120,16 +121,24 @@ def _entity(found) -> Entity:
     return Entity(found["headers"], bytes.fromhex(found["body"]))
 
 
+class _Server(ThreadingHTTPServer):
+    def handle_error(self, *request: object) -> None:
+        if not isinstance(sys.exception(), ConnectionError):
+            super().handle_error(*request)
+
+
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_POST(self) -> None:
         peer, reply = self.server.peer, Entity({}, b"")
         request = Entity(dict(self.headers), self.rfile.read(int(self.headers["Content-Length"])))
+        if len(request.body) < int(self.headers["Content-Length"]):
+            return
         if self.path == "/mdn":
             peer.mdns.put(request)
         else:
-            peer.received.put(received := peer.receive(request))
+            peer.on_message(received := peer.receive(request))
             if received.mdn and not request.header("Receipt-Delivery-Option"):
                 reply = received.mdn
         self.send_response_only(200)
@@ -147,7 +156,7 @@ def running_peer(implementation: str, folder: Path, as2_id: str = "PARTNER") -> 
         pytest.skip(f"{implementation} is missing; run ./scripts/setup test-all")
     environment = os.environ | {variable: os.pathsep.join(map(str, libraries))}
     with (subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                           text=True) as process, ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server):
+                           text=True) as process, _Server(("127.0.0.1", 0), _Handler) as server):
         server.peer = Peer(process, as2_id, folder, server.server_port)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:

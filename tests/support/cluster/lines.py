@@ -195,9 +195,9 @@ class Lines:
 class ServerLine:
     """A line to a server on loopback, which is reached at `port` inside `with`."""
 
-    def __init__(self, server_port: int, round_trip_s: float = 0.0) -> None:
+    def __init__(self, server_port: int, round_trip_s: float = 0.0, port: int = 0) -> None:
         self._server_port, self._round_trip_s = server_port, round_trip_s
-        self._listener = socket.create_server((NODE_HOST, 0))
+        self._listener = socket.create_server((NODE_HOST, port))
         self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._listener.setblocking(False)
         self.port: int = self._listener.getsockname()[1]

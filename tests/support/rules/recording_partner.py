@@ -23,6 +23,7 @@ class RecordingPartner(Partner):
         self.root.mkdir(parents=True)
         self.key, self.host_key, self.address = folder / "login.key", folder / "host.pub", ""
         self.received: list[tuple[str, bytes]] = []
+        self.on_file = lambda path, content: self.received.append((path, content))
         self.is_down = False
         USER.write_private_key(self.key)
         self.key.chmod(0o600)
@@ -51,7 +52,7 @@ class _RecordedFiles(Files):
         partner = self._partner
         if step == "renamed":
             file = Path(os.fsdecode(self.map_path(paths[1])))
-            partner.received.append((os.path.relpath(file, partner.root), file.read_bytes()))
+            partner.on_file(os.path.relpath(file, partner.root), file.read_bytes())
         partner.connection = self.connection
         if partner.is_down:
             self.connection.abort()

@@ -1,0 +1,281 @@
+"""The example's company: its partners, their servers, and an administrator.
+
+Each role works in a thread of its own. The seed decides the files and the choices, but not their timing.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import secrets
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from raftmft.errors import RaftmftError
+from tests.soaks.site.clients import Access, Sftp
+from tests.soaks.site.configuration import adapted_example, reduce_to_released
+from tests.soaks.site.hosts import Hosts
+from tests.soaks.site.ledger import REFUSED, Ledger
+from tests.soaks.site.roles import ROLES, Role
+from tests.soaks.site.servers import Servers
+
+SERVERS = ("bank", "retailer", "scanner", "mail", "backup")
+DAY_S = 10
+GUARD_S = 600
+RUSH_LOGINS = 60
+PUSH_STEPS = ("opened", "closed", "rename", "renamed")
+SSH_ACCOUNTS, API_ACCOUNTS = ("supplier", "finance", "office"), ("shop", "finance", "office")
+PARTNERS = ("supplier", "warehouse", "shop")
+"""The partners that log in."""
+
+
+class Company:
+    """A context manager. Its methods are for one thread."""
+
+    backup_target = "nas"
+
+    def __init__(self, hosts: Hosts, ledger: Ledger, seed: int, folder: Path) -> None:
+        self.hosts, self.ledger, self.seed, self.folder = hosts, ledger, seed, folder
+        self.random = random.Random(seed)
+        self.access = Access(hosts, ledger, folder)
+        self._threads: list[threading.Thread] = []
+        self._stop = threading.Event()
+        self._errors: list[Exception] = []
+
+    def __enter__(self) -> Company:
+        self.folder.mkdir(parents=True, exist_ok=True)
+        with ExitStack() as stack:
+            self.servers = Servers(stack, self.folder, self.ledger, self.hosts.take_port)
+            self.restore_arguments = self.servers.backup_arguments
+            self.roles = {role.account: role(self.access, self.servers, self.seed) for role in ROLES}
+            self._keys = {account: self.access.new_key(account).read_text().strip() for account in SSH_ACCOUNTS}
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._stack:
+            self._end_threads()
+
+    def configure(self, released: bool) -> None:
+        """Follows the steps at the top of the example. With `released`, it omits what version 0.4.0 lacks."""
+        admin, is_first = self.hosts.admin, not self.access.secrets
+        site = adapted_example(self.servers, self.hosts.front.https_url(), self._keys)
+        if released:
+            reduce_to_released(site)
+        (file := self.folder / "site.yaml").write_text(yaml.safe_dump(site))
+        if is_first:
+            for name, role in (("helpdesk", "manager"), ("operations", "admin"), ("compliance", "admin")):
+                admin("admin-token", "create", name, "--role", role)
+            admin("retention", "keepers", "token:operations", "token:compliance")
+        with self.roles["finance"].busy:  # the rule for payments changes between two batches
+            self._finish_sending(self.roles["finance"])
+            admin("apply", "-f", str(file), "--yes")
+            if is_first:
+                self._add_credentials_and_backups()
+            if not released:
+                self._exchange_certificates(site)
+            for role in self.roles.values():
+                role.has_whole_example = not released
+
+    def _add_credentials_and_backups(self) -> None:
+        for account in ("warehouse", *API_ACCOUNTS):
+            self._issue_secret(account)
+        self.hosts.admin("backup", "target", "add", self.backup_target, *self.restore_arguments)
+        self.hosts.admin("backup", "target", "set", self.backup_target, "--schedule", "every 1m", "--keep-last", "3")
+
+    def _issue_secret(self, account: str) -> None:
+        user, secret = self.ledger.user_of(account), secrets.token_hex(12)
+        if account in API_ACCOUNTS:
+            secret = self.hosts.api().call("POST", f"/api/v1/users/{user}/api-keys", {"name": "daily"})["key"]
+        else:
+            self.hosts.admin("user", "set", user, "--password-stdin", input=secret.encode())
+        self.access.secrets[account] = secret
+
+    def _exchange_certificates(self, site: dict[str, Any]) -> None:
+        peer, admin = self.servers.retailer, self.hosts.admin
+        peer.id, peer.their_id = site["as2_partners"]["retailer"]["id"], site["as2_identities"]["company"]["id"]
+        peer.their_certificate = admin("as2", "identity", "certificate", "export", "company").stdout.decode()
+        admin("as2", "partner", "certificate", "add", "retailer", "--certificate-file", str(peer.certificate_file))
+
+    @property
+    def day(self) -> int:
+        """The number of days that every role has finished."""
+        return min(role.day for role in self.roles.values())
+
+    def start_days(self) -> None:
+        if not self._threads:
+            self._stop.clear()
+            for work in (*(role.work for role in self.roles.values()), self._administer):
+                self._threads.append(threading.Thread(target=self._repeat_daily, args=(work,), daemon=True))
+                self._threads[-1].start()
+
+    def stop_days(self) -> None:
+        """Lets each role finish its day."""
+        self._end_threads()
+        self.raise_errors()
+
+    def wait_for_days(self, count: int) -> None:
+        """Waits until every role has finished this many further days."""
+        for _ in range(count):
+            days = {role: role.day for role in self.roles.values()}
+            self._wait("the end of a day", lambda days=days: all(role.day > day for role, day in days.items()))
+
+    def raise_errors(self) -> None:
+        if self._errors:
+            raise self._errors[0]
+
+    def _repeat_daily(self, work: Callable[[], object]) -> None:
+        due = 0.0
+        try:
+            while not self._stop.wait(max(0.1, due - time.monotonic())):
+                due = time.monotonic() + DAY_S
+                work()
+        except Exception as error:
+            self._errors.append(error)
+
+    def _end_threads(self) -> None:
+        self._stop.set()
+        while self._threads:
+            self._threads.pop().join()
+
+    def _wait(self, what: str, condition: Callable[[], Any]) -> Any:
+        return self.hosts.wait(what, lambda: self.raise_errors() or condition(), GUARD_S)
+
+    def settle(self) -> None:
+        """Stops the days, and waits until every file has been sent, processed and collected."""
+        self.stop_days()
+        for role in self.roles.values():
+            self._finish_sending(role)
+        try:
+            self._wait("the end of all events and pulls", self._is_idle)
+        except AssertionError as error:
+            error.add_note(json.dumps([*self._events("failed"), *self._events("waiting")][-5:], indent=1))
+            raise
+        for role in self.roles.values():
+            with role.client() as client:
+                role.collect(client)
+
+    def _finish_sending(self, role: Role) -> None:
+        with role.client() as client:
+            self._wait(f"the remaining uploads of {role.account}", lambda: role.send(client))
+
+    def _is_idle(self) -> bool:
+        self.servers.collect_leftovers()
+        self._administer()
+        return not (any(self.servers.bank.root.glob("out/*")) or self._events("waiting") or self._events("failed"))
+
+    def _events(self, state: str, rule: str | None = None) -> list[dict[str, Any]]:
+        return self.hosts.api().get("/api/v1/events", state=state, rule=rule, limit=1000)["events"]
+
+    def _administer(self) -> None:
+        """Drops the failed events of bad files once those are set aside, retries the others, and dismisses misses."""
+        with suppress(RaftmftError):  # the member may be down, and the next round repeats this
+            api = self.hosts.api()
+            for event in reversed(self._events("failed")):
+                if not _is_senders_fault(event):
+                    self.hosts.report(f"retrying event {event['id']} of {event['rule']}: {event['error']}")
+                    api.call("POST", "/api/v1/events/retry", {"id": event["id"]})
+                elif all(one["facts"]["event"] != "action-failed" for one in self._events("waiting", event["rule"])):
+                    api.call("POST", "/api/v1/events/drop", {"id": event["id"]})
+            for miss in api.get("/api/v1/misses", state="open")["misses"]:
+                api.call("POST", "/api/v1/misses/dismiss", {"id": miss["id"]})
+
+    def outage(self, server: str, hanging: bool = False) -> AbstractContextManager[None]:
+        return self.servers.lines[server].outage(hanging=hanging)
+
+    def cut_push(self) -> None:
+        """The bank drops the connection at one step of a push."""
+        self.servers.bank.cut(step := self.random.choice(PUSH_STEPS))
+        self._wait(f"a push to reach the step {step}", lambda: step not in self.servers.bank.hooks)
+
+    @contextmanager
+    def held_push(self) -> Iterator[str]:
+        """The bank stalls at one step of a push. Yields the member that is pushing."""
+        step, is_reached, is_over = self.random.choice(PUSH_STEPS), threading.Event(), threading.Event()
+        self.servers.bank.hooks[step] = lambda *_: (is_reached.set(), is_over.wait(GUARD_S))
+        try:
+            self._wait(f"a push to reach the step {step}", is_reached.is_set)
+            yield self._wait("the member that pushes", lambda: [
+                one["member"] for one in self._events("waiting") if "bank" in one["destination"] and one["member"]])[-1]
+        finally:
+            del self.servers.bank.hooks[step]
+            is_over.set()
+
+    def login_rush(self) -> None:
+        """Many clients log in at once. A client may be told to try again, but never that its credentials are wrong."""
+        def log_in(role: Role) -> None:
+            with role.client() as client:
+                deadline = time.monotonic() + GUARD_S
+                while not client.get(role.own_file):
+                    assert client.last.outcome != REFUSED and time.monotonic() < deadline, f"in a rush: {client.last}"
+                    time.sleep(1)
+
+        with ThreadPoolExecutor(RUSH_LOGINS) as clients:
+            list(clients.map(log_in, [self.roles[self.random.choice(PARTNERS)] for _ in range(RUSH_LOGINS)]))
+
+    def rename_user(self) -> None:
+        """Renames a user during its work, and gives the old name to a new partner, who looks for the user's files."""
+        role = self.roles[self.random.choice((*PARTNERS, "finance"))]
+        old = self.ledger.user_of(role.account)
+        new, newcomer = f"{old}-ltd", f"successor-of-{old}"
+        self.hosts.report(f"renaming {old} to {new}")
+        self.hosts.admin("user", "rename", old, new, "--yes")
+        self.ledger.named(role.account, new)
+        with self.roles["office"].busy:  # the office may have been about to leave a file under the old name
+            self.hosts.admin("user", "add", old, "--group", "partners", "--key", str(self.access.new_key(newcomer)))
+        self.ledger.named(newcomer, old)
+        with Sftp(self.access, newcomer) as client:
+            for directory in ("/in", "/out", "/rejected"):
+                for name in client.list(directory):
+                    client.get(f"{directory}/{name}")
+            client.get(role.own_file)
+        self._wait_for_access(role)
+
+    @contextmanager
+    def revoke_user(self) -> Iterator[None]:
+        """Revokes a user, who keeps trying, also in an SFTP session from before. It has access again afterward."""
+        account = self.random.choice((*PARTNERS, "finance", "office"))
+        role, user = self.roles[account], self.ledger.user_of(account)
+        self.hosts.report(f"revoking {user}")
+        with role.client_class(self.access, account) as client:
+            self._wait(f"a download by {user}", lambda: client.get(role.own_file))
+            self.hosts.admin("user", "revoke", user, "--remove-password", "--yes")
+            self.ledger.revoked(account)
+            for _ in range(2):
+                client.get(role.own_file)
+        yield
+        self.ledger.readmitting(account)
+        if account in SSH_ACCOUNTS:
+            self.hosts.admin("user", "key", "add", user, f"{self.access.key(account)}.pub")
+        if account in self.access.secrets:
+            self._issue_secret(account)
+        self._wait_for_access(role)
+
+    def _wait_for_access(self, role: Role) -> None:
+        with role.client() as client:
+            self._wait(f"a download by {client.user}", lambda: client.get(role.own_file))
+
+    def edit_rule(self) -> None:
+        """Edits the rules for the bank while their events wait, and retries the oldest under the new definition."""
+        rules = yaml.safe_load((self.folder / "site.yaml").read_text())["rules"]
+        with self.outage("bank"):
+            self._wait("two waiting batches", lambda: len(self._events("waiting", "payments")) >= 2)
+            for name in sorted({"payments", "payees"} & set(rules)):
+                timeout = f" timeout={self.random.randint(40, 90)}s"
+                self.hosts.admin("rule", "set", name, *(
+                    f"--do={action}{timeout * action.startswith('push')}" for action in rules[name]["actions"]))
+                for event in self._events("waiting", name)[-1:]:
+                    self.hosts.admin("event", "retry", str(event["id"]), check=False)  # it may have ended
+
+
+def _is_senders_fault(event: dict[str, Any]) -> bool:
+    """Whether the first action could not convert or unpack the file. The checks find any good file that this drops."""
+    return (event["rule"] in ("payments", "payees", "unpack-sales") and event["facts"]["event"] == "upload"
+            and not event["actions_done"] and "batch" in event)

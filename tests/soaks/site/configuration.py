@@ -1,0 +1,73 @@
+"""Adapts deploy/example/site.yaml to the soak's servers and its short days."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import yaml
+
+from tests.soaks.site.servers import Servers
+from tests.support.cluster.released import CHECKOUT
+from tests.support.mailbox import PASSWORD
+from tests.support.repository.servers import private_file
+from tests.support.rules.action_world import CA_PEM
+
+EXAMPLE = CHECKOUT / "deploy/example/site.yaml"
+TRASH_S = 60
+Document = dict[str, Any]
+
+
+def adapted_example(servers: Servers, public_url: str, keys: dict[str, str]) -> Document:
+    """Changes only addresses, credentials and periods. `keys` has the users' public keys."""
+    site = yaml.safe_load(re.sub(r"(?<=icap://)[^/]+", servers.address("scanner"), EXAMPLE.read_text()))
+    site["options"] |= {"https.public_url": public_url,
+                        "rules.allowed_hosts": ",".join(map(servers.address, servers.lines))}
+    for user, key in keys.items():
+        site["users"][user]["keys"] = [key]
+    bank = servers.bank
+    site["connections"]["bank"] |= {"url": f"sftp://trading@{servers.address('bank')}",
+                                    "host_key": bank.host_key.read_text(), "key": {"file": str(bank.key)}}
+    site["connections"]["retailer"]["url"] = f"http://{servers.address('retailer')}/as2"
+    site["mail"] |= {"server": servers.address("mail"), "ca": CA_PEM,
+                     "password": {"file": str(private_file(bank.key.with_name("mail.password"), PASSWORD))}}
+    others = set(re.findall(r"://(?:\w+@)?([\w.-]+)", yaml.safe_dump(site))) - {"127.0.0.1"}
+    assert not others, f"the example names servers that the soak does not run: {others}"
+    _shorten_periods(site)
+    return site
+
+
+def _shorten_periods(site: Document) -> None:
+    site["options"]["trash.default_s"] = TRASH_S
+    site["jobs"]["statements"] |= {"schedule": "every 10s", "stable_for_s": 1}
+    for policy in site["retention"].values():
+        if "trash_s" in policy:
+            policy["trash_s"] = TRASH_S
+    site["retention"]["/:quarantine"]["expire_s"] = 300
+    for expectation in site["expectations"].values():
+        if "collect_s" in expectation:
+            expectation["collect_s"] = 60
+        else:
+            _remove(expectation, "by", "days", "zone", "holidays")
+            expectation["schedule"] = "every 20s"
+
+
+def reduce_to_released(site: Document) -> None:
+    """Removes what version 0.4.0 lacks. Payment files and markers are then pushed one by one."""
+    _remove(site, "as2_identities", "as2_partners")
+    _remove(site["options"], "as2.enabled", "trash.default_s")
+    del site["users"]["retailer"], site["connections"]["retailer"], site["rules"]["invoices"], site["rules"]["payees"]
+    site["rules"]["alerts"]["on"].remove("action-failed")
+    for rule in site["rules"].values():
+        if marker := rule.pop("batch_marker", None):
+            rule["names"] += f",{marker}"
+        _remove(rule, "order", "results", "on_failure")
+        rule["actions"] = [action for action in rule["actions"] if not action.startswith("convert")]
+    for expectation in site["expectations"].values():
+        if "path" in expectation:
+            expectation["folder"] = expectation.pop("path")
+
+
+def _remove(entry: Document, *fields: str) -> None:
+    for field in fields:
+        entry.pop(field, None)

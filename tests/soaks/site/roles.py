@@ -1,0 +1,257 @@
+"""What each partner and department does in a day. The names are the same every day, and the contents never are."""
+
+from __future__ import annotations
+
+import io
+import random
+import threading
+import time
+import zipfile
+from collections import deque
+from typing import Any
+
+from tests.soaks.site.clients import Access, As2, Client, Ftps, Https, InterruptedSftp, Sftp
+from tests.soaks.site.ledger import ACKNOWLEDGED, digest_of
+from tests.soaks.site.servers import VIRUS, Servers
+
+INLINE, ONE_CHUNK, SEVERAL_CHUNKS = 600, 70_000, 2_600_000
+ATTEMPTS, RETRY_PAUSE_S = 3, 1
+NOT_ASCII = "€".encode()
+PRIVATE_FILES = (("warehouse", "inbox/{user}/stock.csv"), ("supplier", "inbox/{user}/terms.txt"),
+                 ("supplier", "outbox/{user}/purchase.csv"), ("shop", "errors/{user}/sales.zip"),
+                 ("finance", "statements/statement.xml"), ("finance", "{user}/rejected/payees.csv"))
+"""Files that others ask for, with the account whose name is in the path."""
+
+
+class Role:
+    """Sends its files in order, and repeats each until it is acknowledged. It adds no files while some are unsent."""
+
+    account: str
+    client_class: type[Client] = Sftp
+    own_file = ""
+    """A file that stays readable for this account."""
+
+    def __init__(self, access: Access, servers: Servers, seed: int) -> None:
+        self.access, self.servers, self.ledger = access, servers, access.ledger
+        self.random = random.Random(f"{seed} {self.account}")
+        self.day = 0
+        self.has_whole_example = False
+        self.busy = threading.Lock()
+        self.unsent: deque[tuple[str, bytes, dict[str, Any]]] = deque()
+        self._known: set[str] = set()
+
+    def client(self) -> Client:
+        return self.client_class(self.access, self.account)
+
+    def work(self) -> None:
+        with self.busy, self.client() as client:
+            if not self.unsent:
+                self.prepare(client)
+            self.send(client)
+            self.collect(client)
+            self.ask_for_foreign_file(client)
+        self.day += 1
+
+    def prepare(self, client: Client) -> None:
+        """Queues the day's files."""
+
+    def collect(self, client: Client) -> None:
+        """Downloads what others have sent."""
+
+    def send(self, client: Client) -> bool:
+        """Returns whether nothing is left to send."""
+        for _ in range(ATTEMPTS):
+            while self.unsent:
+                path, content, expected = self.unsent[0]
+                if client.put(path, content, **expected) != ACKNOWLEDGED:
+                    expected.pop("is_resumed", None)
+                    break
+                self.unsent.popleft()
+            else:
+                return True
+            time.sleep(RETRY_PAUSE_S)
+        return False
+
+    def ask_for_foreign_file(self, client: Client) -> None:
+        owner, path = self.random.choice([file for file in PRIVATE_FILES if file[0] != self.account])
+        path = path.format(user=self.ledger.user_of(owner))
+        in_folder = path.partition("/")[2]
+        path = self.random.choice([f"/{path}", f"/:{path}", f"/in/../{in_folder}", f"/../{path}"])
+        if self.day % 2:
+            client.list(path.rpartition("/")[0])
+        else:
+            client.get(path)
+        client.get(self.random.choice([f"/in/{in_folder}", f"/in/{path.rpartition('/')[2]}"]))
+
+    def content(self, *sizes: int) -> bytes:
+        size = self.random.choice(sizes or (INLINE, INLINE, 5000, ONE_CHUNK))
+        return f"{self.account}, day {self.day}: {self.random.randbytes(size // 2).hex()}".encode()
+
+    def queue(self, path: str, content: bytes, **expected: Any) -> None:
+        self.unsent.append((path, content, expected))
+
+    def for_office(self, name: str) -> dict[str, Any]:
+        """What the ledger expects of a partner's file."""
+        is_order = name.startswith("order")
+        return {"readers": ("office", "finance") if is_order else ("office",), "is_archived": is_order,
+                "destinations": (("office", f"/inbox/{self.ledger.user_of(self.account)}/{name}"),)}
+
+    def sometimes_send_virus(self, client: Client, name: str) -> None:
+        if self.day % 4 == 1:
+            client.put(f"/in/{name}", self.content() + VIRUS, is_infected=True)
+
+    def take_files(self, client: Client, directory: str, keep: tuple[str, ...] = ()) -> None:
+        for name in client.list(directory):
+            if not name.endswith(".part") and client.get(f"{directory}/{name}") and name not in keep:
+                client.delete(f"{directory}/{name}")
+
+    def read_new_files(self, client: Client, directory: str) -> None:
+        for name in client.list(directory):
+            if (path := f"{directory}/{name}") not in self._known and client.get(path):
+                self._known.add(path)
+
+
+class Partner(Role):
+    def collect(self, client: Client) -> None:
+        client.list("/in")
+        self.take_files(client, "/out")
+
+
+class Supplier(Partner):
+    account, own_file = "supplier", "/in/terms.txt"
+
+    def prepare(self, client: Client) -> None:
+        self.sometimes_send_virus(client, "order-confirmation.csv")
+        if self.day % 3 == 0:
+            self.queue(self.own_file, self.content(), **self.for_office("terms.txt"))
+            catalog = self.content(SEVERAL_CHUNKS)
+            expected = self.for_office("catalog.pdf") | {"temporary_path": "/in/catalog.pdf.part"}
+            with InterruptedSftp(self.access, self.account) as interrupted:
+                if interrupted.put("/in/catalog.pdf", catalog, **expected) != ACKNOWLEDGED:
+                    self.queue("/in/catalog.pdf", catalog, is_resumed=True, **expected)
+        self.queue("/in/order-confirmation.csv", self.content(), temporary_path="/in/order-confirmation.csv.part",
+                   **self.for_office("order-confirmation.csv"))
+
+
+class Warehouse(Partner):
+    """Sends nothing on four days of twelve, which is long enough to miss a deadline."""
+
+    account, client_class, own_file = "warehouse", Ftps, "/in/stock.csv"
+
+    def prepare(self, client: Client) -> None:
+        self.sometimes_send_virus(client, "stock.csv")
+        if self.day % 12 not in range(3, 7):
+            for _ in range(self.random.randint(1, 2)):
+                self.queue(self.own_file, self.content(INLINE, ONE_CHUNK, 1_200_000), **self.for_office("stock.csv"))
+
+
+class Shop(Partner):
+    account, client_class, own_file = "shop", Https, "/in/returns.csv"
+
+    def prepare(self, client: Client) -> None:
+        self.sometimes_send_virus(client, "returns.csv")
+        self.queue(self.own_file, self.content(), **self.for_office("returns.csv"))
+        if self.has_whole_example and self.day % 5 == 2:
+            self.queue("/in/sales.zip", self.content(INLINE), is_unprocessable=True,
+                       **self.for_office("sales/sales.csv"))
+        entries = {"sales.csv": self.content(ONE_CHUNK, ONE_CHUNK, SEVERAL_CHUNKS), "totals.csv": self.content(INLINE)}
+        with zipfile.ZipFile(packed := io.BytesIO(), "w") as archive:
+            for name, content in entries.items():
+                archive.writestr(name, content)
+        self.queue("/in/sales.zip", packed.getvalue(), **self.for_office("sales/sales.csv"),
+                   entries=tuple((name, digest_of(content)) for name, content in entries.items()))
+
+
+class Retailer(Role):
+    account = "retailer"
+    _client: As2 | None = None
+
+    def client(self) -> Client:
+        if not (self._client and self.unsent):  # an unsent file keeps its Message-ID
+            self._client = As2(self.access, self.account, self.servers.retailer)
+        return self._client
+
+    def prepare(self, client: Client) -> None:
+        if self.has_whole_example:
+            self.sometimes_send_virus(client, "order.edi")
+            self.queue("/in/order.edi", self.content(), **self.for_office("order.edi"))
+
+    def ask_for_foreign_file(self, client: Client) -> None:
+        """AS2 has no downloads."""
+
+
+class Finance(Role):
+    account, own_file = "finance", "/statements/statement.xml"
+
+    def client(self) -> Client:
+        """With HTTPS, each file of a batch has a session of its own."""
+        return (Https if self.has_whole_example and self.day % 2 else Sftp)(self.access, self.account)
+
+    def prepare(self, client: Client) -> None:
+        self._queue_batch(is_bad=self.has_whole_example and self.day % 7 == 2)
+        if self.has_whole_example:
+            for _ in range(self.random.randint(1, 2)):
+                is_bad = self.random.random() < 0.15
+                self.queue("/payments/payees.csv", self.content() + NOT_ASCII * is_bad, is_unprocessable=is_bad,
+                           destinations=(("bank", "lists/payees.csv"),), sequence="payees")
+
+    def _queue_batch(self, *, is_bad: bool) -> None:
+        files = {f"payment-{letter}.xml": self.content() for letter in "abc"[:self.random.randint(2, 3)]}
+        if is_bad:
+            files[self.random.choice(list(files))] += NOT_ASCII
+        digests = tuple(map(digest_of, files.values()))
+        for name, content in (files | {"batch.done": self.content(32)}).items():
+            order = {"sequence": "payments", "announces": () if name in files else digests}
+            self.queue(f"/payments/{name}", content, destinations=(("bank", f"in/{name}"),), is_archived=not is_bad,
+                       is_unprocessable=is_bad, **(order if self.has_whole_example else {}))
+
+    def collect(self, client: Client) -> None:
+        self.read_new_files(client, "/statements")
+
+
+class Office(Role):
+    account, own_file = "office", "/outbox/notes.txt"
+
+    def client(self) -> Client:
+        return (Https if self.day % 3 == 2 else Sftp)(self.access, self.account)
+
+    def prepare(self, client: Client) -> None:
+        self.queue(self.own_file, self.content(INLINE))
+        partner, name = self.random.choice([("warehouse", "shipments.csv"), ("shop", "prices.csv")])
+        self._leave(client, partner, name)
+        self._leave(client, "supplier", "purchase.csv")
+        if self.has_whole_example:
+            for name in ("invoice-a.edi", "invoice-b.edi"):
+                self.queue(f"/outbox/retailer/{name}", self.content(), readers=("retailer",), sequence="invoices",
+                           destinations=(("retailer", name),))
+
+    def _leave(self, client: Client, partner: str, name: str) -> None:
+        """Is not repeated, because the path may belong to someone else after a rename."""
+        client.put(f"/outbox/{self.ledger.user_of(partner)}/{name}", self.content(), readers=(partner,),
+                   destinations=((partner, f"/out/{name}"),))
+
+    def collect(self, client: Client) -> None:
+        for partner in ("supplier", "warehouse", *["retailer"] * self.has_whole_example):
+            self.take_files(client, f"/inbox/{self.ledger.user_of(partner)}", keep=("stock.csv", "terms.txt"))
+        client.get(f"/inbox/{self.ledger.user_of('shop')}/returns.csv")
+        self.take_files(client, f"/inbox/{self.ledger.user_of('shop')}/sales")
+
+
+class Bank(Role):
+    """Offers the next statement on its own server as soon as the previous one is gone."""
+
+    account = "bank"
+
+    def work(self) -> None:
+        self.servers.collect_leftovers()
+        if not (file := self.servers.bank.root / "out/statement.xml").exists():
+            content, path = self.content(), f"/statements/{file.name}"
+            with self.ledger.upload(self.account, "pull", path, content, readers=("finance",),
+                                    destinations=(("finance", path),)) as upload:
+                (draft := self.servers.bank.root / "draft").write_bytes(content)
+                draft.rename(file)
+                upload.outcome = ACKNOWLEDGED
+        self.day += 1
+
+
+ROLES = (Supplier, Warehouse, Shop, Retailer, Finance, Office, Bank)
