@@ -115,6 +115,9 @@ nav:
       - reference/api.md
       - reference/metrics.md
       - reference/exit-codes.md
+      - reference/accounts.md
+      - reference/links.md
+      - reference/imports.md
       - reference/file-policies.md
       - reference/backup-format.md
       - reference/clients.md
