@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -112,7 +113,7 @@ class Company:
     def start_days(self) -> None:
         if not self._threads:
             self._stop.clear()
-            for work in (*(role.work for role in self.roles.values()), self._administer):
+            for work in (*(partial(self._work, role) for role in self.roles.values()), self._administer):
                 self._threads.append(threading.Thread(target=self._repeat_daily, args=(work,), daemon=True))
                 self._threads[-1].start()
 
@@ -123,13 +124,19 @@ class Company:
 
     def wait_for_days(self, count: int) -> None:
         """Waits until every role has finished this many further days."""
-        for _ in range(count):
-            days = {role: role.day for role in self.roles.values()}
-            self._wait("the end of a day", lambda days=days: all(role.day > day for role, day in days.items()))
+        for day in range(first := self.day, first + count):
+            self._wait(f"the end of day {day}", lambda day=day: self.day > day)
 
     def raise_errors(self) -> None:
         if self._errors:
             raise self._errors[0]
+
+    def _work(self, role: Role) -> None:
+        """A role then waits for the others, so that no backlog grows on a slow machine."""
+        if role.day == self.day:
+            role.work()
+        while role.day > self.day and not self._stop.wait(0.2):
+            pass
 
     def _repeat_daily(self, work: Callable[[], object]) -> None:
         due = 0.0

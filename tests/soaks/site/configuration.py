@@ -14,7 +14,7 @@ from tests.support.repository.servers import private_file
 from tests.support.rules.action_world import CA_PEM
 
 EXAMPLE = CHECKOUT / "deploy/example/site.yaml"
-TRASH_S = 60
+TRASH_S = 30
 Document = dict[str, Any]
 
 
@@ -43,7 +43,7 @@ def _shorten_periods(site: Document) -> None:
     for policy in site["retention"].values():
         if "trash_s" in policy:
             policy["trash_s"] = TRASH_S
-    site["retention"]["/:quarantine"]["expire_s"] = 300
+    site["retention"]["/:quarantine"]["expire_s"] = TRASH_S
     for expectation in site["expectations"].values():
         if "collect_s" in expectation:
             expectation["collect_s"] = 60

@@ -11,7 +11,7 @@ from collections import deque
 from typing import Any
 
 from tests.soaks.site.clients import Access, As2, Client, Ftps, Https, InterruptedSftp, Sftp
-from tests.soaks.site.ledger import ACKNOWLEDGED, digest_of
+from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, digest_of
 from tests.soaks.site.servers import VIRUS, Servers
 
 INLINE, ONE_CHUNK, SEVERAL_CHUNKS = 600, 70_000, 2_600_000
@@ -47,9 +47,9 @@ class Role:
         with self.busy, self.client() as client:
             if not self.unsent:
                 self.prepare(client)
-            self.send(client)
-            self.collect(client)
-            self.ask_for_foreign_file(client)
+            if self.send(client) or client.last.outcome == REFUSED:
+                self.collect(client)
+                self.ask_for_foreign_file(client)
         self.day += 1
 
     def prepare(self, client: Client) -> None:

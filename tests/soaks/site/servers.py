@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import threading
 import time
@@ -81,6 +82,7 @@ class Servers:
             (self.bank.root / directory).mkdir()
         self.retailer = stack.enter_context(running_peer(PYAS2LIB, folder))
         self.retailer.on_message = self._receive_at_retailer
+        logging.getLogger("mail.log").disabled = True  # aiosmtpd logs every login and every lost connection
         self.mail = stack.enter_context(Mailbox("starttls"))
         backup = stack.enter_context(Sshd(folder / "backup"))
         ports = {"bank": _port_of(self.bank.address), "retailer": urlsplit(self.retailer.url).port,
