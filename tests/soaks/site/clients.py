@@ -68,10 +68,6 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.file.unlink(missing_ok=True)
 
-    @property
-    def user(self) -> str:
-        return self.ledger.user_of(self.account)
-
     def put(self, path: str, content: bytes, **expected: Any) -> str:
         """Returns the outcome. `expected` has fields of the ledger's Upload."""
         self.file.write_bytes(content)
@@ -146,7 +142,7 @@ class Sftp(Client):
 
     def _run(self, command: str, limit_s: float = TIMEOUT_S) -> str:
         self._process = self._process or subprocess.Popen(
-            self.access.hosts.front.sftp_command("n1", *self._options, "-o", "LogLevel=ERROR", user=self.user,
+            self.access.hosts.front.sftp_command("n1", *self._options, "-o", "LogLevel=ERROR", user=self.last.user,
                                                  key=str(self.access.key(self.account))),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
         output = ""
@@ -187,7 +183,8 @@ class _Curl(Client):
     def _curl(self, path: str, *options: object) -> str:
         done = subprocess.run(
             ["curl", "-qsS", "--noproxy", "*", "--path-as-is", "--max-time", str(TIMEOUT_S),
-             "--cacert", self.access.hosts.front.ca, "--user", f"{self.user}:{self.access.secrets[self.account]}",
+             "--cacert", self.access.hosts.front.ca,
+             "--user", f"{self.last.user}:{self.access.secrets[self.account]}",
              "-w", "\n%{response_code}", *options, *self._target(quote(path))],
             capture_output=True, text=True, errors="replace")
         output, _, status = done.stdout.rpartition("\n")

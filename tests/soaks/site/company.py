@@ -40,7 +40,7 @@ PARTNERS = ("supplier", "warehouse", "shop")
 class Company:
     """A context manager. Its methods are for one thread."""
 
-    backup_target = "nas"
+    BACKUP_TARGET = "nas"
 
     def __init__(self, hosts: Hosts, ledger: Ledger, seed: int, folder: Path) -> None:
         self.hosts, self.ledger, self.seed, self.folder = hosts, ledger, seed, folder
@@ -54,7 +54,7 @@ class Company:
         self.folder.mkdir(parents=True, exist_ok=True)
         with ExitStack() as stack:
             self.servers = Servers(stack, self.folder, self.ledger, self.hosts.take_port)
-            self.restore_arguments = self.servers.backup_arguments
+            self.backup_arguments = self.servers.backup_arguments
             self.roles = {role.account: role(self.access, self.servers, self.seed) for role in ROLES}
             self._keys = {account: self.access.new_key(account).read_text().strip() for account in SSH_ACCOUNTS}
             self._stack = stack.pop_all()
@@ -88,8 +88,8 @@ class Company:
     def _add_credentials_and_backups(self) -> None:
         for account in ("warehouse", *API_ACCOUNTS):
             self._issue_secret(account)
-        self.hosts.admin("backup", "target", "add", self.backup_target, *self.restore_arguments)
-        self.hosts.admin("backup", "target", "set", self.backup_target, "--schedule", "every 1m", "--keep-last", "3")
+        self.hosts.admin("backup", "target", "add", self.BACKUP_TARGET, *self.backup_arguments)
+        self.hosts.admin("backup", "target", "set", self.BACKUP_TARGET, "--schedule", "every 1m", "--keep-last", "3")
 
     def _issue_secret(self, account: str) -> None:
         user, secret = self.ledger.user_of(account), secrets.token_hex(12)
@@ -267,7 +267,7 @@ class Company:
 
     def _wait_for_access(self, role: Role) -> None:
         with role.client() as client:
-            self._wait(f"a download by {client.user}", lambda: client.get(role.own_file))
+            self._wait(f"a download by {role.account}", lambda: client.get(role.own_file))
 
     def edit_rule(self) -> None:
         """Edits the rules for the bank while their events wait, and retries the oldest under the new definition."""

@@ -124,7 +124,7 @@ class Supplier(Partner):
         self.sometimes_send_virus(client, "order-confirmation.csv")
         if self.day % 3 == 0:
             self.queue(self.own_file, self.content(), **self.for_office("terms.txt"))
-            catalog = self.content(SEVERAL_CHUNKS)
+            catalog = self.content(SEVERAL_CHUNKS + 2 * self.day)  # the records of a resumed upload have only its size
             expected = self.for_office("catalog.pdf") | {"temporary_path": "/in/catalog.pdf.part"}
             with InterruptedSftp(self.access, self.account) as interrupted:
                 if interrupted.put("/in/catalog.pdf", catalog, **expected) != ACKNOWLEDGED:
@@ -207,6 +207,7 @@ class Finance(Role):
 
     def collect(self, client: Client) -> None:
         self.read_new_files(client, "/statements")
+        self.read_new_files(client, "/rejected")
 
 
 class Office(Role):
