@@ -65,7 +65,7 @@ def test_a_cluster_begins_with_the_first_level(world: World) -> None:
     assert levels.CURRENT.newest == LEVELS[-1].number, "what this program knows"
 
 
-def test_the_level_rises_once_all_that_are_listed_know_it(tmp_path: Path) -> None:
+def test_the_level_rises_only_when_all_members_support_it(tmp_path: Path) -> None:
     world = NextWorld(tmp_path / "s", boots=2)
     assert world.refused(c.FeatureRaise(NEXT)) == Code.CONFLICT, "nothing was heard of n3 yet"
     world.ok(c.MemberBoot("id-n3", b"old", "1", BEFORE))
@@ -96,7 +96,7 @@ def test_an_upgrade_that_skips_releases_gives_the_same_layout_and_defaults() -> 
         assert set(direct.machine._db.execute(query)) == set(stepwise.machine._db.execute(query))
 
 
-def test_a_host_that_was_admitted_and_never_ran_counts(tmp_path: Path) -> None:
+def test_an_admitted_host_that_never_started_can_block_a_new_level(tmp_path: Path) -> None:
     world = NextWorld(tmp_path / "s")
     world.ok(c.TokenCreate("ab" * 32, "active", HOUR_MS))
     spec = c.MemberSpec("id-n4", "n4", "10.0.0.4", 1, 2, 3, "4" * 64)
@@ -108,12 +108,12 @@ def test_a_host_that_was_admitted_and_never_ran_counts(tmp_path: Path) -> None:
     world.rise()
 
 
-def test_nobody_raises_the_level_of_a_cluster_that_is_not_made(tmp_path: Path) -> None:
+def test_the_level_cannot_be_raised_before_the_bootstrap(tmp_path: Path) -> None:
     world = World(tmp_path / "s", bootstrap=False)
     assert world.refused(c.FeatureRaise(NEXT)) == Code.INVALID
 
 
-def test_levels_have_no_gap_and_the_first_brings_nothing() -> None:
+def test_levels_must_be_consecutive_and_the_first_has_no_migration() -> None:
     for wrong in ([Level(2, "x")], [Level(1, "x"), Level(3, "y")], [Level(1, "x", ("CREATE TABLE x (x)",))]):
         with pytest.raises(AssertionError):
             Features(wrong)
@@ -138,7 +138,7 @@ def test_a_command_of_a_later_level_leaves_no_trace(tmp_path: Path) -> None:
 
 
 # --- too old ---------------------------------------------------------------------------------------------------------
-def test_too_old_a_program_stops_at_the_entry_that_raises_the_level(tmp_path: Path) -> None:
+def test_an_outdated_program_stops_at_the_entry_that_raises_the_level(tmp_path: Path) -> None:
     world = NextWorld(tmp_path / "s")
     entries = [*world.entries]
     world.rise()
@@ -149,7 +149,7 @@ def test_too_old_a_program_stops_at_the_entry_that_raises_the_level(tmp_path: Pa
     assert old.applied == entries[-1].index, "and does not apply it"
 
 
-def test_too_old_a_program_gets_no_epoch_and_is_not_admitted(risen: NextWorld) -> None:
+def test_an_outdated_program_can_neither_boot_nor_join(risen: NextWorld) -> None:
     risen.ok(c.TokenCreate("ab" * 32, "active", HOUR_MS))
     spec = c.MemberSpec("id-n4", "n4", "10.0.0.4", 1, 2, 3, "4" * 64)
     for command in (c.MemberBoot("id-n1", b"again", "1", BEFORE), c.MemberAdmit("ab" * 32, "k", spec, 5, "1", BEFORE)):
@@ -160,7 +160,7 @@ def test_too_old_a_program_gets_no_epoch_and_is_not_admitted(risen: NextWorld) -
     assert risen.refused(c.MemberAdmit("ab" * 32, "k", spec, 5, "1", BEFORE)) == Code.CONFLICT, "nor a second time"
 
 
-def test_too_old_a_program_refuses_the_state_and_a_snapshot_of_it(risen: NextWorld, tmp_path: Path) -> None:
+def test_an_outdated_program_refuses_a_newer_state_or_snapshot(risen: NextWorld, tmp_path: Path) -> None:
     copy_state(risen.machine.path, str(tmp_path / "copy"))
     digest = risen.machine.digest()
     risen.machine.close()
@@ -190,7 +190,7 @@ def test_a_newer_program_takes_an_older_state_and_changes_nothing_in_it(world: W
     assert world.machine.digest() == digest, "and an older program may go on with it"
 
 
-def test_the_level_comes_with_a_snapshot(risen: NextWorld, tmp_path: Path) -> None:
+def test_loading_a_snapshot_adopts_its_feature_level(risen: NextWorld, tmp_path: Path) -> None:
     copy_state(risen.machine.path, str(tmp_path / "copy"))
     behind = next_machine(tmp_path / "behind")
     assert behind.settings.level == BASELINE

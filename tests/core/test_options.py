@@ -31,7 +31,7 @@ def test_defaults_are_typed(world: World) -> None:
 
 
 @pytest.mark.parametrize("key", OPTIONS)
-def test_every_default_and_its_text_there_and_back(world: World, key: str) -> None:
+def test_every_default_round_trips_through_its_text(world: World, key: str) -> None:
     option, row = OPTIONS[key], world.machine.options.row(key)
     assert row is not None
     assert option.render(option.parse(row.default)) == row.default == row.value
@@ -44,7 +44,7 @@ def test_every_default_and_its_text_there_and_back(world: World, key: str) -> No
      (ip_network("10.0.0.0/8"), ip_network("192.0.2.1/32"), ip_network("fd00::/8"))),
     ("login.max_startups", "10:50:20", "10:50:20", Startups(10, 50, 20)),
 ])
-def test_a_value_is_kept_in_one_form(world: World, key: str, text: str, stored: str, value: object) -> None:
+def test_values_are_stored_in_canonical_form(world: World, key: str, text: str, stored: str, value: object) -> None:
     assert world.ok(c.ConfigSet(key, text, "op")) == {"value": stored}
     assert get(world, key) == value
     row = world.machine.options.row(key)

@@ -79,7 +79,7 @@ def test_below_level_11_the_field_is_rejected_as_by_the_released_program_and_is_
     assert for_level(Change("set", "user", "u", {"protocols": "", "note": "x"}), EXPECTED_FILES).fields == {"note": "x"}
 
 
-def test_every_record_of_a_session_has_its_protocol_wherever_the_packs_end(w):
+def test_every_record_of_a_session_has_its_protocol_regardless_of_pack_boundaries(w):
     w.do("set user ann", protocols="all")
     sessions = {w.ann: "sftp", w.bob: "sftp"}
     for number in range(3):

@@ -112,7 +112,7 @@ def test_five_failed_validations_stop_all_orders_for_the_rest_of_the_hour(w):
     assert w.begins()
 
 
-def test_no_command_shortens_a_retry_after_but_one_from_a_wrong_clock_is_ignored(w):
+def test_a_retry_after_delay_cannot_be_skipped_unless_the_clock_was_wrong(w):
     w.fail(retry_after_ms=2 * DAY_MS)
     w.enable()
     assert w.wait_ms == 2 * DAY_MS and not w.apply(c.AcmeRenew()).ok

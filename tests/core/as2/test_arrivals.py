@@ -181,7 +181,7 @@ def test_a_session_needs_the_protocol_and_the_partner(w):
     assert w.refused(login(w, "bob")) == Code.STALE_CREDENTIAL
 
 
-def test_the_login_check_knows_that_a_partner_needs_no_credential_of_its_user(w):
+def test_the_login_check_requires_a_partner_but_no_credential_for_an_as2_user(w):
     def problem(user):
         w.do(f"set user {user}", protocols="as2")
         return verdicts.login_problem(w.machine, w.machine.users.get(user), w.now_ms, has_https_port=lambda: True)

@@ -97,7 +97,7 @@ def test_a_missing_mdn_fails_the_event_and_a_late_one_completes_it(r, after_ms):
     assert (r.machine.backlog.failed(), event(r).step, r.due()) == ({}, 1, [1])
 
 
-def test_the_end_of_a_wait_is_the_last_use_of_its_connection(r):
+def test_an_mdn_or_its_timeout_updates_the_last_result_of_the_connection(r):
     upload(r)
     message = send(r)
     time_out(r)
@@ -142,7 +142,7 @@ def test_later_actions_keep_their_order(r, waits):
     assert r.due() == [2]
 
 
-def test_the_order_sender_sends_a_file_only_after_the_previous_wait(r):
+def test_ordering_by_sender_delays_a_file_until_the_previous_mdn_wait_ends(r):
     upload(r, "a b", order="sender")
     send(r)
     assert r.due() == []

@@ -123,7 +123,7 @@ def test_the_preview_of_a_release_counts_the_evidence_that_then_expires(world, s
 @pytest.mark.parametrize(("query", "wanted"), [
     ({}, range(9)), ({"partner": "p1"}, (1, 3, 5, 7)), ({"name": "[05].EDI"}, (0, 5)), ({"direction": "in"}, ()),
     ({"message_id": "<2.edi@us>", "partner": "p0", "state": "sending"}, (2,))])
-def test_bounded_pages_have_each_match_once(scenes, store, monkeypatch, query, wanted):
+def test_a_paged_search_returns_each_match_exactly_once(scenes, store, monkeypatch, query, wanted):
     monkeypatch.setattr(messages, "MAX_SEARCHED", 3)
     numbers = [scenes.as2_message(f"{n}.edi", f"p{n % 2}") for n in range(9)]
     found, before = store.page(2, **query)

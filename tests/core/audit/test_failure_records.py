@@ -52,7 +52,7 @@ def test_the_uploads_of_a_dead_member_or_worker_are_recorded(r, ending):
 
 
 @pytest.mark.parametrize("is_reported_first", [False, True])
-def test_an_upload_that_both_the_member_and_the_expiry_know_is_recorded_once(r, is_reported_first):
+def test_a_failed_upload_is_recorded_once_if_its_member_both_reports_it_and_expires(r, is_reported_first):
     commands = [c.ExpireMember("id-n1", r.machine.members.epoch("id-n1")),
                 batch(failed(upload=r.begin(r.ann, "f/a.csv")["upload"]))]
     for command in commands[::-1] if is_reported_first else commands:

@@ -46,7 +46,7 @@ def test_every_change_login_and_open_has_its_record_in_log_order(busy: World) ->
     assert [r["outcome"] for r in records if r["kind"] == "open"] == ["ok, to write", "ok"]
 
 
-def test_admin_commands_are_recorded_each(world: World) -> None:
+def test_each_admin_command_is_recorded(world: World) -> None:
     before = world.machine.audit.count
     world.user()
     world.ok(c.UserSet("ann", quota_bytes=1))
@@ -116,7 +116,7 @@ def test_verify_may_begin_anywhere(busy: World) -> None:
     assert audit.verify(indexes[1]) == indexes[2]
 
 
-def test_queries_filter(busy: World) -> None:
+def test_queries_filter_by_user_kind_path_index_and_time(busy: World) -> None:
     audit = busy.machine.audit
     everything = audit.query()
     for filters in ({"user": "bob"}, {"kind": "open"}, {"user": "ann", "kind": "publish"}):
@@ -141,7 +141,7 @@ def test_paging_by_index_loses_nothing_when_an_entry_has_many_records(world: Wor
     assert seen == [f"a{i}" for i in range(7)] + [f"b{i}" for i in range(3)]
 
 
-def test_names_that_are_no_text_are_escaped_without_ambiguity(world: World) -> None:
+def test_non_utf8_names_are_escaped_unambiguously(world: World) -> None:
     world.user()
     session = world.login()
     world.ok(c.Mkdir(session, (b"a\xff",)))
@@ -163,7 +163,7 @@ def test_a_reader_in_another_connection_sees_whole_batches_only(busy: World) -> 
     reader.close()
 
 
-def test_the_newest_records_that_fit_oldest_first(world: World) -> None:
+def test_a_query_for_the_newest_records_returns_them_oldest_first(world: World) -> None:
     for number in range(6):
         world.user(f"u{number}")
     every = world.machine.audit.query()

@@ -64,7 +64,7 @@ def answers(world):
     yield log.verify()
 
 
-def test_answers_are_the_same_wherever_the_packs_end(world):
+def test_query_results_do_not_depend_on_pack_boundaries(world):
     before = list(answers(world))
     for most in (2, 8, 8, 8, 16, 4, 4, 8, 16, 4, 4, 2):
         pack(world, most)
@@ -72,7 +72,7 @@ def test_answers_are_the_same_wherever_the_packs_end(world):
     assert len(list(world.log.unpacked_lines())) == world.log.count - 74
 
 
-def test_roots_and_proofs_are_those_of_one_tree(world, monkeypatch):
+def test_merkle_roots_and_proofs_span_all_packs(world, monkeypatch):
     def root(leaves):
         half = 1 << (len(leaves) - 1).bit_length() >> 1
         return sha256(b"\1" + root(leaves[:half]) + root(leaves[half:])).digest() if half else leaves[0]
@@ -95,7 +95,7 @@ def test_a_member_that_applies_all_in_one_batch_has_the_same_state(world, tmp_pa
     assert other.digest() == world.machine.digest()
 
 
-def test_sweep_repair_and_survey_know_packs(world):
+def test_sweep_repair_and_survey_include_audit_packs(world):
     content = pack(world, 16).content
     assert (0, content) in [one for page in all_contents(world.machine._db) for one in page]
     assert ReplicatedState(world.machine).manifests_since(world.index - 1, 9) == [(world.index, content)]
@@ -118,7 +118,7 @@ def test_a_changed_record_is_neither_packed_nor_signed(world):
             ask(world.log, 32)
 
 
-def test_a_copy_omits_the_space_of_packed_records(world, tmp_path, monkeypatch):
+def test_a_compacted_database_copy_omits_the_space_of_packed_records(world, tmp_path, monkeypatch):
     monkeypatch.setattr(database, "MAX_FREE_PAGES", 0)
     session, copy = world.login(), str(tmp_path / "copy.db")
     for number in range(4096):  # the records must outweigh the empty tables

@@ -7,7 +7,7 @@ from raftmft.core.audit import log as audit
 from tests.support.core.machine_world import World
 
 
-def test_steps_lose_and_repeat_nothing(tmp_path, monkeypatch):
+def test_a_paged_search_returns_each_match_exactly_once(tmp_path, monkeypatch):
     world = World(tmp_path / "state.db")
     log, began = world.machine.audit, world.now_ms
     for number in range(40):

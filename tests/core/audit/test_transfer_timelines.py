@@ -39,7 +39,7 @@ at_both_levels = pytest.mark.parametrize("w", [FULL_BACKUPS, FULL_BACKUPS + 1], 
 
 
 # --- rows ------------------------------------------------------------------------------------------------------------
-def test_a_row_has_who_what_and_from_where(w):
+def test_a_transfer_shows_its_user_file_and_client(w):
     user = w.machine.users.get("ann")
     session = w.ok(c.ClientLogin("id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.7:1", "publickey",
                                  user.credential, client="SSH-2.0-WinSCP"))["session"]
@@ -63,7 +63,7 @@ def test_an_upload_with_fsyncs_is_one_transfer_and_an_overwrite_is_another(w):
 
 
 @at_both_levels
-def test_a_temporary_name_gives_way_to_the_final_one(w):
+def test_a_transfer_with_a_temporary_name_is_shown_under_its_final_name(w):
     w.send("f/a.csv", 0)
     placeholder = w.transfers()[0]
     w.send("f/a.csv.filepart")
@@ -227,7 +227,7 @@ def test_the_verdict_at_close_or_at_the_final_rename_is_a_step(w):
 
 
 # --- downloads -------------------------------------------------------------------------------------------------------
-def test_each_download_has_its_ending_and_refers_to_the_upload_that_it_read(w):
+def test_each_download_has_its_own_result_and_refers_to_the_upload_that_it_read(w):
     w.send("f/a", 100)
     ends = [w.read("f/a", w.bob), w.read("f/a", ending="checksum"), w.read("f/a", ending="lost", part=(0, 40))]
     w.send("f/a", 50)
@@ -410,7 +410,7 @@ def test_unpacked_files_belong_to_their_archive_although_it_was_replaced(w):
     assert w.timeline(0).steps[-1].text.startswith("Unpacked to /:g/a (30 B) by rule ")
 
 
-def test_the_delivery_of_a_rule_on_downloads_is_the_downloads(w):
+def test_the_delivery_state_of_a_download_rule_belongs_to_the_download(w):
     w.rule(on=("download",))
     w.send("a")
     w.fetch("a")

@@ -149,7 +149,7 @@ async def test_a_disabled_expectation_reports_nothing_for_that_time(x):
     assert x.misses() == ["06 open"]
 
 
-async def test_count_size_and_window(x):
+async def test_only_distinct_files_of_sufficient_size_within_the_window_count(x):
     await x.expect(min_count=3, min_bytes=10, window_s=2 * 3600)
     await x.send("01 03:59", "f/too-early")
     for name, size in (("a", 10), ("a", 11), ("small", 9)):
@@ -164,7 +164,7 @@ async def test_count_size_and_window(x):
 
 
 # --- late or early ---------------------------------------------------------------------------------------------------
-async def test_tomorrows_punctual_file_is_not_taken_as_yesterdays_but_a_second_file_is(x):
+async def test_an_on_time_file_does_not_resolve_the_previous_miss_but_a_second_file_does(x):
     await x.expect()
     await x.send("02 05:00", "f/a")
     await x.send("03 05:00", "f/b")
@@ -175,7 +175,7 @@ async def test_tomorrows_punctual_file_is_not_taken_as_yesterdays_but_a_second_f
     assert x.misses() == ["01 open", "04 resolved"]
 
 
-async def test_a_sender_who_is_always_very_early_causes_no_endless_chain(x):
+async def test_a_sender_who_is_always_early_does_not_resolve_misses_indefinitely(x):
     await x.expect()
     for day in range(1, 10):
         await x.send(f"0{day} 08:00", f"f/{day}")
@@ -294,7 +294,7 @@ async def test_a_file_counts_when_inspection_releases_it_and_never_if_it_is_refu
         assert x.arrived() == count
 
 
-async def test_a_rules_delivery_arrives_but_its_copy_of_an_arrival_does_not(x):
+async def test_a_file_delivered_by_a_rule_counts_only_where_its_source_did_not(x):
     x.rule(steps=2, folders=["f"])
     await x.expect("in-g", folder="g", user="ann", min_count=9)
     await x.expect("of-ann", folder="", user="ann", min_count=9)

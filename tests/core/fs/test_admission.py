@@ -211,7 +211,7 @@ each_origin = pytest.mark.parametrize("origin", origins.ORIGINS, ids=lambda orig
 
 
 @each_origin
-def test_an_origin_is_stopped_by_exactly_the_policies_of_its_row(template, origin, monkeypatch):
+def test_each_origin_is_subject_to_exactly_its_declared_policies(template, origin, monkeypatch):
     expected, ways = WAYS[origin]
     assert expected == set(origins.POLICIES) - set(origin.exempt)
     seen, check_space = set(), admission.check_space
@@ -239,7 +239,7 @@ def test_no_origin_replaces_a_file_under_a_legal_hold(template, origin):
 
 
 @pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history of the releases is missing")
-def test_below_level_14_each_way_gets_the_same_first_refusal_as_in_the_release(tmp_path):
+def test_below_level_14_each_write_path_is_refused_as_in_the_released_version(tmp_path):
     class OldSite(AtLevel, Site):
         pass
 
@@ -256,7 +256,7 @@ def test_below_level_14_each_way_gets_the_same_first_refusal_as_in_the_release(t
     assert_same_replay(RELEASED_0_4, worlds, tmp_path)
 
 
-def test_only_the_admission_writes_content_and_only_the_table_has_origins():
+def test_content_is_written_and_origins_are_declared_in_only_one_module_each():
     writes = re.compile(r"INTO inodes|UPDATE inodes SET (?:(?!WHERE).)*(?:\b(?:size|ids|depth|digest) ?=|\{)"
                         r"|add_inode\(FILE|\.set\(.*\bids=|\bOrigin\(")
     core = Path(raftmft.__file__).parent / "core"
@@ -296,7 +296,7 @@ def test_the_names_of_unwrapped_files(w, names, action, sent, name, is_admitted)
         assert outcome.rejection.code == Code.INVALID and "is not allowed for user ann" in outcome.rejection.text
 
 
-def test_a_number_does_not_make_an_entry_unacceptable(w):
+def test_an_added_number_does_not_make_an_unzipped_name_violate_the_allowed_patterns(w):
     w.do("set user ann", names="*.zip,x.csv")
     w.put(w.ann, "g/x.csv")
     w.ok(replace(w.result(w.event("unzip", "a.zip"), "unzip", "x.csv"), exists="number"))

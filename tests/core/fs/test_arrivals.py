@@ -59,7 +59,7 @@ def test_rules_that_ask_for_temporary_names_or_only_for_renames_still_get_them(r
     assert (r.events("asks"), r.events("renames")) == (["upload /ann/b.tmp 10"], ["rename /ann/b.csv 10"])
 
 
-def test_a_name_that_may_be_temporary_waits_and_is_replaced_by_the_real_one(r):
+def test_the_event_for_a_possibly_temporary_name_is_delayed_and_replaced_on_rename(r):
     r.rule()
     r.put(r.ann, ".report")
     r.ok(r.move(".report", "report"))
@@ -90,7 +90,7 @@ def test_a_synced_file_that_is_renamed_while_open_arrives_at_its_close(r):
     assert r.events() == ["upload /ann/a 10"]
 
 
-def test_what_is_renamed_into_a_watched_folder_arrives_there_file_by_file(r):
+def test_a_move_into_a_watched_folder_triggers_one_upload_event_per_file(r):
     for directory in ("batch", "batch/sub"):
         r.ok(c.Mkdir(r.ann, path(directory)))
     for name, size in (("one", 1), ("batch/sub/z.csv", 2), ("batch/x.part", 3), ("batch/a.fin", 0)):
@@ -151,7 +151,7 @@ def test_an_empty_file_that_is_replaced_by_a_rename_is_one_upload(r):
 
 
 @pytest.mark.parametrize("verb", ["move", "copy"])
-def test_late_content_replaces_its_delivered_placeholder_and_nobody_elses(r, verb):
+def test_late_content_replaces_only_the_delivered_placeholder_of_the_same_sender(r, verb):
     r.rule(folders=["f"])
     r.put(r.ann, "f/a", 0)
     r.act(1, verb, "/:g/a")
@@ -181,7 +181,7 @@ def test_only_the_sender_may_finish_an_upload_and_only_while_it_is_fresh(r):
     assert not any(r.apply(step).ok for step in steps(r.ann))
 
 
-def test_what_has_arrived_cannot_be_taken_back(r):
+def test_a_sender_cannot_withdraw_a_finished_upload_from_a_drop_box(r):
     r.limit("drop-box,read")
     r.put(r.ann, "f/a")
     r.put(r.ann, "f/taken")
@@ -208,7 +208,7 @@ def test_a_sender_may_rewrite_and_remove_its_temporary_file_but_not_under_a_lega
     assert r.sizes("f") == {"a": 8, "a.part": 7}
 
 
-def test_a_write_once_file_with_a_real_name_keeps_it(r):
+def test_a_write_once_file_with_a_final_name_cannot_be_renamed(r):
     r.policy(write_once_s=86_400)
     r.put(r.ann, "f/a")
     r.denied(r.move("f/a", "f/b"))
@@ -219,8 +219,8 @@ def test_a_write_once_file_with_a_real_name_keeps_it(r):
     ("drop-box", 0, "a.part", False), ("all", 86_400, "a.part", False), ("drop-box", 0, "data", True),
     ("drop-box", 0, "new_a", False), ("drop-box", 86_400, "new_a", True),
     ("all", 0, "a.part", True), ("drop-box,overwrite", 0, "a.part", True)])
-def test_a_refused_final_rename_leaves_only_what_has_arrived_or_can_be_renamed_again(r, rights, write_once_s, name,
-                                                                                     stays):
+def test_a_refused_final_rename_deletes_a_temporary_file_that_cannot_be_renamed_again(
+        r, rights, write_once_s, name, stays):
     r.limit(rights)
     r.policy(write_once_s=write_once_s, versions=1)
     r.rule(on=["delete"])
@@ -231,13 +231,13 @@ def test_a_refused_final_rename_leaves_only_what_has_arrived_or_can_be_renamed_a
     assert stays or r.last()["outcome"] == "its final rename was refused: a exists"
 
 
-def test_a_refused_rename_out_of_the_folder_is_not_the_end_of_an_upload(r):
+def test_a_temporary_file_cannot_be_renamed_out_of_a_drop_box(r):
     r.limit("drop-box")
     r.put(r.ann, "f/a.part")
     assert r.refused(r.move("f/a.part", "a")) == DENIED
 
 
-def test_a_held_temporary_file_goes_with_its_refused_rename(r):
+def test_a_pending_temporary_file_is_deleted_if_its_final_rename_is_refused(r):
     r.limit("drop-box")
     r.put(r.bob, "f/a", 5)
     r.rule(on=["inspect"], hold=True)
@@ -300,7 +300,7 @@ def test_a_tombstone_expires_and_frees_its_content(r):
         assert [one for page in all_contents(r.machine._db) for _, one in page] == kept
 
 
-def test_a_tombstone_is_not_in_the_way_of_the_next_upload(r):
+def test_a_tombstone_does_not_block_the_next_upload(r):
     r.limit("drop-box")
     r.rule(folders=["f"])
     r.put(r.ann, "f/a", 5)

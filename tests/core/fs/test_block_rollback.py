@@ -50,7 +50,7 @@ def test_the_old_file_returns_and_cannot_be_resumed(r, versions):
     assert r.begin(ftp, "f/a")["overwrite"][:3] == [0, True, b""]
 
 
-def test_a_new_file_becomes_a_partial_upload_as_often_as_it_is_cut(r):
+def test_a_new_file_reverts_to_a_partial_upload_after_each_interruption(r):
     r.limit("drop-box")
     r.policy(versions=3)
     r.rule()

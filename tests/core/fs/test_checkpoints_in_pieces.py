@@ -29,7 +29,7 @@ def w(tmp_path):
     world.machine.close()
 
 
-def test_level_13_refuses_pieces_in_its_own_words(tmp_path):
+def test_level_13_refuses_pieces_with_its_original_error_message(tmp_path):
     w = World(tmp_path / "state")
     w.rise(RELEASE_0_4)
     w.user()

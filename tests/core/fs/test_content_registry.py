@@ -89,7 +89,7 @@ def test_content_that_changes_its_kind_during_a_walk_is_seen(scenes):
     assert set(referenced(scenes.machine._db)) <= seen
 
 
-def test_kept_rows_without_a_raft_index_are_walked_where_they_were_added(scenes):
+def test_kept_files_without_a_raft_index_are_listed_at_the_entry_that_added_them(scenes):
     scenes.trash("a")
     db, at = scenes.machine._db, scenes.machine.applied
     clone(db, "kept", 3, version=f"{FIRST_SYNTHETIC_VERSION} + n", ids="randomblob(32)")

@@ -50,14 +50,14 @@ def outcomes(r):
     ([(CLOSED, (0, 100)), (CLOSED, (90, 100))], ["ok", "incomplete"]),
     ([(CLOSED, (90, 100)), (LOST, (0, 100))], ["incomplete", "connection lost"]),
 ])
-def test_reads_one_after_another(r, file, reads, expected):
+def test_consecutive_reads_trigger_one_event_per_complete_download(r, file, reads, expected):
     for read in reads:
         end(r, begin(r), *read)
     assert outcomes(r) == expected
     assert r.events() == ["download /:f/a 100"] * expected.count("ok")
 
 
-def test_other_users_other_versions_and_old_attempts_do_not_add_up(r, file):
+def test_ranges_from_other_users_other_versions_or_old_attempts_do_not_complete_a_download(r, file):
     end(r, begin(r), CLOSED, (0, 50))
     end(r, begin(r, "bob"), CLOSED, (50, 100))
     r.put(r.ann, "f/a", SIZE)
@@ -107,7 +107,7 @@ def test_a_file_that_replaced_the_downloaded_one_is_not_deleted(r, file):
 
 
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(0, 30))))
-def test_ranges_are_the_set_of_their_bytes(added):
+def test_ranges_match_a_set_of_byte_offsets(added):
     ranges, wanted = Ranges(added), {byte for first, last in added for byte in range(first, last)}
     assert [byte for first, last in ranges.largest(99) for byte in range(first, last)] == sorted(wanted)
     assert [size for size in range(32) if ranges.covers(size)] == [

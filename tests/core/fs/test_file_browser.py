@@ -14,12 +14,12 @@ from tests.support.core.machine_world import World, content
 
 
 @given(st.binary(min_size=1, max_size=40))
-def test_the_text_of_a_name_leads_back_to_it(name: bytes) -> None:
+def test_a_name_round_trips_through_its_escaped_text(name: bytes) -> None:
     assert bytes_of(text_of(name)) == name
 
 
 @given(st.text(min_size=1, max_size=40))
-def test_any_text_is_a_name_or_a_value_error(text: str) -> None:
+def test_any_text_parses_as_a_name_or_raises_value_error(text: str) -> None:
     try:
         name = bytes_of(text)
     except ValueError:
@@ -39,7 +39,7 @@ def refused(world: World, where: str) -> Code:
     return answer.code
 
 
-def test_a_published_file(world: World) -> None:
+def test_a_published_file_is_found_by_its_escaped_path(world: World) -> None:
     world.user()
     session = world.login()
     world.ok(c.Mkdir(session, (b"d",)))
@@ -58,7 +58,7 @@ def test_links_are_followed(world: World) -> None:
     assert file(world, "/ann/l") == file(world, "/ann/f")
 
 
-def test_a_partial(world: World) -> None:
+def test_a_partial_upload_is_found_once_it_has_a_checkpoint(world: World) -> None:
     world.user()
     session = world.login()
     upload = world.begin(session, "big")["upload"]

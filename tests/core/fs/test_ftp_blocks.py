@@ -70,7 +70,7 @@ def test_the_sender_can_end_the_wait_for_a_rule_that_takes_the_file(r, ftp):
         assert r.due(rule="take") == due
 
 
-def test_a_limited_number_of_announced_files_can_alternate(r):
+def test_a_session_can_have_only_a_limited_number_of_files_awaiting_more_blocks(r):
     r.rule()
     ftp = login(r)
     for number in range(MAX_WAITING_PER_SESSION + 1):

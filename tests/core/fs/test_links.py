@@ -75,7 +75,7 @@ def test_links_are_followed_in_the_middle_of_paths(world: World, session: int) -
     assert world.stat("one/two/up")["size"] == 20
 
 
-def test_a_link_that_holds_no_way_out(world: World, session: int) -> None:
+def test_a_symbolic_link_cannot_escape_the_home(world: World, session: int) -> None:
     world.user("bob")
     world.put(world.login("bob"), "secret", 7)
     for number, target in enumerate((b"../bob/secret", b"/../bob/secret", b"/bob/secret", b"../../secret")):
@@ -83,7 +83,7 @@ def test_a_link_that_holds_no_way_out(world: World, session: int) -> None:
         assert world.stat(f"way{number}") == Code.NOT_FOUND
 
 
-def test_circles_and_endless_targets_are_refused(world: World, session: int) -> None:
+def test_link_loops_and_overlong_chains_are_refused(world: World, session: int) -> None:
     world.ok(c.Symlink(session, path("a"), b"b"))
     world.ok(c.Symlink(session, path("b"), b"a"))
     world.ok(c.Symlink(session, path("self"), b"self/x"))
@@ -106,11 +106,11 @@ def test_circles_and_endless_targets_are_refused(world: World, session: int) -> 
 
 @pytest.mark.parametrize(("target", "code"), [
     (b"", Code.NOT_FOUND), (b"a\0b", Code.BAD_NAME), (b"x" * 4097, Code.NAME_TOO_LONG)])
-def test_targets_that_cannot_be(world: World, session: int, target: bytes, code: Code) -> None:
+def test_invalid_link_targets_are_refused(world: World, session: int, target: bytes, code: Code) -> None:
     assert world.refused(c.Symlink(session, path("l"), target)) == code
 
 
-def test_a_link_takes_a_free_name(world: World, session: int) -> None:
+def test_a_symbolic_link_needs_a_free_name_and_write_access(world: World, session: int) -> None:
     for name in ("", "d", "g.txt"):
         assert world.refused(c.Symlink(session, path(name), b"x")) == Code.EXISTS
     world.ok(c.Symlink(session, path("l"), b"x"))
@@ -160,7 +160,7 @@ def test_setstat_follows_and_lsetstat_does_not(world: World, session: int) -> No
     assert world.refused(c.SetStat(session, path("dangling"), c.Attrs(mode=0))) == Code.NOT_FOUND
 
 
-def test_open_follows(world: World, session: int) -> None:
+def test_open_follows_symbolic_links(world: World, session: int) -> None:
     world.ok(c.Symlink(session, path("l"), b"d/e/f.txt"))
     value = world.ok(c.OpenRead(session, path("l")))
     assert value["size"] == 10 and world.last()["path"] == "/d/e/f.txt"
@@ -175,7 +175,7 @@ def test_open_follows(world: World, session: int) -> None:
     assert world.refused(c.BeginUpload(session, path("home"))) == Code.IS_A_DIRECTORY
 
 
-def test_creating_through_a_dangling_link_makes_what_it_points_to(world: World, session: int) -> None:
+def test_creating_a_file_through_a_dangling_link_creates_its_target(world: World, session: int) -> None:
     world.ok(c.Symlink(session, path("l"), b"d/new"))
     assert world.stat("l") == Code.NOT_FOUND
     assert world.refused(c.OpenRead(session, path("l"))) == Code.NOT_FOUND
@@ -193,7 +193,7 @@ def test_creating_through_a_dangling_link_makes_what_it_points_to(world: World, 
     assert world.refused(c.BeginUpload(session, path("long"))) == Code.NAME_TOO_LONG
 
 
-def test_a_link_that_is_made_at_an_uploads_name_gives_way(world: World, session: int) -> None:
+def test_only_a_non_exclusive_upload_replaces_a_link_created_at_its_name(world: World, session: int) -> None:
     upload = world.begin(session, "f")["upload"]
     world.checkpoint(session, upload, 5)
     world.ok(c.Symlink(session, path("f"), b"g.txt"))
@@ -215,7 +215,7 @@ def test_a_removed_user_takes_its_links_along(world: World, session: int) -> Non
 
 
 # --- hard links --------------------------------------------------------------------------------------------------
-def test_a_second_name_shares_everything_and_is_charged_once(world: World, session: int) -> None:
+def test_hard_links_share_content_and_attributes_and_count_once_toward_the_quota(world: World, session: int) -> None:
     before = used(world)
     world.ok(c.Link(session, path("g.txt"), path("d/h")))
     record = world.last()
@@ -234,7 +234,8 @@ def test_a_second_name_shares_everything_and_is_charged_once(world: World, sessi
     assert used(world) == (1, 10)
 
 
-def test_what_can_have_a_second_name(world: World, session: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hard_link_needs_a_published_file_or_symbolic_link_and_a_free_name(
+        world: World, session: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world.ok(c.Symlink(session, path("l"), b"g.txt"))
     for source, code in (("d", Code.PERMISSION), ("", Code.PERMISSION), ("none", Code.NOT_FOUND)):
         assert world.refused(c.Link(session, path(source), path("new"))) == code
@@ -262,7 +263,7 @@ def test_a_rename_between_names_of_one_file_changes_nothing(world: World, sessio
     assert (world.stat("h")["size"], world.stat("g.txt")["nlink"], used(world)) == (10, 1, (2, 30))
 
 
-def test_writing_goes_on_when_one_of_two_names_is_removed(world: World, session: int) -> None:
+def test_an_upload_continues_when_one_of_two_hard_links_is_removed(world: World, session: int) -> None:
     world.ok(c.Link(session, path("g.txt"), path("h")))
     upload = world.begin(session, "g.txt", truncate=True)["upload"]
     assert world.ok(c.Remove(session, path("g.txt"))) == {"uploads": []}
@@ -280,7 +281,7 @@ def test_a_name_that_replaces_a_partial_removes_it(world: World, session: int) -
         assert row is not None and row.partial_bytes == 0
 
 
-def test_reads_of_a_link_are_its_own(world: World, session: int) -> None:
+def test_a_lookup_tolerates_a_missing_name_but_not_a_missing_parent(world: World, session: int) -> None:
     answer = world.machine.namespace.look("ann", path("none"))
     assert answer == {"path": [b"none"], "entry": None}
     answer = world.machine.namespace.look("ann", path("none/x"))

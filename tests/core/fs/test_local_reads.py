@@ -180,7 +180,7 @@ def test_a_download_sends_no_message_and_is_reported_before_its_reply(it: Setup)
     assert it.sent == [CollectReports(), EndSession(it.ann, "closed")]
 
 
-def test_the_end_of_an_open_by_the_node_does_not_overtake_earlier_ends(it: Setup) -> None:
+def test_local_read_reports_are_collected_before_the_end_of_a_read_that_the_node_opened(it: Setup) -> None:
     it.reads.notify(ReadEnded(it.ann, it.open("a").open, 0, 10, "closed", ()))
     it.reads.notify(end := ReadEnded(it.ann, -1, 0, 10, "closed", ()))
     assert it.sent == [CollectReports(), end]
@@ -218,7 +218,7 @@ def test_a_symbolic_link_is_confined_to_its_creators_rights(it: Setup) -> None:
     assert it.stat("f/link").entry.size == 10
 
 
-def test_an_unapplied_upload_sends_only_what_it_may_change_to_the_node(it: Setup) -> None:
+def test_only_lookups_that_an_unapplied_upload_may_affect_go_to_the_node(it: Setup) -> None:
     it.world.put(it.ann, "b")
     it.world.ok(c.Symlink(it.ann, path("link"), b"a"))
     it.world.checkpoint(it.ann, it.world.begin(it.ann, "partial")["upload"], 5)
@@ -230,7 +230,7 @@ def test_an_unapplied_upload_sends_only_what_it_may_change_to_the_node(it: Setup
     assert it.stat("b").entry.size == 10 and it.stat("new").entry is None and it.open("b").content.size == 10
 
 
-def test_an_upload_to_a_new_name_is_checked_unless_rules_or_a_limit_need_the_node(it: Setup) -> None:
+def test_the_worker_prepares_a_new_upload_locally_unless_rules_or_a_limit_need_the_node(it: Setup) -> None:
     def prepare(name: str) -> Any:
         return it.ask(PrepareUpload(it.ann, path(name), True, 0o666))
 

@@ -27,7 +27,7 @@ def session(world: World) -> int:
 
 
 # --- resolution --------------------------------------------------------------------------------------------------
-def test_a_path_leads_through_directories_only(world: World, session: int) -> None:
+def test_every_parent_in_a_path_must_be_an_existing_directory(world: World, session: int) -> None:
     assert world.stat("d/e/f.txt")["kind"] == "file"
     assert world.stat("d/none/f.txt") == Code.NOT_FOUND
     assert world.stat("g.txt/x") == Code.NOT_A_DIRECTORY
@@ -39,7 +39,8 @@ def test_a_path_leads_through_directories_only(world: World, session: int) -> No
     (b"", Code.BAD_NAME), (b".", Code.BAD_NAME), (b"..", Code.BAD_NAME), (b"a/b", Code.BAD_NAME),
     (b"a\0", Code.BAD_NAME), (b"x" * 256, Code.NAME_TOO_LONG)])
 @pytest.mark.parametrize("where", ["last", "middle"])
-def test_bad_names_lead_nowhere(world: World, session: int, name: bytes, code: Code, where: str) -> None:
+def test_invalid_names_are_refused_anywhere_in_a_path(
+        world: World, session: int, name: bytes, code: Code, where: str) -> None:
     bad = (name,) if where == "last" else (b"d", name, b"x")
     for command in (c.Mkdir(session, bad), c.BeginUpload(session, bad), c.Remove(session, bad), c.Rmdir(session, bad),
                     c.Rename(session, bad, path("new")), c.Rename(session, path("g.txt"), bad),
@@ -49,7 +50,7 @@ def test_bad_names_lead_nowhere(world: World, session: int, name: bytes, code: C
     assert isinstance(answer, Rejection) and answer.code == code
 
 
-def test_the_dots_are_the_directory_and_its_parent_and_the_home_is_its_own(world: World, session: int) -> None:
+def test_dot_entries_are_the_directory_and_its_parent_and_never_leave_the_home(world: World, session: int) -> None:
     world.ok(c.SetStat(session, path("d"), c.Attrs(mode=0o711)))
     world.ok(c.SetStat(session, path("d/e"), c.Attrs(mode=0o700)))
     world.ok(c.Symlink(session, path("l"), b"d/e"))
@@ -64,7 +65,7 @@ def test_the_dots_are_the_directory_and_its_parent_and_the_home_is_its_own(world
     assert [entry["mode"] & 0o777 for entry in world.machine.namespace.dots("ann", path("l"))] == [0o700, 0o711]
 
 
-def test_names_are_any_other_bytes(world: World, session: int) -> None:
+def test_names_may_contain_unusual_bytes(world: World, session: int) -> None:
     for name in (b"x" * 255, b"\xff\xfe", b" ", b"...", "Übersicht".encode(), b"\n", b"\\"):
         world.ok(c.Mkdir(session, (name,)))
         assert name in world.names()
@@ -93,7 +94,7 @@ def test_users_cannot_see_each_other(world: World, session: int) -> None:
     assert world.refused(c.OpenRead(world.login("bob"), path("g.txt"))) == Code.NOT_FOUND
 
 
-def test_names_become_text_without_two_alike(world: World) -> None:
+def test_names_are_escaped_unambiguously(world: World) -> None:
     assert text_of("ü".encode()) == "ü"
     assert text_of(b"a\xffb") == "a\\xffb"
     assert text_of(b"a\\xffb") == "a\\\\xffb"
@@ -120,7 +121,7 @@ def test_a_directory_is_listed_in_pages_by_name_bytes(world: World, session: int
     assert isinstance(answer, Rejection) and answer.code == Code.NOT_FOUND
 
 
-def test_an_entry_has_all_that_sftp_asks_for(world: World, session: int) -> None:
+def test_stat_returns_all_sftp_attributes(world: World, session: int) -> None:
     entry = world.stat("g.txt")
     then = world.now_ms // 1000 - 3600
     assert entry == {"id": entry["id"], "kind": "file", "size": 20, "mode": 0o100644, "uid": 1000, "gid": 1000,
@@ -159,7 +160,7 @@ def test_remove(world: World, session: int) -> None:
     assert row is not None and (row.files, row.file_bytes) == (1, 10)
 
 
-def test_a_change_of_names_is_the_directorys_change(world: World, session: int) -> None:
+def test_renaming_or_creating_a_file_updates_the_mtime_of_its_directory(world: World, session: int) -> None:
     def mtime(name: str) -> int:
         return world.stat(name)["mtime"]
 
@@ -190,7 +191,7 @@ def test_plain_rename_never_replaces(world: World, session: int) -> None:
         assert world.refused(c.Rename(session, path(source), path(target))) == Code.EXISTS
 
 
-def test_posix_rename_replaces_like_by_like(world: World, session: int) -> None:
+def test_posix_rename_replaces_only_an_entry_of_the_same_type(world: World, session: int) -> None:
     world.put(session, "other", 70)
     world.ok(c.Mkdir(session, path("empty")))
     assert world.refused(c.Rename(session, path("g.txt"), path("empty"), True)) == Code.IS_A_DIRECTORY
@@ -222,7 +223,7 @@ def test_a_rename_to_itself_does_nothing(world: World, session: int) -> None:
     assert world.stat("d") == before and world.names() == [b"d", b"g.txt"]
 
 
-def test_rename_needs_both_ends(world: World, session: int) -> None:
+def test_rename_needs_a_valid_source_and_target(world: World, session: int) -> None:
     assert world.refused(c.Rename(session, path("none"), path("x"))) == Code.NOT_FOUND
     assert world.refused(c.Rename(session, path("g.txt"), path("none/x"))) == Code.NOT_FOUND
     assert world.refused(c.Rename(session, path("g.txt"), path("d/e/f.txt/x"))) == Code.NOT_A_DIRECTORY
@@ -241,7 +242,7 @@ def test_setstat_sets_what_is_given(world: World, session: int) -> None:
     world.ok(c.SetStat(session, path("g.txt"), c.Attrs()))
 
 
-def test_setstat_has_bounds(world: World, session: int) -> None:
+def test_setstat_refuses_invalid_values_and_changes_of_owner_or_size(world: World, session: int) -> None:
     for attrs, code in ((c.Attrs(size=19), Code.INVALID), (c.Attrs(uid=0), Code.PERMISSION),
                         (c.Attrs(gid=0), Code.PERMISSION), (c.Attrs(mtime=-1), Code.INVALID),
                         (c.Attrs(atime=1 << 62), Code.INVALID), (c.Attrs(mode=-1), Code.INVALID)):
@@ -280,7 +281,7 @@ def test_a_read_only_user_changes_nothing(world: World, session: int) -> None:
 
 
 # --- catching up -------------------------------------------------------------------------------------------------
-def test_manifests_since_returns_what_a_member_that_was_away_must_get(world: World, session: int) -> None:
+def test_manifests_since_returns_the_current_content_published_after_an_index(world: World, session: int) -> None:
     since = world.index
     assert [m.size for _, m in world.machine.browser.contents.manifests_since(0, 10)] == [10, 20]
     new = world.put(session, "new", 30, seed=9)

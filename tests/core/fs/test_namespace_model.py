@@ -126,7 +126,7 @@ def walk(world: World, user: str, top: c.Path = ()) -> Tree:
 
 @settings(max_examples=50, deadline=None, suppress_health_check=list(HealthCheck))
 @given(STEPS)
-def test_the_namespace_is_like_a_dict_of_paths(steps: list[tuple[str, c.Path, c.Path, int]]) -> None:
+def test_the_namespace_matches_a_dictionary_model(steps: list[tuple[str, c.Path, c.Path, int]]) -> None:
     with tempfile.TemporaryDirectory() as folder:
         world = World(Path(folder) / "state")
         trees: dict[str, Tree] = {"ann": {}, "bob": {}}

@@ -40,7 +40,7 @@ def opened(world: World) -> list[tuple[str, int, str]]:
 
 
 # --- what is answered and recorded -----------------------------------------------------------------------------------
-def test_an_answer_is_what_the_command_would_give_and_changes_nothing(relaxed: World) -> None:
+def test_a_relaxed_open_matches_a_committed_open_and_changes_no_state(relaxed: World) -> None:
     session = relaxed.login()
     before = relaxed.state()
     found = relaxed.machine.opens.look(session, path("f"))
@@ -73,7 +73,7 @@ def test_a_batch_is_recorded_in_its_order_and_once(relaxed: World) -> None:
     assert len(opened(relaxed)) == 4, "each member counts its own"
 
 
-def test_ends_of_such_reads_are_recorded_and_a_copy_finds_them(relaxed: World) -> None:
+def test_a_relaxed_open_can_be_a_copy_source_and_its_end_is_recorded(relaxed: World) -> None:
     session = relaxed.login()
     relaxed.ok(c.RecordOpens(ME, (answered(relaxed, session, 7),), relaxed.index))
     upload = relaxed.begin(session, "copy")["upload"]
@@ -84,7 +84,7 @@ def test_ends_of_such_reads_are_recorded_and_a_copy_finds_them(relaxed: World) -
     assert relaxed.machine.opens.count() == 0
 
 
-def test_what_was_opened_by_a_session_that_is_over_is_recorded_and_finishes(relaxed: World) -> None:
+def test_opens_and_their_ends_are_recorded_even_after_the_logout(relaxed: World) -> None:
     session = relaxed.login()
     opens = answered(relaxed, session, 1), answered(relaxed, session, 2)
     relaxed.ok(c.Logout(session))
@@ -96,7 +96,7 @@ def test_what_was_opened_by_a_session_that_is_over_is_recorded_and_finishes(rela
     assert [r["outcome"] for r in relaxed.machine.audit.query(kind="read_end")] == ["ok", "finish unknown"]
 
 
-def test_opens_are_recorded_over_a_new_epoch_but_not_twice(relaxed: World) -> None:
+def test_opens_are_recorded_exactly_once_across_a_restart(relaxed: World) -> None:
     session = relaxed.login()
     opens = answered(relaxed, session, 1), answered(relaxed, session, 2)
     relaxed.ok(c.RecordOpens(ME, opens[:1], relaxed.index))
@@ -105,7 +105,7 @@ def test_opens_are_recorded_over_a_new_epoch_but_not_twice(relaxed: World) -> No
     assert len(opened(relaxed)) == 2 and relaxed.machine.opens.recorded(ME) == 2
 
 
-def test_nonsense_is_refused(relaxed: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_batches_of_opens_are_refused(relaxed: World, monkeypatch: pytest.MonkeyPatch) -> None:
     session = relaxed.login()
     good = answered(relaxed, session, 1)
     assert relaxed.refused(c.RecordOpens("stranger", (), relaxed.index)) == Code.NOT_FOUND
@@ -126,7 +126,7 @@ def test_a_file_that_was_removed_before_its_open_was_recorded(relaxed: World) ->
 
 
 # --- what may be deleted ---------------------------------------------------------------------------------------------
-def test_strict_opens_report_the_oldest_read_themselves(world: World) -> None:
+def test_the_oldest_read_index_in_strict_mode_is_that_of_the_oldest_open_file(world: World) -> None:
     world.user()
     session = world.login()
     world.put(session, "f")
@@ -138,7 +138,7 @@ def test_strict_opens_report_the_oldest_read_themselves(world: World) -> None:
     assert world.machine.opens.oldest(ME) == second
 
 
-def test_no_member_reads_an_older_state_than_its_mark_says(relaxed: World) -> None:
+def test_the_oldest_read_index_of_a_member_covers_its_unrecorded_and_active_opens(relaxed: World) -> None:
     since, oldest = relaxed.index, relaxed.machine.opens.oldest
     assert oldest(ME) == oldest(OTHER) == since and oldest("id-n3") is None, "id-n3 never booted"
     session = relaxed.login()
@@ -157,7 +157,7 @@ def test_no_member_reads_an_older_state_than_its_mark_says(relaxed: World) -> No
     assert oldest(ME) == relaxed.index - 3
 
 
-def test_a_mark_goes_only_when_the_member_has_applied_that_opens_are_strict(relaxed: World) -> None:
+def test_the_oldest_read_index_is_cleared_only_after_the_member_has_applied_strict_mode(relaxed: World) -> None:
     oldest = relaxed.machine.opens.oldest
     session = relaxed.login()
     waiting = answered(relaxed, session, 1)
@@ -178,7 +178,7 @@ def test_a_mark_goes_only_when_the_member_has_applied_that_opens_are_strict(rela
 
 
 @pytest.mark.parametrize("how", ["expire", "boot", "remove"])
-def test_a_dead_member_holds_nothing_up(relaxed: World, how: str) -> None:
+def test_the_opens_of_a_dead_restarted_or_removed_member_are_released(relaxed: World, how: str) -> None:
     relaxed.ok(c.RecordOpens(ME, (answered(relaxed, relaxed.login(), 1),), relaxed.index))
     epoch = relaxed.machine.members.epoch(ME)
     if how == "expire":

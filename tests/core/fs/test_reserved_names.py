@@ -32,7 +32,8 @@ def grab(session: int, *, truncate: bool = False) -> c.BeginUpload:
     return c.BeginUpload(session, LOCK, exclusive=True, truncate=truncate)
 
 
-def test_one_of_many_gets_the_name(risen: World, sessions: tuple[int, int]) -> None:
+def test_an_exclusive_open_reserves_its_name_against_other_exclusive_opens(
+        risen: World, sessions: tuple[int, int]) -> None:
     for session in sessions:
         for truncate in (False, True):
             assert risen.refused(grab(session, truncate=truncate)) == Code.EXISTS
@@ -41,7 +42,8 @@ def test_one_of_many_gets_the_name(risen: World, sessions: tuple[int, int]) -> N
 
 
 @pytest.mark.parametrize("end", ["given up", "removed", "logout", "member dead", "renamed"])
-def test_the_name_is_free_when_its_holder_is_gone(risen: World, sessions: tuple[int, int], end: str) -> None:
+def test_a_name_is_released_when_its_upload_ends_or_is_renamed(
+        risen: World, sessions: tuple[int, int], end: str) -> None:
     holder, other = sessions
     (upload,) = [row[0] for row in risen.machine._db.execute("SELECT id FROM uploads")]
     risen.checkpoint(holder, upload, 10)
@@ -52,7 +54,7 @@ def test_the_name_is_free_when_its_holder_is_gone(risen: World, sessions: tuple[
     assert risen.ok(grab(other))["size"] == 0, "what is left of an interrupted upload is not in the way, and not kept"
 
 
-def test_what_is_published_there_keeps_it_taken(risen: World, sessions: tuple[int, int]) -> None:
+def test_a_synced_file_keeps_its_name_taken_until_it_is_removed(risen: World, sessions: tuple[int, int]) -> None:
     holder, other = sessions
     (upload,) = [row[0] for row in risen.machine._db.execute("SELECT id FROM uploads")]
     risen.publish(holder, upload, goes_on=True)
@@ -61,7 +63,7 @@ def test_what_is_published_there_keeps_it_taken(risen: World, sessions: tuple[in
     assert risen.ok(grab(other)), "the holder's handle is one on a removed file now"
 
 
-def test_a_held_name_is_not_free_for_other_things_either(risen: World, sessions: tuple[int, int]) -> None:
+def test_a_reserved_name_also_blocks_mkdir_links_and_plain_renames(risen: World, sessions: tuple[int, int]) -> None:
     _, other = sessions
     risen.put(other, "file")
     unfinished = risen.begin(other, "unfinished")["upload"]
@@ -84,7 +86,7 @@ def test_a_session_that_does_not_ask_for_exclusivity_is_not_blocked(risen: World
     assert risen.refused(c.BeginUpload(holder, path("plain"), exclusive=True)) == Code.EXISTS
 
 
-def test_below_its_level_nothing_is_reserved(world: World) -> None:
+def test_names_are_not_reserved_below_the_required_feature_level(world: World) -> None:
     """As members of before have it; when the level rises, what was begun then goes on."""
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"upgraded", "2", ENCRYPTION))

@@ -71,7 +71,7 @@ def test_a_name_that_is_chosen_at_the_end_can_get_its_verdict(w):
     w.ok(screened(w, session, upload, passed))
 
 
-def test_the_sent_name_follows_its_file_and_ends_with_it(w):
+def test_the_original_name_follows_a_renamed_file_and_is_deleted_with_it(w):
     w.put(w.visitor, NAME)
     w.wait(2 * KEEP_MS)
     w.rule(on=("upload", "delete"), names=PATTERN)
@@ -91,7 +91,7 @@ def test_the_sent_name_follows_its_file_and_ends_with_it(w):
 
 
 @pytest.mark.parametrize("verb", ["copy", "move"])
-def test_a_rule_passes_sent_names_on_and_adds_its_own(w, verb):
+def test_a_rule_preserves_original_names_and_records_its_own_when_it_numbers_a_file(w, verb):
     w.put(w.ann, "g/may_orders (2).xml")
     w.rule(folders=["f"])
     w.rule("next", folders=["g"], names="*_orders.xml")
@@ -104,7 +104,7 @@ def test_a_rule_passes_sent_names_on_and_adds_its_own(w, verb):
     assert w.events("next") == ["upload /:g/may_orders (2)-1.xml 10"]
 
 
-def test_the_number_goes_where_name_patterns_allow_it(w):
+def test_a_number_is_inserted_where_the_name_patterns_allow_it(w):
     w.ok(c.ConfigSet("upload.temporary_names", "*(*"))
     w.put(w.visitor, NAME)
     w.do("set user ann", names=PATTERN)

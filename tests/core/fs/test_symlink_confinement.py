@@ -151,7 +151,7 @@ def test_a_partner_cannot_give_a_staff_link_a_name_that_leads_beyond_their_own_r
 
 @only("path")
 @pytest.mark.parametrize(("rights", "result"), [("drop-box", DENIED), ("read-only", DENIED), ("all", INTERNAL)])
-def test_under_another_grant_the_creator_needs_all_rights_of_the_follower(x, rights, result):
+def test_a_link_into_another_grant_works_only_if_its_creator_has_all_rights_of_the_reader(x, rights, result):
     x.link("t/ann/l", "../internal/x")
     x.grant("ann", rights, path="/internal")
     assert x.read("t/ann/l") == result
@@ -159,7 +159,7 @@ def test_under_another_grant_the_creator_needs_all_rights_of_the_follower(x, rig
 
 @only("path")
 @pytest.mark.parametrize(("rights", "result"), [("list,read,write", OWN), ("drop-box", DENIED), ("none", DENIED)])
-def test_within_one_grant_the_creator_needs_the_read_right(x, rights, result):
+def test_a_link_within_one_grant_works_only_if_its_creator_may_read(x, rights, result):
     x.link("t/ann/l", "x")
     x.grant("ann", rights, path="/ann")
     assert x.read("t/ann/l") == result
@@ -174,7 +174,7 @@ def test_a_link_does_not_lead_to_a_directory_with_a_part_that_is_hidden_from_its
     assert x.stat("t/ann/l", "clerk") == DENIED
 
 
-def test_the_links_of_a_removed_user_keep_the_reach_that_they_had(x):
+def test_the_links_of_a_removed_user_stay_confined_to_its_former_rights(x):
     x.link("t/ann/d/good", "../x")
     x.link("t/ann/bad", "../internal/x")
     for words in ("remove user ann", "remove user bob", "add user ann"):

@@ -63,8 +63,7 @@ def ours(world: World, path: list[str], *, follow: bool) -> Any:
 @settings(max_examples=scaled(60, 150), deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(st.sampled_from(["dir", "file", "link", "link", "link"]), PATHS, TARGETS), max_size=12),
        st.lists(PATHS, min_size=1, max_size=12))
-def test_links_lead_where_the_kernel_leads_them(steps: list[tuple[str, list[str], str]],
-                                                asked: list[list[str]]) -> None:
+def test_links_resolve_as_in_the_kernel(steps: list[tuple[str, list[str], str]], asked: list[list[str]]) -> None:
     with tempfile.TemporaryDirectory() as folder:
         top = Path(os.path.realpath(folder)) / "root"
         top.mkdir()
@@ -96,7 +95,7 @@ def test_links_lead_where_the_kernel_leads_them(steps: list[tuple[str, list[str]
             world.machine.close()
 
 
-def test_the_longest_chain_of_links_is_the_kernels(tmp_path: Path) -> None:
+def test_the_limit_on_link_chains_matches_the_kernel(tmp_path: Path) -> None:
     top = tmp_path / "root"
     top.mkdir()
     world = World(tmp_path / "state")

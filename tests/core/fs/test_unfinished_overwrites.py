@@ -43,7 +43,7 @@ def overwrite(w, name="a", after_ms=0):
                                             w.machine._state.stamp_ms + after_ms)
 
 
-def test_there_is_one_row_for_each_file_and_user_which_applies_only_to_the_name_of_the_upload(w):
+def test_an_unfinished_overwrite_is_recorded_once_and_does_not_follow_a_rename(w):
     assert rows(w) == 1 and overwrite(w, after_ms=9 * GUARD_MS).hides_size
     w.ok(c.Rename(w.login(), path("a"), path("b")))
     assert overwrite(w, "b") is None
@@ -61,7 +61,7 @@ def test_a_refused_overwrite_shows_the_size_and_is_guarded_for_a_day(w):
     assert overwrite(w)[:3] == (0, False, b"") and overwrite(w, after_ms=GUARD_MS) is None
 
 
-def test_a_note_that_arrives_after_the_file_has_changed_has_no_effect(w):
+def test_an_overwrite_report_that_arrives_after_the_file_has_changed_is_ignored(w):
     old, parent = w.stat("a"), w.machine.namespace.find("ann", path("a")).parent
     w.put(session := w.login(), "a", seed=2)
     w.ok(c.NoteOverwrite(session, parent, b"a", old["id"], old["version"], True, b"late"))
@@ -89,7 +89,7 @@ def rename_over(w):
 @pytest.mark.parametrize("ending", [
     lambda w: w.put(w.login(), "a", seed=2), lambda w: w.ok(c.Remove(w.login(), path("a"))), rename_over,
     lambda w: w.ok(change("remove user ann", force=True))], ids=["replaced", "removed", "renamed over", "user removed"])
-def test_the_row_goes_with_the_old_version_or_the_user(w, ending):
+def test_the_record_is_deleted_with_the_old_version_or_the_user(w, ending):
     ending(w)
     assert rows(w) == 0
 

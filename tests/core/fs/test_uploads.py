@@ -67,7 +67,7 @@ def test_an_upload_belongs_to_its_session(world: World, session: int) -> None:
 
 
 @pytest.mark.parametrize("command", [c.Publish, c.Checkpoint])
-def test_content_must_be_well_formed_and_of_the_present_placement(world: World, session: int, command) -> None:
+def test_content_needs_a_valid_manifest_and_the_current_placement_epoch(world: World, session: int, command) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     assert world.refused(command(session, upload, content(10), world.placement + 1)) == Code.STALE_PLACEMENT
     for bad in (Manifest(10), Manifest(-1), Manifest(0, 2), Manifest(1, 0, b"x" * 31),
@@ -76,8 +76,7 @@ def test_content_must_be_well_formed_and_of_the_present_placement(world: World, 
     world.publish(session, upload)
 
 
-def test_a_checkpoint_may_hold_the_ids_of_its_last_chunks_and_what_is_published_may_not(
-        world: World, session: int) -> None:
+def test_a_manifest_with_inline_tail_ids_can_be_checkpointed_but_not_published(world: World, session: int) -> None:
     upload = world.begin(session, "f")["upload"]
     grows = Manifest(66 * SIZE, 2, b"i" * 32 + b"x" * 64)
     world.ok(c.Checkpoint(session, upload, grows, world.placement))
@@ -94,7 +93,7 @@ def test_a_rejected_publish_leaves_the_upload_live(world: World, session: int) -
     world.publish(session, upload)
 
 
-def test_open_to_write_by_flags(world: World, session: int) -> None:
+def test_opening_for_writing_honors_the_create_and_exclusive_flags(world: World, session: int) -> None:
     assert world.refused(c.BeginUpload(session, path("f"), create=False)) == Code.NOT_FOUND
     assert world.refused(c.BeginUpload(session, path("f"), create=False, truncate=True)) == Code.NOT_FOUND
     assert world.refused(c.BeginUpload(session, path("none/f"))) == Code.NOT_FOUND
@@ -107,7 +106,7 @@ def test_open_to_write_by_flags(world: World, session: int) -> None:
     assert world.begin(session, "f", exclusive=True, create=False)["size"] == 10, "EXCL means nothing without CREAT"
 
 
-def test_what_a_session_is_writing_is_there_for_it_even_without_a_byte(world: World, session: int) -> None:
+def test_an_empty_open_upload_exists_only_for_its_own_session(world: World, session: int) -> None:
     world.begin(session, "f", truncate=True)
     other = world.login()
     for truncate in (False, True):
@@ -143,7 +142,7 @@ def test_without_truncation_the_base_version_is_continued(world: World, session:
     world.publish(session, value["upload"], 3 * SIZE)
 
 
-def test_a_changed_base_is_a_conflict_unless_truncated(world: World, session: int) -> None:
+def test_a_concurrent_overwrite_is_a_conflict_unless_the_upload_truncates(world: World, session: int) -> None:
     world.put(session, "f")
     view, cut = world.begin(session, "f")["upload"], world.begin(session, "f", truncate=True)["upload"]
     world.put(session, "f", 20)
@@ -194,7 +193,7 @@ def test_an_interrupted_overwrite_leaves_the_old_file_and_no_partial(world: Worl
 
 
 # --- several writers of one new name -----------------------------------------------------------------------------
-def test_of_several_new_uploads_the_last_close_wins_whole(world: World, session: int) -> None:
+def test_the_last_close_wins_among_concurrent_new_uploads(world: World, session: int) -> None:
     other = world.login(member="id-n2")
     one, two = world.begin(session, "f", truncate=True)["upload"], world.begin(other, "f", truncate=True)["upload"]
     world.publish(other, two, 20, seed=2)
@@ -219,7 +218,7 @@ def test_a_name_that_became_a_directory_refuses_the_file(world: World, session: 
     assert world.refused(c.Publish(session, upload, content(10), world.placement)) == Code.IS_A_DIRECTORY
 
 
-def test_a_new_upload_follows_its_directory_and_dies_with_it(world: World, session: int) -> None:
+def test_a_new_upload_follows_its_directory_and_is_deleted_with_it(world: World, session: int) -> None:
     world.ok(c.Mkdir(session, path("d")))
     upload = world.begin(session, "d/f", truncate=True)["upload"]
     world.ok(c.Rename(session, path("d"), path("e")))
@@ -236,7 +235,7 @@ def test_a_new_upload_follows_its_directory_and_dies_with_it(world: World, sessi
 
 
 # --- partials ----------------------------------------------------------------------------------------------------
-def test_an_interrupted_upload_leaves_its_last_checkpoint_to_its_user(world: World, session: int) -> None:
+def test_an_interrupted_upload_is_resumable_from_its_last_checkpoint(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True, mode=0o600)["upload"]
     world.checkpoint(session, upload, 2 * SIZE)
     world.checkpoint(session, upload, 5 * SIZE, seed=2)
@@ -268,7 +267,7 @@ def test_the_end_of_a_session_keeps_its_partials(world: World, session: int, end
     assert world.kinds(kind="partial") == ["partial"]
 
 
-def test_a_live_uploads_checkpoint_is_what_its_user_sees_by_stat(world: World, session: int) -> None:
+def test_stat_shows_the_checkpoint_of_an_open_upload_only_to_its_user(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     assert world.stat("f")["size"] == 100
@@ -291,7 +290,7 @@ def test_taking_over_revokes_the_old_upload(world: World, session: int) -> None:
     assert world.stat("f")["size"] == 300 and used(world) == (1, 300, 0)
 
 
-def test_ending_without_keeping_drops_the_prefix(world: World, session: int) -> None:
+def test_an_upload_that_ends_without_keep_leaves_no_partial(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     world.ok(c.EndUpload(session, upload, keep=False))
@@ -299,7 +298,7 @@ def test_ending_without_keeping_drops_the_prefix(world: World, session: int) -> 
     assert world.last()["outcome"] == "dropped"
 
 
-def test_nothing_checkpointed_nothing_kept(world: World, session: int) -> None:
+def test_an_empty_checkpoint_leaves_no_partial(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 0)
     world.ok(c.EndUpload(session, upload))
@@ -322,7 +321,7 @@ def test_truncating_forgets_the_partial_at_once(world: World, session: int, opti
     assert world.stat("f") == Code.NOT_FOUND and used(world) == (0, 0, 0)
 
 
-def test_a_later_uploads_prefix_is_not_replaced_by_an_earlier_ones(world: World, session: int) -> None:
+def test_an_earlier_upload_does_not_replace_the_checkpoint_of_a_later_one(world: World, session: int) -> None:
     one, two = (world.begin(session, "f", truncate=True)["upload"] for _ in range(2))
     world.checkpoint(session, one, 100, seed=1)
     world.checkpoint(session, two, 50, seed=2)
@@ -354,7 +353,7 @@ def test_a_published_file_leaves_no_partial_of_its_name(world: World, session: i
     assert used(world) == (1, 10, 0)
 
 
-def test_remove_takes_published_file_and_partial_and_says_whose_upload_went(world: World, session: int) -> None:
+def test_remove_deletes_a_partial_and_returns_the_uploads_that_it_ended(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     other = world.login(member="id-n2")
@@ -368,7 +367,7 @@ def test_remove_takes_published_file_and_partial_and_says_whose_upload_went(worl
     assert world.refused(c.Remove(session, path("f"))) == Code.NOT_FOUND
 
 
-def test_the_writing_session_removes_what_it_is_writing_others_do_not_see_it(world: World, session: int) -> None:
+def test_only_the_writing_session_can_remove_an_upload_without_a_checkpoint(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     assert world.refused(c.Remove(world.login(), path("f"))) == Code.NOT_FOUND
     assert world.ok(c.Remove(session, path("f"))) == {"uploads": [upload]}
@@ -388,7 +387,7 @@ def test_a_takeover_reports_whose_upload_it_revoked(world: World, session: int) 
     assert "revoked" not in world.begin(session, "f"), "nobody was writing"
 
 
-def test_a_renamed_partial_stays_a_partial_and_its_upload_goes_along(world: World, session: int) -> None:
+def test_a_renamed_partial_stays_unpublished_and_resumable(world: World, session: int) -> None:
     upload = world.begin(session, "f.filepart", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     world.ok(c.Mkdir(session, path("d")))
@@ -399,7 +398,7 @@ def test_a_renamed_partial_stays_a_partial_and_its_upload_goes_along(world: Worl
     assert world.names("d") == [] and world.begin(other, "d/f")["partial"]
 
 
-def test_a_partial_that_nobody_writes_is_renamed_by_who_takes_it_over(world: World, session: int) -> None:
+def test_a_session_must_resume_an_abandoned_partial_before_renaming_it(world: World, session: int) -> None:
     world.checkpoint(session, world.begin(session, "f")["upload"], 100)
     world.ok(c.Logout(session))
     other = world.login()
@@ -422,7 +421,7 @@ def test_a_live_upload_is_published_under_the_name_its_session_gave_it(world: Wo
 
 
 @pytest.mark.parametrize("replace", [False, True])
-def test_a_partial_never_takes_a_files_place(world: World, session: int, replace: bool) -> None:
+def test_a_partial_cannot_be_renamed_over_a_published_file(world: World, session: int, replace: bool) -> None:
     upload = world.begin(session, "part", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     world.put(session, "f")
@@ -458,7 +457,7 @@ def test_partials_expire_a_day_after_they_were_last_touched(world: World, sessio
     assert world.stat("taken") == Code.NOT_FOUND and world.stat("live")["size"] == 100
 
 
-def test_expiry_goes_on_entry_by_entry_when_there_is_much(world: World, session: int, monkeypatch) -> None:
+def test_many_partials_expire_in_bounded_steps(world: World, session: int, monkeypatch) -> None:
     monkeypatch.setattr("raftmft.core.fs.partials.EXPIRE_AT_ONCE", 2)
     for i in range(5):
         upload = world.begin(session, f"p{i}", truncate=True)["upload"]
@@ -472,7 +471,7 @@ def test_expiry_goes_on_entry_by_entry_when_there_is_much(world: World, session:
     assert left == [300, 100, 0]
 
 
-def test_partials_are_reported_to_a_member_that_was_away(world: World, session: int) -> None:
+def test_manifests_since_includes_partials(world: World, session: int) -> None:
     upload = world.begin(session, "f", truncate=True)["upload"]
     world.checkpoint(session, upload, 100)
     assert world.machine.browser.contents.manifests_since(0, 10) == [(world.index, content(100))]
@@ -508,7 +507,7 @@ def test_over_quota_one_can_still_shrink_and_remove(world: World, session: int) 
     world.put(session, "b", 10)
 
 
-def test_a_published_upload_may_go_on(world: World, session: int) -> None:
+def test_an_upload_can_continue_after_an_intermediate_publish(world: World, session: int) -> None:
     for name, options in (("new", {}), ("cut", {"truncate": True}), ("only", {"exclusive": True})):
         if name == "cut":
             world.put(session, name, 5)
@@ -526,7 +525,7 @@ def test_a_published_upload_may_go_on(world: World, session: int) -> None:
 
 
 # --- appending over a newer version, copying ----------------------------------------------------------------------
-def test_what_is_appended_may_be_published_over_a_newer_version(world: World, session: int) -> None:
+def test_an_append_can_be_rebased_onto_a_newer_version(world: World, session: int) -> None:
     base = world.put(session, "f", 10)
     upload = world.begin(session, "f", append=True)["upload"]
     newer = world.put(world.login(), "f", 20)
@@ -538,7 +537,7 @@ def test_what_is_appended_may_be_published_over_a_newer_version(world: World, se
     assert world.stat("f")["size"] == 23
 
 
-def test_only_appending_may_change_its_base(world: World, session: int) -> None:
+def test_only_an_append_to_an_existing_file_can_be_rebased(world: World, session: int) -> None:
     world.put(session, "f", 10)
     upload = world.begin(session, "f")["upload"]
     newer = world.put(world.login(), "f", 20)
@@ -566,7 +565,7 @@ def test_a_copy_is_audited_and_keeps_its_source_until_the_upload_ends(world: Wor
 
 
 @pytest.mark.parametrize("end", ["end", "logout", "remove", "taken over"])
-def test_sources_are_let_go_however_the_upload_ends(world: World, session: int, end: str) -> None:
+def test_copy_sources_are_released_however_the_upload_ends(world: World, session: int, end: str) -> None:
     world.put(session, "from", 20)
     opened = world.ok(c.OpenRead(session, path("from")))["open"]
     upload = world.begin(session, "to")["upload"]
@@ -578,7 +577,8 @@ def test_sources_are_let_go_however_the_upload_ends(world: World, session: int, 
     assert world.machine.uploads.sources() == []
 
 
-def test_what_cannot_be_copied(world: World, session: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_copy_is_refused_for_invalid_arguments_exceeded_limits_or_missing_rights(
+        world: World, session: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world.put(session, "from", 20)
     other = world.login()
     opened = world.ok(c.OpenRead(session, path("from")))["open"]
@@ -607,7 +607,7 @@ def test_what_cannot_be_copied(world: World, session: int, monkeypatch: pytest.M
 
 
 # --- what a session sees of its own ------------------------------------------------------------------------------
-def test_a_sessions_own_uploads_are_found_wherever_their_names_lead(world: World, session: int) -> None:
+def test_a_session_finds_its_own_uploads_through_links_and_renames(world: World, session: int) -> None:
     uploads, other = world.machine.uploads, world.login()
     world.ok(c.Mkdir(session, path("d")))
     world.put(session, "d/old")

@@ -93,7 +93,7 @@ def test_a_conditional_upload_is_inspected_and_a_pending_one_excludes_the_next(w
 
 
 # --- descriptions ------------------------------------------------------------------------------------------------
-def test_a_partial_upload_is_not_the_file(w):
+def test_a_partial_upload_is_neither_described_nor_readable_as_a_file(w):
     upload = w.begin(w.ann, "a")["upload"]
     w.checkpoint(w.ann, upload, 5)
     w.ok(c.EndUpload(w.ann, upload))
@@ -101,7 +101,7 @@ def test_a_partial_upload_is_not_the_file(w):
     assert code_of(w.machine.descriptions.for_reading, w.ann, path("a")) == Code.NOT_FOUND
 
 
-def test_the_rights_are_those_in_effect(w):
+def test_a_description_shows_the_effective_rights(w):
     def rights(name):
         return words_of(w.machine.descriptions.describe(w.ann, path(name)).rights)
 
@@ -155,7 +155,7 @@ def test_the_trash_shows_what_the_user_may_list_and_read_now(w, monkeypatch):
         assert w.refused(c.CopyKept(w.ann, upload, versions[name], content(10))) == Code.NOT_FOUND
 
 
-def test_the_terms_are_those_of_the_mount_and_of_the_rights_below_the_path(w):
+def test_retention_terms_depend_on_the_mount_and_on_the_rights_below_the_path(w):
     def terms(name):
         return w.machine.user_trash.terms(w.ann, path(name))
 
@@ -229,7 +229,7 @@ def test_a_file_that_is_back_is_not_shown_as_deleted(w):
     assert {item.is_name_taken for item in w.machine.user_trash.trash(w.ann, None, 10)[0]} == {True}
 
 
-def test_a_held_file_is_neither_replaced_by_a_version_nor_removed_on_a_condition(w):
+def test_a_legal_hold_blocks_a_version_restore_and_a_conditional_removal(w):
     w.policy(versions=2)
     old = w.put(w.ann, "f/a", 1)["version"]
     current = w.put(w.ann, "f/a", 2)["version"]

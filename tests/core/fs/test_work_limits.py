@@ -50,7 +50,7 @@ def test_the_clusters_limit_applies_unless_a_tree_has_its_own_and_also_to_moves_
     assert r.refused(r.action(1, "copy", "/:g/new/a")) == Code.QUOTA
 
 
-def test_what_existed_before_the_upgrade_is_counted_in_steps_and_not_limited_by_default(monkeypatch):
+def test_existing_directories_are_counted_in_steps_after_an_upgrade_and_not_limited_by_default(monkeypatch):
     class AtLevel6(Ruled):
         def rise(self):
             super().rise(EVENT_ORDER)
@@ -82,7 +82,7 @@ def long_names(r):
 
 
 @pytest.mark.parametrize("holder", ["user ann", "group all", "upload", "inspect"])
-def test_a_move_of_too_many_names_times_patterns_is_refused(long_names, holder):
+def test_a_move_that_needs_too_many_pattern_matches_is_refused(long_names, holder):
     w, patterns = long_names, ",".join(f"!*a?{number:x}z" for number in range(450))
     if " " in holder:
         w.do(f"set {holder}", names=patterns)
@@ -94,7 +94,7 @@ def test_a_move_of_too_many_names_times_patterns_is_refused(long_names, holder):
     w.ok(w.rename("small", "f/small"))
 
 
-def test_so_is_a_move_of_very_deep_directories_where_each_path_is_recorded(r):
+def test_a_move_of_very_deep_directories_is_refused_if_each_path_must_be_recorded(r):
     name = "n" * 255
     r.ok(c.Mkdir(r.ann, path(f"f/{name}")))
     for _ in range(250):
@@ -105,7 +105,7 @@ def test_so_is_a_move_of_very_deep_directories_where_each_path_is_recorded(r):
     assert r.refused(r.rename(f"f/{name}", "g/x")) == Code.LIMIT
 
 
-def test_a_long_list_of_extensions_and_rules_for_other_folders_do_not_count_much(monkeypatch, long_names):
+def test_extension_lists_and_rules_for_other_folders_use_little_of_the_move_budget(monkeypatch, long_names):
     monkeypatch.setattr(move_budget, "MAX_WORK_NS", move_budget.MAX_WORK_NS * 300 // move_budget.MAX_MOVED)
     long_names.do("set user ann", names=",".join(f"!*.e{number}" for number in range(450)))
     for number in range(6):

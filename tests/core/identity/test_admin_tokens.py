@@ -31,16 +31,17 @@ def test_a_token_is_found_by_its_hash_until_it_is_revoked(world: World) -> None:
     ("a", "owner", HASH, Code.INVALID), ("a", "", HASH, Code.INVALID), ("a", "viewer", HASH.upper(), Code.INVALID),
     ("a", "viewer", HASH[1:], Code.INVALID), ("taken", "viewer", "0" * 64, Code.EXISTS),
     ("other", "viewer", HASH, Code.EXISTS)])
-def test_what_is_wrong_is_refused(world: World, name: str, role: str, token_hash: str, code: Code) -> None:
+def test_an_invalid_or_duplicate_token_is_refused(
+        world: World, name: str, role: str, token_hash: str, code: Code) -> None:
     world.ok(c.AdminTokenAdd("taken", "admin", HASH))
     assert world.refused(c.AdminTokenAdd(name, role, token_hash)) == code
 
 
-def test_revoking_what_is_not_there_is_refused(world: World) -> None:
+def test_revoking_an_unknown_token_is_refused(world: World) -> None:
     assert world.refused(c.AdminTokenRemove("nobody")) == Code.NOT_FOUND
 
 
-def test_there_is_a_bound(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_tokens_is_limited(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftmft.core.identity.admins.tokens.MAX_ADMIN_TOKENS", 2)
     for number in range(2):
         world.ok(c.AdminTokenAdd(f"t{number}", "viewer", f"{number:064x}"))

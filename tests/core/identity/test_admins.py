@@ -31,19 +31,19 @@ def is_in(world, ticket="t"):
     return world.machine.sign_ins.find(ticket, world.now_ms) is not None
 
 
-def test_an_invitation_ends(invited):
+def test_an_invitation_expires(invited):
     invited.now_ms += HOUR_MS
     assert invited.refused(sign_in(invited)) == Code.PERMISSION
 
 
-def test_of_two_with_one_invitation_or_one_code_the_first_gets_in(invited):
+def test_an_invitation_or_one_time_code_admits_only_the_first_sign_in(invited):
     second = sign_in(invited, "u", 1)
     invited.ok(sign_in(invited))
     assert invited.refused(second) == Code.STALE_CREDENTIAL
     assert invited.refused(sign_in(invited, "u")) == Code.CONFLICT
 
 
-def test_few_codes_may_be_tried(invited):
+def test_one_time_code_attempts_are_rate_limited(invited):
     attempt = c.AdminTry("ann", sign_in(invited).credential)
     for _ in range(MAX_TRIES):
         invited.ok(attempt)
@@ -52,7 +52,7 @@ def test_few_codes_may_be_tried(invited):
     invited.ok(attempt)
 
 
-def test_an_idle_sign_in_ends_for_good(invited):
+def test_an_idle_sign_in_expires_and_cannot_be_extended(invited):
     invited.ok(sign_in(invited))
     invited.now_ms += HOUR_MS // 2
     invited.ok(c.AdminStay("t"))
@@ -68,14 +68,14 @@ def test_a_busy_sign_in_ends_after_twelve_hours(invited):
     assert not is_in(invited)
 
 
-def test_one_too_many_ends_the_oldest(invited):
+def test_exceeding_the_sign_in_limit_ends_the_oldest_sign_in(invited):
     for number in range(MAX_SIGN_INS + 1):
         invited.now_ms += STEP_MS
         invited.ok(sign_in(invited, str(number)))
     assert [is_in(invited, str(number)) for number in range(MAX_SIGN_INS + 1)] == [False] + [True] * MAX_SIGN_INS
 
 
-def test_another_provider_inherits_no_sign_in_and_no_account(invited):
+def test_a_new_identity_provider_inherits_no_sign_ins_or_accounts(invited):
     invited.ok(sign_in(invited))
     invited.ok(c.ProviderSet("https://one.example"))
     invited.ok(vouched := c.AdminVouched(invited.index, "1", "eve", "viewer", "e", ""))

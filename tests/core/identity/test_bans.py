@@ -36,7 +36,7 @@ def booted(world: World) -> World:
     ("2001:DB8::0:1", "2001:db8::1/128"), ("2001:db8::/32", "2001:db8::/32"), ("::/0", "::/0"),
     ("::ffff:192.0.2.7", "192.0.2.7/32"), ("::ffff:192.0.2.0/120", "192.0.2.0/24"),
 ])
-def test_networks_have_one_form(text: str, network: str) -> None:
+def test_networks_are_normalized(text: str, network: str) -> None:
     assert str(parse_network(text)) == network
     assert parse_network(network) == parse_network(text)
 
@@ -44,7 +44,7 @@ def test_networks_have_one_form(text: str, network: str) -> None:
 @pytest.mark.parametrize("text", ["", "host", "1.2.3", "1.2.3.4.5", "10.0.0.1/8", "10.0.0.0/33", "::1/129",
                                   "fe80::1%eth0",
                                   "1.2.3.4\n", "1.2.3.4/24/24", "\u0661.2.3.4", "x" * 500])
-def test_what_is_no_network_is_refused_in_one_line(booted: World, text: str) -> None:
+def test_an_invalid_network_is_refused_in_one_line(booted: World, text: str) -> None:
     with pytest.raises(ValueError) as error:
         parse_network(text)
     assert "\n" not in str(error.value) and len(str(error.value)) < 200
@@ -57,7 +57,7 @@ def test_what_is_no_network_is_refused_in_one_line(booted: World, text: str) -> 
     ("2001:db8::1", "2001:db8::1"), ("[::ffff:192.0.2.7]:1", "192.0.2.7"), ("::ffff:192.0.2.7", "192.0.2.7"),
     ("[fe80::1%eth0]:22", "fe80::1"), ("", None), ("host:22", None), ("(others)", None),
 ])
-def test_hosts_of_connections(text: str, address: str | None) -> None:
+def test_the_host_is_parsed_from_a_connection_address(text: str, address: str | None) -> None:
     assert parse_host(text) == (None if address is None else ipaddress.ip_address(address))
 
 
@@ -65,7 +65,7 @@ def test_hosts_of_connections(text: str, address: str | None) -> None:
     ("0.0.0.0/0", True), ("::/0", True), ("127.0.0.1", True), ("127.0.0.0/8", True), ("::1", True),
     ("64.0.0.0/2", True), ("::/1", True), ("10.0.0.0/8", False), ("192.0.2.7", False), ("2001:db8::/32", False),
 ])
-def test_what_could_lock_its_maker_out(text: str, dangerous: bool) -> None:
+def test_bans_that_could_lock_out_the_administrator_are_detected(text: str, dangerous: bool) -> None:
     assert (danger_of(parse_network(text)) is not None) == dangerous
 
 
@@ -95,7 +95,7 @@ def test_a_ban_ends_the_sessions_that_it_covers(booted: World) -> None:
     assert booted.ok(c.BanAdd("192.0.0.0/22"))["sessions"] == outside[:1]
 
 
-def test_a_ban_ends_by_the_states_time_and_is_swept(booted: World) -> None:
+def test_a_ban_expires_by_cluster_time_and_is_then_deleted(booted: World) -> None:
     until = booted.now_ms + HOUR_MS
     booted.ok(c.BanAdd("192.0.2.7", until))
     booted.ok(c.BanAdd("192.0.2.8"))
@@ -128,7 +128,8 @@ def test_a_second_ban_of_a_network_replaces_the_first(booted: World) -> None:
     assert (ban.network, ban.until_ms, ban.reason) == ("192.0.2.7/32", 0, "two")
 
 
-def test_bans_that_make_no_sense_or_are_too_many_are_refused(booted: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_ban_with_an_invalid_expiry_or_beyond_the_limit_is_refused(
+        booted: World, monkeypatch: pytest.MonkeyPatch) -> None:
     for until in (-1, 1, booted.now_ms, bans.MAX_UNTIL_MS + 1, (1 << 63) - 1):
         assert booted.refused(c.BanAdd("192.0.2.7", until)) == Code.INVALID
     booted.ok(c.BanAdd("192.0.2.6", bans.MAX_UNTIL_MS))
@@ -153,7 +154,7 @@ ADDRESSES = st.ip_addresses().filter(lambda a: a.version == 4 or a.ipv4_mapped i
 
 
 @given(st.lists(st.tuples(ADDRESSES, st.integers(0, 128)), max_size=12), ADDRESSES, st.integers(0, 128))
-def test_looking_up_is_the_same_as_trying_every_ban(drawn, address, near) -> None:
+def test_the_ban_lookup_matches_a_linear_search(drawn, address, near) -> None:
     state = type("State", (), {"db": database.open_state(":memory:"), "now_ms": 0})()
     networks = {ipaddress.ip_network((int(a) if a.version == 6 else a, min(length, a.max_prefixlen)), strict=False)
                 for a, length in [*drawn, (address, near)]}

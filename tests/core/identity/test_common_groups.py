@@ -47,7 +47,7 @@ def test_the_helpdesk_cannot_lift_the_requirement(w, command):
 @pytest.mark.parametrize("fields", [
     {"keeps_managers": False}, {"links": "share"}, {"managers": ["other"]},
     {"grants": [{"folder": "f", "at": "/f", "path": "/", "rights": "all"}]}])
-def test_a_group_that_gives_something_or_lacks_the_setting_excludes_the_helpdesk(w, fields):
+def test_a_group_that_grants_something_or_is_not_common_excludes_the_helpdesk(w, fields):
     w.do("set group all", **fields)
     assert w.refused(c.UserSet("ann", "new", actor=DESK)) == Code.NO_USER
 

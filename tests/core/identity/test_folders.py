@@ -28,7 +28,7 @@ def publish(w, upload, size=5):
     return c.Publish(w.ann, upload, content(size), w.placement)
 
 
-def test_the_way_to_a_mount_is_there_and_cannot_be_changed(w):
+def test_the_parents_of_a_mount_point_are_visible_and_read_only(w):
     w.put(w.ann, "out")
     w.put(w.ann, "z")
     w.grant("user ann", "all", at="/out/acme")
@@ -45,7 +45,7 @@ def test_the_way_to_a_mount_is_there_and_cannot_be_changed(w):
     assert w.stat("out")["size"] == 10, "what a mount hid is there again"
 
 
-def test_a_drop_box_shows_nothing_of_others_and_lets_clients_finish_their_own(w):
+def test_a_drop_box_hides_other_files_and_lets_clients_finish_their_own_uploads(w):
     w.grant("user ann", "drop-box")
     w.put(w.bob, "f/bobs.tmp")
     assert w.names("f/d") == [] and w.stat("f/d/x") == Code.NOT_FOUND
@@ -65,7 +65,7 @@ def test_a_drop_box_shows_nothing_of_others_and_lets_clients_finish_their_own(w)
         assert w.refused(command) == DENIED
 
 
-def test_rights_count_at_close_as_they_are_then(w):
+def test_rights_are_checked_again_at_close(w):
     w.grant("user ann", "drop-box")
     raced, revoked = (w.begin(w.ann, name)["upload"] for name in ("f/y", "f/z"))
     w.put(w.bob, "f/y")
@@ -82,7 +82,7 @@ def test_a_user_who_may_not_read_is_given_no_content_to_continue(w):
     assert w.stat("f/d/x")["mode"] == 0o100644
 
 
-def test_links_get_round_no_rule(w):
+def test_links_do_not_bypass_rights(w):
     w.grant("user ann", "all")
     w.put(w.ann, "secret")
     for number, target in enumerate((b"/secret", b"../secret", b"/new")):
@@ -95,14 +95,14 @@ def test_links_get_round_no_rule(w):
         assert w.refused(command) == DENIED
 
 
-def test_a_path_without_rights_is_hidden_and_is_not_moved_from_under_its_rule(w):
+def test_a_path_without_rights_is_hidden_and_its_parent_cannot_be_renamed(w):
     w.grant("group all", "all")
     w.grant("user ann", "none", path="/d/x")
     assert w.names("f/d") == [] and w.stat("f/d/x") == w.stat("f/d/x/y") == DENIED
     assert w.refused(rename(w.ann, "f/d", "f/e")) == DENIED
 
 
-def test_a_grant_of_a_path_alone_shows_only_the_way_to_it(w):
+def test_a_grant_on_one_path_shows_only_that_path_and_its_parents(w):
     w.put(w.bob, "f/other")
     w.grant("user ann", "pick-up", path="/d")
     assert (w.names(), w.names("f"), w.names("f/d")) == ([b"f"], [b"d"], [b"x"])
@@ -150,7 +150,7 @@ def test_administrators_see_the_partials_of_all_users_in_and_below_a_directory(w
     assert (catalog.total_partial_bytes(), w.stored("folder f")) == (4123, (1, 130))
 
 
-def test_a_copy_obeys_the_target_and_the_log_names_the_folder(w):
+def test_a_copy_obeys_the_target_quota_and_the_audit_log_names_the_folder(w):
     w.grant("user ann", "read-only", at="/in")
     w.grant("user ann", "write", "g")
     opened = w.ok(c.OpenRead(w.ann, path("in/d/x")))
@@ -162,7 +162,7 @@ def test_a_copy_obeys_the_target_and_the_log_names_the_folder(w):
     assert w.refused(copy) == Code.QUOTA
 
 
-def test_partials_are_their_users_and_count_in_the_folder(w):
+def test_partials_are_private_to_their_user_and_count_toward_the_folder(w):
     w.grant("user ann", "all")
     for name in ("f/y", "f/z"):
         w.checkpoint(w.ann, w.begin(w.ann, name)["upload"], 100)

@@ -51,7 +51,7 @@ def test_a_certificate_is_bound_by_its_name_unless_the_user_lists_fingerprints(w
     assert w.refused(change("set user ann", ftp_certificates="SHA256:12")) == Code.INVALID
 
 
-def test_a_certificate_without_the_usage_counts_only_while_it_is_accepted(w):
+def test_a_certificate_without_client_auth_usage_works_only_while_explicitly_accepted(w):
     assert refusal(w, ONE_ID, "ann") == f"{NO_USAGE}{ONE_ID} (CN=ann)"
     w.do("accept-certificate user ann", certificate=ONE_ID)
     assert refusal(w, ONE_ID) == refusal(w, OTHER, "ann") == refusal(w) == ""

@@ -35,7 +35,7 @@ BLOB = base64.b64decode(KEY.split()[1])
     ('expiry-time="19700101"', KeyRestrictions((), 1)),
     ("restrict", KeyRestrictions()), ('no-port-forwarding,command="internal-sftp"', KeyRestrictions()),
 ])
-def test_options_as_in_authorized_keys(options: str, limits: KeyRestrictions) -> None:
+def test_authorized_keys_options_are_parsed(options: str, limits: KeyRestrictions) -> None:
     line, _, parsed = parse_key_line(f"{options}  {KEY}\n")
     assert (line, parsed) == (KEY, limits)
 
@@ -49,7 +49,7 @@ def test_options_as_in_authorized_keys(options: str, limits: KeyRestrictions) ->
     ('expiry-time="20271301"', "20270301Z"), ("no-pty,", "damaged"), (",", "damaged"),
     ('from="1.2.3.4"no-pty', "damaged"), ("no\u0130", "damaged"),
 ])
-def test_what_is_not_taken_is_named_in_one_line(options: str, said: str) -> None:
+def test_an_unsupported_key_option_is_named_in_one_line(options: str, said: str) -> None:
     with pytest.raises(Refuse) as refusal:
         parse_key_line(f"{options} {KEY}")
     assert said in str(refusal.value) and "\n" not in str(refusal.value)
@@ -67,7 +67,7 @@ def test_sources_are_bounded() -> None:
     ("192.0.2.?", "192.0.2.7:1", True), ("192.0.2.?", "192.0.2.77:1", False), ("2001:db8:*", "[2001:db8::9]:1", True),
     ("*", "no address", False), ("*," + "*1" * 16, "111.111.111.111:1", True),
 ])
-def test_patterns_fit_as_openssh_has_it(sources: str, address: str, taken: bool) -> None:
+def test_source_patterns_match_as_in_openssh(sources: str, address: str, taken: bool) -> None:
     assert admits(parse_sources(sources), parse_host(address)) is taken
 
 
@@ -97,7 +97,7 @@ def reason(world: World, command: c.Command) -> str:
     return outcome.rejection.text
 
 
-def test_the_login_judges_the_key_by_address_and_time(world: World) -> None:
+def test_a_login_checks_the_source_and_expiry_limits_of_its_key(world: World) -> None:
     until = world.now_ms + HOUR_MS
     world.user(keys=(with_limits(KEY, "192.0.2.0/24,!192.0.2.9", until), key_line(2)))
     world.ok(login(world))

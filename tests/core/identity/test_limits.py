@@ -32,7 +32,7 @@ def test_sessions_are_counted_over_users_and_members(w, limit):
     w.ok(login(w))
 
 
-def test_the_limits_of_user_and_group_hold_together(w):
+def test_user_and_group_limits_both_apply(w):
     w.do("set group all", networks="192.0.2.0/24", names="!*.exe", max_upload_bytes=10)
     w.do("set user ann", networks="*", names="a*", max_upload_bytes=99, max_files=1, expires="2023-11-15T00:00:00Z")
     assert w.refused(login(w, address=THERE)) == Code.PERMISSION
@@ -53,13 +53,13 @@ def test_the_limits_of_user_and_group_hold_together(w):
     ("Mon-Fri 08:00-18:00", "05 17:59", "05 18:00"), ("Sun 22-2 Europe/Berlin", "01 01:59", "07 01:00"),
     ("monday, Wed 8-12", "01 08:00", "01 13:00"), ("Tue 8-12, 14-16", "02 15:00", "03 15:00"),
     ("Fri-Mon", "07 03:00", "02 03:00"), ("9-24", "06 23:59", "07 00:00")])
-def test_hours(text, inside, outside):
+def test_login_hours_match_only_times_inside_their_range(text, inside, outside):
     held = [parse_hours(text).hold(datetime.fromisoformat(f"2024-01-{time}")) for time in (inside, outside)]
     assert held == [True, False], "the first was a Monday"
 
 
 @pytest.mark.parametrize("text", ["UTC", "Mon,", "8-8", "25-3", "Mo-Fr", "8am-5pm", "8-9 CET"])
-def test_what_are_no_hours_is_refused(text):
+def test_invalid_login_hours_are_refused(text):
     with pytest.raises(Refuse):
         parse_hours(text)
 
@@ -69,7 +69,7 @@ def guess(w, times, user="ann", address=HERE):
     return w.machine.brute_force.delay_ms(address, user, w.now_ms)
 
 
-def test_delays_grow_and_then_a_ban_comes_that_nothing_makes_longer(w):
+def test_failed_logins_cause_growing_delays_and_a_ban_that_further_failures_do_not_extend(w):
     assert [guess(w, 1) for _ in range(8)] == [0, 0, 250, 500, 1000, 2000, 4000, 4000]
     assert (guess(w, 0, "bob"), guess(w, 0, "ann", THERE), guess(w, 0, "bob", THERE)) == (4000, 4000, 0)
     guess(w, 12, "root")
@@ -87,7 +87,7 @@ def test_delays_grow_and_then_a_ban_comes_that_nothing_makes_longer(w):
     assert guess(w, 50) == 0 and not list(w.machine.bans.active())
 
 
-def test_a_login_forgives_only_its_own_mistakes(w):
+def test_a_successful_login_clears_only_the_failures_of_its_own_user(w):
     guess(w, 5)
     guess(w, 3, "bob")
     w.ok(login(w))
@@ -105,13 +105,13 @@ def test_an_ipv6_network_counts_as_one_client_and_the_table_is_bounded(w, monkey
     assert len(w.machine.brute_force.attempts(99)) == 6
 
 
-def test_an_upgraded_cluster_bans_nobody_unasked(world):
+def test_automatic_bans_are_off_by_default_in_an_upgraded_cluster(world):
     world.user()
     world.rise()
     assert guess(world, 99) == 0 and not list(world.machine.bans.active())
 
 
-def test_a_manager_has_only_users_that_are_in_no_other_group(w):
+def test_a_manager_cannot_manage_users_who_are_also_in_another_group(w):
     eve = "admin token eve"
     w.ok(c.AdminTokenAdd("eve", "manager", "0" * 64))
     w.do("set group all", managers=["token:eve"])
@@ -131,7 +131,7 @@ def test_a_manager_has_only_users_that_are_in_no_other_group(w):
     assert w.refused(c.UserSet("ann", "hash", actor=eve)) == Code.NO_USER
 
 
-def test_many_changes_are_made_all_or_none(w):
+def test_a_staged_plan_is_applied_atomically(w):
     changes = [Change("add", "user", "cy", {}), Change("remove", "user", "bob", {}),
                Change("set", "option", "limit.sessions", {"value": "1"}), Change("join", "user", "cy", {"group": "x"})]
     data = encode(changes)

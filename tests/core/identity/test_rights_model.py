@@ -96,7 +96,7 @@ def operate(rng, w, model):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("RAFTMFT_RIGHTS_SEEDS", scaled(1, 4)))))
-def test_what_is_allowed_is_what_the_paragraph_says(seed):
+def test_random_operations_are_allowed_exactly_as_in_the_rights_model(seed):
     rng, w, model, seen = random.Random(seed), Tenants(":memory:"), Model(), Counter()
     w.do("add group some")
     for folder in "fg":

@@ -28,7 +28,7 @@ def test_names_are_changed_as_asyncssh_changes_them() -> None:
 
 
 @pytest.mark.parametrize("name", ["acme", "Jürgen", "Łódź", "名前", "a b", "o'neill", "שלום"])
-def test_a_name_that_can_log_in_stays(name: str) -> None:
+def test_a_valid_login_name_is_preserved_in_composed_form(name: str) -> None:
     assert login_name(name) == name
     assert login_name(unicodedata.normalize("NFD", name)) == name, "typed on a system that takes letters apart"
 
@@ -43,7 +43,7 @@ def test_credentials_that_could_never_log_in_are_refused_with_the_character(name
     assert said in str(refusal.value) and "\n" not in str(refusal.value)
 
 
-def test_a_password_has_one_form_whoever_typed_it() -> None:
+def test_passwords_that_look_identical_are_normalized_to_one_form() -> None:
     assert password_of(APART) == password_of("Jürgen") == "Jürgen"
     assert password_of("a\u00a0b\u2003c") == "a b c"
     assert password_of("qm²x gehµeim 😀") == "qm²x gehµeim 😀", "only what looks the same is the same"

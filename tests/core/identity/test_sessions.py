@@ -18,7 +18,7 @@ def login(user: str = "ann", member: str = "id-n1", epoch: int = 1, credential: 
     return c.Login(member, epoch, user, "192.0.2.1:5000", "password", credential)
 
 
-def test_a_login_makes_a_session_named_by_its_index(world: World) -> None:
+def test_a_login_creates_a_session_whose_id_is_its_log_index(world: World) -> None:
     uid = world.user(read_only=True)
     world.boot()
     value = world.ok(login())
@@ -30,7 +30,7 @@ def test_a_login_makes_a_session_named_by_its_index(world: World) -> None:
         "login", "ann", world.index, "192.0.2.1:5000")
 
 
-def test_logins_are_refused_by_rule(world: World) -> None:
+def test_each_invalid_login_is_refused_with_its_own_code(world: World) -> None:
     world.user()
     assert world.refused(login()) == Code.STALE_EPOCH, "the member never booted"
     assert world.refused(login(epoch=0)) == Code.STALE_EPOCH
@@ -123,7 +123,7 @@ def test_a_boot_ends_the_sessions_of_earlier_epochs_of_that_member_only(world: W
     assert (record["session"], record["user"], record["outcome"]) == (old, "ann", "member restarted")
 
 
-def test_expiry_needs_the_present_epoch(world: World) -> None:
+def test_expiring_a_member_needs_its_current_epoch(world: World) -> None:
     world.user()
     session = world.login()
     epoch = world.machine.members.epoch("id-n1")
@@ -149,7 +149,7 @@ def test_an_open_pins_the_published_version_and_is_audited(world: World) -> None
     assert (record["kind"], record["path"], record["size"], record["session"]) == ("open", "/f", 3_000_000, session)
 
 
-def test_opens_are_refused_by_rule(world: World) -> None:
+def test_opening_a_directory_a_missing_file_or_a_partial_is_refused(world: World) -> None:
     world.user()
     session = world.login()
     world.ok(c.Mkdir(session, path("d")))
@@ -179,7 +179,7 @@ def test_the_end_of_a_read_is_recorded_once(world: World) -> None:
 
 
 @pytest.mark.parametrize("how", ["expire", "boot"])
-def test_reads_of_a_dead_member_finish_unknown(world: World, how: str) -> None:
+def test_the_reads_of_a_dead_member_end_with_an_unknown_outcome(world: World, how: str) -> None:
     world.user()
     session, other = world.login(member="id-n1"), world.login(member="id-n2")
     world.put(session, "f")
@@ -205,7 +205,7 @@ def test_a_report_may_come_after_its_sessions_logout(world: World) -> None:
     assert world.machine.opens.count() == 0
 
 
-def test_a_read_nobody_reports_after_logout_finishes_unknown(world: World) -> None:
+def test_an_unreported_read_ends_with_an_unknown_outcome_after_the_logout(world: World) -> None:
     world.user()
     session = world.login()
     world.put(session, "f")
@@ -250,7 +250,7 @@ def test_a_session_has_a_bounded_number_of_files_open(world: World, monkeypatch)
     assert world.refused(c.OpenRead(session, path("f"))) == Code.LIMIT
 
 
-def test_very_many_unknown_ends_are_folded_into_one_record(world: World, monkeypatch) -> None:
+def test_excess_reads_with_an_unknown_outcome_share_one_record(world: World, monkeypatch) -> None:
     monkeypatch.setattr("raftmft.core.fs.opens.MAX_UNKNOWN_ENDS", 2)
     world.user()
     session = world.login()
@@ -321,7 +321,7 @@ def test_refused_logins_are_recorded_with_their_counts(world: World) -> None:
     assert two["outcome"] == "bad, 40 times" and len(two["user"]) <= 256
 
 
-def test_a_killed_session_is_over_its_partials_stay_and_who_did_it_is_recorded(world: World) -> None:
+def test_killing_a_session_keeps_its_partials_and_records_the_actor(world: World) -> None:
     world.user()
     session = world.login(member="id-n2")
     upload = world.begin(session, "a")["upload"]

@@ -56,7 +56,7 @@ def test_a_code_is_required_of_enrolled_users_and_refused_for_others(ann: World)
     ann.ok(login(ann, 0))
 
 
-def test_turning_codes_on_or_off_voids_proofs_of_before_and_is_audited(ann: World) -> None:
+def test_disabling_codes_invalidates_logins_in_progress_and_is_audited(ann: World) -> None:
     before = login(ann, 0)
     ann.ok(c.UserTotp("ann", b"", "root"))
     assert (ann.last()["kind"], ann.last()["target"]) == ("admin", "user totp disable ann")
@@ -65,7 +65,7 @@ def test_turning_codes_on_or_off_voids_proofs_of_before_and_is_audited(ann: Worl
     assert ann.refused(c.UserTotp("ann", b"s" * 1000)) == Code.INVALID
 
 
-def test_a_used_code_stays_used_when_its_seed_comes_back(ann: World) -> None:
+def test_a_used_code_stays_used_when_the_same_seed_is_enrolled_again(ann: World) -> None:
     now = ann.now_ms // STEP_MS
     ann.ok(login(ann, now))
     for sealed in (b"", b"sealed"):
@@ -77,13 +77,13 @@ def test_a_used_code_stays_used_when_its_seed_comes_back(ann: World) -> None:
     assert ann.machine.totp.get("ann") is None, "the next user of this name is another one"
 
 
-def test_one_mad_member_cannot_use_up_the_future(ann: World) -> None:
+def test_a_code_too_far_in_the_future_is_refused_and_blocks_no_later_code(ann: World) -> None:
     now = ann.now_ms // STEP_MS
     assert ann.refused(login(ann, now + 3)) == Code.INVALID
     ann.ok(login(ann, now + 1))
 
 
-def test_a_stopped_clock_refuses_nobody(ann: World) -> None:
+def test_codes_work_after_a_clock_jump_is_corrected(ann: World) -> None:
     real_ms = ann.now_ms
     ann.now_ms += 400 * 24 * TRY_EVERY_MS
     ann.ok(c.UserSet("ann", quota_bytes=5))
@@ -93,7 +93,7 @@ def test_a_stopped_clock_refuses_nobody(ann: World) -> None:
     ann.ok(login(ann, real_ms // STEP_MS))
 
 
-def test_tries_are_few_in_the_whole_cluster_and_come_back(ann: World) -> None:
+def test_code_attempts_are_limited_cluster_wide_and_replenish_over_time(ann: World) -> None:
     for count in range(MAX_TRIES):
         ann.ok(attempt(ann, NAMES[count % 3]))
     assert {ann.refused(attempt(ann, member)) for member in NAMES} == {Code.LIMIT}
@@ -104,7 +104,7 @@ def test_tries_are_few_in_the_whole_cluster_and_come_back(ann: World) -> None:
     ann.ok(attempt(ann))
 
 
-def test_only_who_could_log_in_has_a_try(ann: World) -> None:
+def test_a_login_refused_for_another_reason_uses_no_code_attempt(ann: World) -> None:
     for _ in range(2 * MAX_TRIES):
         assert ann.refused(attempt(ann, credential=0)) == Code.STALE_CREDENTIAL
     ann.ok(c.UserSet("ann", max_sessions=1))
@@ -115,7 +115,7 @@ def test_only_who_could_log_in_has_a_try(ann: World) -> None:
     ann.ok(attempt(ann))
 
 
-def test_the_vault_is_made_once_and_sealed_again_with_the_cluster_key(ann: World) -> None:
+def test_the_vault_is_created_once_and_resealed_when_the_cluster_key_rotates(ann: World) -> None:
     settings = ann.machine.settings
     assert ann.refused(c.VaultMake("other", b"v0")) == Code.CONFLICT
     ann.ok(c.VaultMake("", b"v1"))
@@ -136,7 +136,7 @@ EVENTS = st.lists(st.one_of(
 
 @settings(max_examples=scaled(30, 60), deadline=None)
 @given(events=EVENTS)
-def test_no_step_gets_in_twice_and_tries_are_bounded(events: list[tuple[str, int, str]]) -> None:
+def test_no_time_step_is_accepted_twice_and_attempts_are_bounded(events: list[tuple[str, int, str]]) -> None:
     """Whatever members propose: steps only rise, none is beyond two ahead, and wrong codes come at most at the rate."""
     with tempfile.TemporaryDirectory() as folder:
         world = World(Path(folder) / "state.db")

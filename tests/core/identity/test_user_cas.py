@@ -70,7 +70,8 @@ def test_a_certificate_admits_its_principal_and_is_recorded_in_the_audit_log(tru
     ({"key": asyncssh.generate_private_key("ssh-rsa", key_size=1024)}, "a certificate of a weak or damaged key"),
     ({"permit_pty": False}, ""),
 ])
-def test_verdicts(trusting: World, options: dict[str, Any], said: str) -> None:
+def test_a_certificate_is_accepted_or_refused_with_the_expected_reason(
+        trusting: World, options: dict[str, Any], said: str) -> None:
     assert problem(trusting, certificate(**options)) == said
 
 
@@ -84,7 +85,7 @@ def test_keys_and_authorities_of_other_types(trusting: World, kind: str) -> None
         assert problem(trusting, bytes(weak)) == "a certificate with a weak signature"
 
 
-def test_critical_options_that_are_not_understood_and_host_certificates(trusting: World) -> None:
+def test_host_certificates_and_invalid_critical_options_are_refused(trusting: World) -> None:
     host = AUTHORITY.generate_host_certificate(KEY, "host", principals=["ann"]).public_data
     assert problem(trusting, bytes(host)) == "a certificate that is not of a user"
     plain = certificate(force_command="internal-sftp")
@@ -103,7 +104,7 @@ def test_a_user_must_exist_and_be_enabled(trusting: World) -> None:
     assert trusting.refused(login(certificate())) == Code.DISABLED
 
 
-def test_removing_an_authority_holds_for_the_next_login_and_keeps_its_revocations(trusting: World) -> None:
+def test_removing_an_authority_applies_to_the_next_login_and_keeps_its_revocations(trusting: World) -> None:
     trusting.ok(c.UserCaRevoke("staff", "serial 8"))
     trusting.ok(c.UserCaRemove("staff"))
     assert problem(trusting, certificate()) == "a certificate of an unknown authority"
@@ -130,11 +131,11 @@ def test_revocations(trusting: World, what: str) -> None:
 
 @pytest.mark.parametrize("what", ["", "serial 0", "serial x", "serial 1 ", "key SHA256:short", "id ", "id a\nb",
                                   "other 1", "id " + "x" * 300])
-def test_senseless_revocations_are_refused(trusting: World, what: str) -> None:
+def test_invalid_revocations_are_refused(trusting: World, what: str) -> None:
     assert trusting.refused(c.UserCaRevoke("staff", what)) == Code.INVALID
 
 
-def test_authorities_are_listed_and_unlike(trusting: World) -> None:
+def test_authorities_must_be_valid_unique_and_limited_in_number(trusting: World) -> None:
     assert trusting.refused(c.UserCaAdd("staff", key_line(1))) == Code.EXISTS
     assert trusting.refused(c.UserCaAdd("other", LINE)) == Code.EXISTS
     assert trusting.refused(c.UserCaAdd("a/b", key_line(1))) == Code.BAD_NAME
@@ -147,7 +148,7 @@ def test_authorities_are_listed_and_unlike(trusting: World) -> None:
 
 
 @given(st.data())
-def test_damaged_certificates_are_refused_and_nothing_else(data: st.DataObject) -> None:
+def test_a_damaged_certificate_raises_only_value_error(data: st.DataObject) -> None:
     whole = certificate(source_address=["192.0.2.0/24"])
     assert is_certificate(whole) and not is_certificate(KEY.public_data) and not is_certificate(b"")
     at = data.draw(st.integers(0, len(whole) - 1))

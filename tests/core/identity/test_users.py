@@ -62,7 +62,7 @@ def test_a_second_user_of_a_name_is_refused(world: World) -> None:
 
 @pytest.mark.parametrize("options", [{"quota_bytes": -1}, {"max_sessions": -1}, {"quota_bytes": 1 << 63},
                                      {"password_hash": "x" * 2000}])
-def test_senseless_limits_are_refused(world: World, options: dict) -> None:
+def test_invalid_limits_are_refused(world: World, options: dict) -> None:
     assert world.refused(c.UserAdd("ann", **options)) == Code.INVALID
 
 
@@ -138,7 +138,7 @@ RSA = [b"ssh-rsa", b"\1\0\1"]
     blob_line("sk-ecdsa-sha2-nistp256@openssh.com", b"sk-ecdsa-sha2-nistp256@openssh.com", b"nistp256", b"\4" * 65,
               b"ssh:"),
 ])
-def test_keys_of_all_common_types_are_taken(line: str) -> None:
+def test_keys_of_all_common_types_are_accepted(line: str) -> None:
     assert parse_key(line)[0] == line
 
 
@@ -165,7 +165,7 @@ def test_an_admins_change_is_audited_with_its_actor_and_without_secrets(world: W
     assert second["user"] is None and second["target"] == "user set ann: password, quota_bytes=9"
 
 
-def test_removing_a_user_takes_everything_it_had(world: World) -> None:
+def test_removing_a_user_deletes_its_files_uploads_and_sessions(world: World) -> None:
     world.user("ann")
     world.user("bob")
     session, other = world.login("ann"), world.login("bob")

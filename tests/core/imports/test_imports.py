@@ -98,7 +98,7 @@ def test_a_deleted_file_comes_back_only_if_the_source_has_changed_or_on_request(
         assert r.names("f") == [b"d"]
 
 
-def test_no_link_is_followed_and_nothing_changes_its_kind(r):
+def test_an_import_follows_no_link_and_never_changes_the_type_of_an_entry(r):
     run(r, entry(r, "l", LINK, target=b"d"))
     assert run(r, file(r, "l/x")) == Code.NOT_A_DIRECTORY
     assert run(r, file(r, "l")) == run(r, file(r, "d")) == Code.CONFLICT

@@ -21,7 +21,7 @@ def shared(w):
 
 
 @pytest.mark.parametrize("goes_on", [False, True])
-def test_only_a_verdict_of_the_rule_as_it_is_now_publishes(w, goes_on):
+def test_publishing_needs_a_verdict_from_the_current_version_of_the_rule(w, goes_on):
     old, good = rule(w), rule(w)
     upload = w.begin(w.ann, "a")["upload"]
     assert w.refused(c.Publish(w.ann, upload, content(0), w.placement, goes_on=goes_on)) == Code.UNINSPECTED
@@ -31,14 +31,14 @@ def test_only_a_verdict_of_the_rule_as_it_is_now_publishes(w, goes_on):
 
 
 @pytest.mark.parametrize(("verdict", "heard", "kept"), [(BAD, "a virus", 1), (DOUBT, "try again later", 0)])
-def test_a_refusal_is_recorded_and_leaves_nothing_but_in_quarantine(w, verdict, heard, kept):
+def test_a_refused_file_is_audited_and_kept_only_in_quarantine(w, verdict, heard, kept):
     rule(w, quarantine="g")
     assert w.ok(close(w, "a", verdict))["refused"].endswith(heard)
     assert verdict.reason in w.last()["outcome"]
     assert (w.stat("a"), w.stored("user ann"), w.stored("folder g")) == (Code.NOT_FOUND, (0, 0), (kept, kept * 20))
 
 
-def test_no_new_name_leads_round_it(w):
+def test_renames_and_links_do_not_bypass_inspection(w):
     w.ok(c.Mkdir(w.ann, path("d")))
     first = w.put(w.ann, "f/a.tmp")["version"]
     for name in ("d/b.csv", "f/a.tmp", "f/old.csv"):
@@ -59,7 +59,7 @@ def test_no_new_name_leads_round_it(w):
     w.ok(rename(w, "f/a.csv", "f/c.csv"))
 
 
-def test_a_held_file_is_kept_unseen_takes_times_and_a_name_and_is_an_event_when_released(w):
+def test_a_pending_file_is_hidden_accepts_rename_and_setstat_and_triggers_rules_on_release(w):
     good, held = rule(w, hold=True), w.machine.inspection.pending
     rule(w, "tell", "upload")
     number = hold(w, "a.part")
@@ -80,7 +80,7 @@ def test_a_held_file_is_kept_unseen_takes_times_and_a_name_and_is_an_event_when_
     assert [(event.facts["file"], event.size) for event in w.machine.events.page()] == [("/:f/a", 20)]
 
 
-def test_a_held_file_keeps_its_name_and_directory_until_its_uploader_removes_it(w):
+def test_a_pending_file_reserves_its_name_and_directory_until_its_uploader_removes_it(w):
     w.put(w.ann, "b")
     good = rule(w, hold=True)
     for name in "de":
@@ -94,7 +94,7 @@ def test_a_held_file_keeps_its_name_and_directory_until_its_uploader_removes_it(
     assert w.stored("user ann") == (1, 10)
 
 
-def test_an_fsync_an_append_and_one_too_many_are_not_held(w, monkeypatch):
+def test_a_file_cannot_become_pending_on_fsync_on_append_or_beyond_the_limit(w, monkeypatch):
     w.put(w.ann, "a")
     rule(w, hold=True)
     assert w.refused(close(w, "a", truncate=False)) == w.refused(close(w, "b", goes_on=True)) == Code.UNINSPECTED
@@ -103,7 +103,7 @@ def test_an_fsync_an_append_and_one_too_many_are_not_held(w, monkeypatch):
     assert w.stat("a")["size"] == 10 and w.refused(close(w, "c")) == Code.UNINSPECTED
 
 
-def test_what_cannot_go_where_its_verdict_says_stays_held(w):
+def test_a_file_stays_pending_if_it_cannot_be_published_or_quarantined(w):
     good, held = rule(w, hold=True, quarantine="gone"), w.machine.inspection.pending
     first, second, third = (hold(w, name) for name in "abc")
     w.ok(c.UserSet("ann", quota_bytes=50))

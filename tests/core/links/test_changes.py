@@ -178,7 +178,7 @@ def test_resuming_and_repeating_do_not_count(w):
     assert w.cut(eve) and w.cut(eve) and w.fetch(eve, (100, BIG)) and not w.fetch(eve)
 
 
-def test_the_files_of_a_cut_archive_stay_available_but_not_those_of_a_running_one(w):
+def test_files_stay_available_after_an_interrupted_archive_download_but_not_during_one(w):
     eve = w.visit(limited(w), email=EVE)
     assert archive(w, eve, end=c.ShareLinkCut) == FILES and w.fetch(eve)
     assert archive(w, eve, end=None) == FILES[1:] and not w.fetch(eve, name=FILES[1])
@@ -198,7 +198,7 @@ def test_a_resend_renews_the_limit_of_only_that_recipient(w):
     assert [w.fetch(one) for one in (joe, eve, eve, eve)] == [False, True, True, False]
 
 
-def test_tokens_go_with_their_link_and_counts_in_steps(w, monkeypatch):
+def test_revoking_a_link_deletes_its_tokens_at_once_and_its_counts_in_steps(w, monkeypatch):
     monkeypatch.setattr(registry, "PURGE_AT_ONCE", 1)
     link = limited(w)
     archive(w, w.visit(link, email=EVE))

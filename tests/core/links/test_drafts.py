@@ -111,7 +111,7 @@ def test_only_visitors_add_to_a_request_and_its_owner_takes_the_files(w):
     w.ok(c.Remove(w.ann, path(f"{directory}/b")))
 
 
-def test_an_entry_with_the_name_of_the_storage_is_ordinary_and_blocks_the_first_draft(w):
+def test_an_existing_entry_named_like_the_link_storage_stays_usable_and_blocks_drafts(w):
     w.rule()
     w.ok(c.Mkdir(w.ann, path(STORAGE)))
     w.put(w.ann, f"{STORAGE}/a")
@@ -121,7 +121,7 @@ def test_an_entry_with_the_name_of_the_storage_is_ordinary_and_blocks_the_first_
     new_draft(w, "a")
 
 
-def test_a_partner_cannot_take_the_name_in_a_shared_folder(w):
+def test_a_partner_cannot_take_the_name_of_the_link_storage_in_a_shared_folder(w):
     for command in (c.Mkdir(w.bob, path(f"f/{STORAGE}")), opening(w.bob, f"f/{STORAGE}"),
                     w.move("f/d", f"f/{STORAGE}", w.bob), c.Symlink(w.bob, path(f"f/{STORAGE}"), b"d")):
         assert w.code(command) == Code.PERMISSION, command

@@ -64,7 +64,7 @@ def test_a_link_has_ended_before_the_sweep_finds_it(w):
     assert before.reason == "expired" and before[1:] == record(w, link)[1:]
 
 
-def test_a_busy_recipient_displaces_neither_another_one_nor_a_first_download(w, monkeypatch):
+def test_many_downloads_evict_neither_other_recipients_nor_first_downloads_from_the_history(w, monkeypatch):
     monkeypatch.setattr(uses, "MAX_USES", 3)
     link = w.send("out", EVE, JOE)
     for who, name in [(JOE, "a"), (EVE, "sub/b"), *[(EVE, "a")] * 9]:

@@ -90,7 +90,7 @@ def test_a_selection_shows_only_its_entries_as_they_were_selected(w):
     assert problem(w, link) == "the files were moved, deleted or overwritten"
 
 
-def test_no_other_name_leads_into_or_out_of_a_selection(w):
+def test_symbolic_and_hard_links_do_not_bypass_a_selection(w):
     w.ok(c.Symlink(w.ann, path("out/sub/up"), b".."))
     w.ok(c.Symlink(w.ann, path("out/way"), b"a"))
     w.ok(c.Link(w.ann, path("out/a"), path("out/same")))
@@ -372,7 +372,7 @@ def test_short_lived_links_cannot_fill_the_queue_with_delayed_notices(w):
     assert (len(letter(delayed).items), letter(delayed).button.path) == (3, "/#/links")
 
 
-def test_a_notice_to_a_previous_address_gets_no_further_facts(w):
+def test_a_queued_notice_is_not_extended_after_the_address_of_its_owner_changes(w):
     visitor = w.visit(w.send("in", kind="request", notifies=True))
     w.put(visitor, "in/x")
     w.do("set user ann", email=JOE)

@@ -45,7 +45,7 @@ def test_ranges_of_different_people_never_add_up_to_a_download(w):
 
 
 @pytest.mark.parametrize("name", ["out/a", "out/small", "out"])
-def test_only_its_visitor_repeats_a_cut_download_and_only_until_it_has_arrived(w, name):
+def test_only_the_same_visitor_can_retry_an_interrupted_download_until_it_completes(w, name):
     w.put(w.ann, "out/small", 10)
     link = w.link("out", max_downloads=1)
     assert w.cut(w.visit(link, visitor="eve"), name=name)
@@ -70,7 +70,7 @@ BEFORE = {
 
 
 @pytest.mark.parametrize("case", BEFORE)
-def test_after_what_a_download_can_begin_again(w, case):
+def test_the_previous_attempt_decides_whether_a_limited_download_can_restart(w, case):
     link, (before, is_admitted) = w.link("out", max_downloads=1), BEFORE[case]
     assert before(w, w.visit(link))
     assert w.fetch(w.visit(link, HERE, "id-n2")) == is_admitted
@@ -158,7 +158,7 @@ def test_a_share_hides_small_uploads_that_may_still_grow(w):
 
 
 # --- warnings ------------------------------------------------------------------------------------------------------
-def test_the_owner_is_warned_of_what_keeps_outsiders_away(w, monkeypatch):
+def test_the_owner_is_warned_of_settings_that_block_external_visitors(w, monkeypatch):
     monkeypatch.setattr(warnings, "now_ms", lambda: w.now_ms)
 
     def warned(origin="https://files.example.com", certificate="site.pem", **terms):

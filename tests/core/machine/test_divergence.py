@@ -32,7 +32,7 @@ def comparison(me: str, **claims: bytes) -> DigestComparison:
 
 
 # --- who is odd ------------------------------------------------------------------------------------------------------
-def test_equal_claims_are_no_news() -> None:
+def test_equal_digests_report_no_difference() -> None:
     assert comparison("a", a=A, b=A, c=A).judge("abc") == []
 
 
@@ -46,12 +46,12 @@ def test_the_member_that_differs_from_two_others_is_divergent_and_both_name_it()
 
 
 @pytest.mark.parametrize("me", list("abcd"))
-def test_with_two_against_two_no_member_is_divergent_and_all_say_so(me: str) -> None:
+def test_a_tie_of_two_against_two_is_reported_without_blaming_a_member(me: str) -> None:
     (difference,) = comparison(me, a=A, b=A, c=B, d=B).judge("abcd")
     assert not difference.is_odd and len(difference.differing) == len(difference.agreeing) == 2
 
 
-def test_one_against_one_is_settled_by_the_third() -> None:
+def test_a_third_member_breaks_a_tie_between_two_digests() -> None:
     made = comparison("a", a=A, b=B)
     (difference,) = made.judge("abc")
     assert not difference.is_odd
@@ -60,14 +60,14 @@ def test_one_against_one_is_settled_by_the_third() -> None:
     assert difference.is_odd
 
 
-def test_a_majority_is_one_of_all_voters_not_of_those_heard() -> None:
+def test_a_majority_is_counted_among_all_voters_including_silent_ones() -> None:
     (difference,) = comparison("a", a=A, b=B, c=B).judge("abcde")
     assert not difference.is_odd
     (difference,) = comparison("a", a=A, b=B, c=B, d=B).judge("abcde")
     assert difference.is_odd
 
 
-def test_a_non_voter_neither_counts_nor_is_excused() -> None:
+def test_a_non_voter_is_checked_but_does_not_count_toward_the_majority() -> None:
     (difference,) = comparison("a", a=A, b=A, x=B, y=B, z=B).judge("abc") or [None]
     assert difference is None, "the claims of those who do not vote are dropped"
     (difference,) = comparison("x", x=B, a=A, b=A).judge("abc")
@@ -79,7 +79,7 @@ def test_three_different_values_make_no_member_divergent() -> None:
     assert not difference.is_odd
 
 
-def test_only_the_same_point_is_compared() -> None:
+def test_only_digests_at_the_same_index_are_compared() -> None:
     made = comparison("a", a=A)
     for member in "bc":
         made.add(member, Claim(2 * POINT_EVERY, B))
@@ -105,7 +105,7 @@ def test_a_rebuilt_member_withdraws_its_claim() -> None:
     assert made.judge("abc") == []
 
 
-def test_what_is_kept_is_bounded() -> None:
+def test_the_number_of_stored_digests_is_bounded() -> None:
     made = DigestComparison("a")
     for at in range(1, 50):
         made.add("a", Claim(at * POINT_EVERY, A))
@@ -118,7 +118,7 @@ def test_what_is_kept_is_bounded() -> None:
 
 
 # --- how often every row is looked at --------------------------------------------------------------------------------
-def test_digests_of_every_row_take_a_fiftieth_of_the_time_and_meet_at_common_points() -> None:
+def test_full_digests_use_a_bounded_share_of_time_and_are_taken_at_common_indexes() -> None:
     made: dict[float, set[int]] = {}
     for took_s in (0.01, 1.0, 3.0):
         pace, now, busy = DigestSchedule(), 0.0, 0.0
@@ -166,7 +166,7 @@ def seen_by(made: Machine, batches: list[list[Entry]]) -> list[tuple[int, bytes,
 
 
 @pytest.mark.usefixtures("points")
-def test_a_point_is_the_same_however_entries_are_batched(tmp_path: Path) -> None:
+def test_digests_do_not_depend_on_how_entries_are_batched(tmp_path: Path) -> None:
     log = entries(100)
     one = seen_by(open_machine(tmp_path / "one"), [log])
     each = seen_by(open_machine(tmp_path / "each"), [[entry] for entry in log])
@@ -178,7 +178,7 @@ def test_a_point_is_the_same_however_entries_are_batched(tmp_path: Path) -> None
 
 
 @pytest.mark.usefixtures("points")
-def test_a_restart_in_between_goes_on_with_the_chain(tmp_path: Path) -> None:
+def test_the_hash_chain_continues_across_a_restart(tmp_path: Path) -> None:
     log = entries(100)
     whole = seen_by(open_machine(tmp_path / "whole"), [log])
     first = open_machine(tmp_path / "cut")
@@ -187,7 +187,7 @@ def test_a_restart_in_between_goes_on_with_the_chain(tmp_path: Path) -> None:
     assert seen + seen_by(open_machine(tmp_path / "cut"), [log[15:]]) == whole
 
 
-def test_the_chain_shows_another_outcome_and_another_time(world: World) -> None:
+def test_the_hash_chain_advances_for_accepted_and_rejected_commands(world: World) -> None:
     def chain_after(world: World, command: c.Command) -> bytes:
         world.apply(command)
         return world.machine._state.chain

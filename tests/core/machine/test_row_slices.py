@@ -36,7 +36,7 @@ def covered(db, tables, numbers):
     return found
 
 
-def test_each_round_covers_every_row_and_each_point_the_newest(world):
+def test_each_round_covers_all_rows_and_each_digest_covers_the_newest(world):
     db, tables = world.machine._db, {"dentries": "parent, name"}
     add_names(db, range(40))
     for _ in range(2):
@@ -56,7 +56,7 @@ def test_a_round_ends_although_the_table_grows_faster_than_the_cursor_moves(worl
     assert covered(db, tables, [0])
 
 
-def test_the_sql_steps_of_a_point_do_not_depend_on_the_number_of_rows(world):
+def test_the_sql_cost_of_a_digest_does_not_depend_on_the_number_of_rows(world):
     db, tables, steps = world.machine._db, world.machine.tables, []
     for numbers in (range(700), range(700, 7000)):
         add_names(db, numbers)

@@ -78,7 +78,7 @@ def test_time_never_goes_back(world: World) -> None:
     assert world.last()["time"] == 5_000_000_000_000
 
 
-def test_a_mad_stamp_does_not_stop_the_machine(world: World) -> None:
+def test_an_extreme_timestamp_is_clamped(world: World) -> None:
     world.now_ms = (1 << 64) - 1
     world.user()
     assert world.machine.now_ms == 1 << 53
@@ -134,7 +134,7 @@ def test_a_new_epoch_numbers_its_commands_from_the_start(world: World) -> None:
         assert world.apply(c.UserAdd(name), identity=c.CommandId("id-n1", epoch, 1)).ok
 
 
-def test_a_repeated_boot_keeps_what_was_remembered_also_after_reopening(world: World) -> None:
+def test_stored_outcomes_survive_reopening_and_a_repeated_boot(world: World) -> None:
     epoch = world.boot(nonce=b"once")
     identity = c.CommandId("id-n1", epoch, 1)
     first = world.apply(c.UserAdd("ann"), identity=identity)
@@ -144,7 +144,7 @@ def test_a_repeated_boot_keeps_what_was_remembered_also_after_reopening(world: W
     assert world.apply(c.UserAdd("ann"), identity=identity) == first
 
 
-def test_below_the_acknowledged_mark_a_command_is_stale_and_its_outcome_forgotten(world: World) -> None:
+def test_a_command_below_the_acknowledged_sequence_number_is_stale_and_its_outcome_is_deleted(world: World) -> None:
     epoch = world.boot()
     world.apply(c.UserAdd("ann"), identity=c.CommandId("id-n1", epoch, 1))
     world.apply(c.NoOp(), identity=c.CommandId("id-n1", epoch, 5), acked_below=4)
@@ -157,7 +157,7 @@ def test_below_the_acknowledged_mark_a_command_is_stale_and_its_outcome_forgotte
     assert kept == 2  # 4 and 5
 
 
-def test_a_mark_beyond_the_commands_own_number_does_not_make_it_stale(world: World) -> None:
+def test_a_command_is_not_made_stale_by_its_own_acknowledged_sequence_number(world: World) -> None:
     epoch = world.boot()
     assert world.apply(c.UserAdd("ann"), identity=c.CommandId("id-n1", epoch, 3), acked_below=99).ok
     assert world.apply(c.UserAdd("bob"), identity=c.CommandId("id-n1", epoch, 4)).ok
@@ -199,7 +199,7 @@ def test_a_failing_handler_is_rolled_back_and_rejected_alike_everywhere(world: W
     assert world.machine.audit.verify() is None
 
 
-def test_a_refusal_takes_back_what_was_written_before_it(world: World) -> None:
+def test_a_refusal_rolls_back_the_writes_of_its_handler(world: World) -> None:
     def late(command: c.UserAdd) -> dict:
         world.machine.users.add(command)
         raise Refuse(Code.LIMIT, "too late")
@@ -251,7 +251,7 @@ def test_an_error_of_this_host_stops_the_machine_and_commits_nothing(world: Worl
 
 
 # --- bootstrap ---------------------------------------------------------------------------------------------------
-def test_the_cluster_is_made_once(tmp_path: Path) -> None:
+def test_a_cluster_is_bootstrapped_only_once(tmp_path: Path) -> None:
     world = World(tmp_path / "s", bootstrap=False)
     assert not world.machine.is_bootstrapped and world.machine.settings.placement == 0
     assert world.refused(c.MemberBoot("id-n1", b"x", "1")) == Code.INVALID
@@ -282,7 +282,7 @@ def test_a_bootstrap_that_fails_late_leaves_no_cluster(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("change", [
     {"members": ()}, {"members": (BOOTSTRAP.members[0],) * 2}, {"replicas": 0}, {"replicas": 99}, {"cluster": ""}])
-def test_a_senseless_cluster_is_refused(tmp_path: Path, change: dict) -> None:
+def test_an_invalid_bootstrap_is_refused(tmp_path: Path, change: dict) -> None:
     world = World(tmp_path / "s", bootstrap=False)
     fields = {f: getattr(BOOTSTRAP, f) for f in BOOTSTRAP.__dataclass_fields__}
     assert world.refused(c.Bootstrap(**{**fields, **change})) == Code.INVALID
@@ -371,7 +371,7 @@ def test_a_kill_between_batches_loses_no_batch_that_returned(world: World, tmp_p
     again.close()
 
 
-def test_an_unknown_paths_rejection_says_what_was_not_found(world: World) -> None:
+def test_a_rejection_names_the_missing_path(world: World) -> None:
     world.user()
     answer = world.machine.namespace.stat("ann", path("missing.txt"))
     assert "missing.txt" in str(answer)

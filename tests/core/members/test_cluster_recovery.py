@@ -49,7 +49,7 @@ def test_members_sessions_uploads_and_tokens_end_and_files_stay(world: World, co
 
 
 @pytest.mark.parametrize(("command", "line"), [(RECOVER, "ssh-ed25519 AAAA host"), (RESTORE, "ssh-ed25519 BBBB")])
-def test_the_secrets_are_under_another_key_from_there_on(world: World, command: c.Refound, line: str) -> None:
+def test_secrets_are_sealed_with_a_new_cluster_key(world: World, command: c.Refound, line: str) -> None:
     world.ok(c.MemberRemove("id-n2"))
     world.ok(command)
     settings = world.machine.settings
@@ -90,7 +90,7 @@ def test_a_witness_that_survives_stores_and_serves(world: World) -> None:
     assert (only.mode, only.stores) == ("active", True)
 
 
-def test_malformed_ones_change_nothing(world: World, tmp_path: Path) -> None:
+def test_a_malformed_recovery_or_restore_is_refused(world: World, tmp_path: Path) -> None:
     for bad in (replace(RECOVER, how="else"), replace(RECOVER, cluster_id=""), replace(RECOVER, cluster_id="c0ffee"),
                 replace(RECOVER, key=""), replace(RESTORE, sealed_ca_key=b""), replace(RECOVER, not_after_ms=-1),
                 replace(RESTORE, member=replace(FRESH, host="a b"))):

@@ -51,7 +51,7 @@ def test_a_cluster_begins_with_one_key(world: World) -> None:
     assert (world.machine.settings.host_public_key, world.machine.settings.host_keys_at) == (FIRST, 0)
 
 
-def test_another_type_is_added_and_the_same_type_replaces(world: World) -> None:
+def test_a_new_key_replaces_only_the_current_key_of_the_same_type(world: World) -> None:
     command = change(world, ADD, ecdsa(1))
     world.ok(command)
     assert keys(world) == {FIRST: "current", ecdsa(1): "current"}
@@ -65,7 +65,7 @@ def test_another_type_is_added_and_the_same_type_replaces(world: World) -> None:
     assert keys(world) == {FIRST: "current", ecdsa(1): "current", ed25519(2): "previous"}, "an old one can come back"
 
 
-def test_a_rotation_waits_and_then_leads(world: World) -> None:
+def test_rotated_keys_become_current_only_after_the_overlap(world: World) -> None:
     world.ok(change(world, ADD, ecdsa(1)))
     world.ok(change(world, ROTATE, ed25519(2), ecdsa(2), overlap_ms=DAY_MS))
     assert keys(world) == {FIRST: "current", ecdsa(1): "current", ed25519(2): "next", ecdsa(2): "next"}
@@ -88,7 +88,7 @@ def test_a_rotation_waits_and_then_leads(world: World) -> None:
     c.HostKeyChange(ROTATE, (ed25519(2),), -1, 0, "", b"s"),
     c.HostKeyChange("else", (FIRST,), 0, 0, "", b"s"), c.HostKeyChange(REMOVE, (ed25519(2),), 0, 0, "", b"s"),
     c.HostKeyChange(REMOVE, (FIRST,), 0, 0, "", b"s")])
-def test_what_is_refused(world: World, command: c.HostKeyChange) -> None:
+def test_invalid_or_stale_host_key_changes_are_refused(world: World, command: c.HostKeyChange) -> None:
     """Also what was sealed before another change, or with another cluster key; and the last key is never removed."""
     assert world.refused(command) in (Code.CONFLICT, Code.INVALID, Code.NOT_FOUND)
 
@@ -110,7 +110,7 @@ def test_the_cluster_key_cannot_bring_back_older_host_keys(world: World) -> None
     world.ok(replace(rotate, host_keys=world.machine.settings.host_keys_at))
 
 
-def test_a_restored_cluster_has_the_keys_of_before_or_one_of_its_own(world: World) -> None:
+def test_a_recovered_or_restored_cluster_keeps_its_host_keys_unless_it_gets_a_new_one(world: World) -> None:
     world.ok(change(world, ADD, ecdsa(1)))
     world.ok(c.Refound("recover", MEMBERS[0], 5, "new id", "", "key2", b"host 2", b"ca 2"))
     assert set(keys(world)) == {FIRST, ecdsa(1)}
@@ -119,7 +119,7 @@ def test_a_restored_cluster_has_the_keys_of_before_or_one_of_its_own(world: Worl
     assert keys(world) == {ed25519(5): "current"} and world.machine.settings.host_keys_at > before
 
 
-def test_nobody_is_locked_out_by_algorithms(world: World) -> None:
+def test_algorithm_and_host_key_changes_that_would_lock_users_out_are_refused(world: World) -> None:
     def fips() -> str:
         outcome = world.apply(c.ConfigSet("ssh.algorithms", "fips"))
         return "" if outcome.rejection is None else outcome.rejection.text
@@ -138,7 +138,7 @@ def test_nobody_is_locked_out_by_algorithms(world: World) -> None:
     world.ok(change(world, REMOVE, FIRST))
 
 
-def test_the_member_that_seals_predicts_which_keys_remain(world: World) -> None:
+def test_the_predicted_keys_match_the_result_of_a_rotation(world: World) -> None:
     rows = world.machine.host_keys.list()
     world.ok(change(world, ROTATE, ed25519(2), overlap_ms=5))
     assert world.machine.host_keys.list() == after(rows, ROTATE, (ed25519(2),), 5, world.now_ms)

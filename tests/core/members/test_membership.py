@@ -51,7 +51,7 @@ def test_a_host_whose_answer_was_lost_is_admitted_once(world: World) -> None:
     assert world.refused(c.MemberAdmit(TOKEN, "host key", again, 6)) == Code.PERMISSION, "it runs already"
 
 
-def test_a_late_request_of_a_killed_join_leaves_the_certificate_of_its_successor_listed(world: World) -> None:
+def test_a_delayed_join_request_does_not_unlist_the_certificate_of_a_later_attempt(world: World) -> None:
     world.rise()
     world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))
     for digit in "45678":  # the host uses the certificate of the last request but one
@@ -124,7 +124,7 @@ def test_a_member_that_stops_storing_changes_the_placement(world: World, mode: s
     assert world.refused(c.MemberRemove("id-n3")) == Code.INVALID
 
 
-def test_undrain_goes_back_to_the_mode_before(world: World) -> None:
+def test_undrain_restores_the_previous_mode(world: World) -> None:
     world.ok(c.MemberSet("id-n1", mode="standby"))
     world.ok(c.MemberSet("id-n1", mode="draining"))
     world.ok(c.MemberSet("id-n1", mode="undrain"))
@@ -177,7 +177,7 @@ def test_certificates_are_renewed_retired_and_revoked(world: World) -> None:
     assert world.refused(c.CertRevoke(MEMBERS[2].fingerprint)) == Code.INVALID, "nobody would be left"
 
 
-def test_a_rotation_takes_the_place_of_the_present_key_only(world: World) -> None:
+def test_a_key_rotation_must_be_based_on_the_current_key_and_the_latest_removal(world: World) -> None:
     settings = world.machine.settings
     world.ok(c.MemberRemove("id-n1"))
     first = settings.owes_rotation
@@ -210,7 +210,7 @@ def zones(world: World) -> dict[str, str]:
     return {member.name: member.zone for member in world.machine.members.list()}
 
 
-def test_a_zone_moves_the_placement_and_is_kept(world: World) -> None:
+def test_a_zone_change_is_stored_and_advances_the_placement_epoch(world: World) -> None:
     assert world.refused(c.MemberZone("id-n1", "a")) == Code.CONFLICT, "not at the first level"
     before = world.placement
     rise(world)
@@ -228,7 +228,7 @@ def test_a_zone_moves_the_placement_and_is_kept(world: World) -> None:
     assert world.placement > now and zones(world)["n1"] == ""
 
 
-def test_what_a_host_says_of_its_zone_counts_until_somebody_says_otherwise(world: World) -> None:
+def test_the_zone_that_a_host_reports_applies_only_if_none_was_ever_set(world: World) -> None:
     rise(world)
     assert world.ok(c.MemberZone("id-n1", "a", is_first=True)) == {"zone": "a"}
     assert world.ok(c.MemberZone("id-n1", "b", is_first=True)) == {"zone": "a"}

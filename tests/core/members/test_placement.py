@@ -35,7 +35,7 @@ def equal(names):
 
 
 @given(chunk_ids, member_lists, st.integers(0, 9), st.randoms(use_true_random=False))
-def test_owners_are_the_first_of_a_ranking_that_is_blind_to_order(chunk_id, members, replicas, chance):
+def test_owners_are_the_top_of_a_ranking_that_ignores_the_input_order(chunk_id, members, replicas, chance):
     order = ranking(chunk_id, members)
     assert sorted(order) == sorted(m.id for m in members)
     assert owners(chunk_id, members, replicas) == order[:replicas]
@@ -45,13 +45,13 @@ def test_owners_are_the_first_of_a_ranking_that_is_blind_to_order(chunk_id, memb
 
 
 @given(chunk_ids, member_lists, st.integers(1, 400))
-def test_a_member_more_or_less_changes_no_order_among_the_others(chunk_id, members, weight):
+def test_adding_a_member_does_not_reorder_the_others(chunk_id, members, weight):
     with_new = ranking(chunk_id, [*members, StorageMember("NEW", weight)])
     assert tuple(m for m in with_new if m != "NEW") == ranking(chunk_id, members)
 
 
 @given(chunk_ids, member_lists, st.data())
-def test_more_weight_never_loses_a_place(chunk_id, members, data):
+def test_a_higher_weight_never_lowers_the_rank_of_a_member(chunk_id, members, data):
     at = data.draw(st.integers(0, len(members) - 1))
     name, weight, _ = members[at]
     heavier = [*members[:at], StorageMember(name, weight * 2), *members[at + 1:]]
@@ -81,23 +81,23 @@ def test_a_new_member_takes_its_share_and_no_more():
     assert moved == pytest.approx(2000, abs=200)
 
 
-def test_weight_nought_owns_nothing_unless_nobody_else_is_left():
+def test_a_member_with_zero_weight_ranks_last():
     assert all(ranking(i, [StorageMember("a", 0), StorageMember("b", 1)]) == ("b", "a") for i in many(50))
     assert owners(bytes(32), [StorageMember("a", 0)], 3) == ("a",)
     assert owners(bytes(32), [StorageMember("a", -5), StorageMember("b", 1)], 1) == ("b",)
 
 
-def test_no_members_no_owners():
+def test_a_chunk_has_no_owners_without_members():
     assert owners(bytes(32), [], 3) == ()
 
 
-def test_a_majority_of_the_effective_replicas():
+def test_the_write_quorum_is_a_majority_of_the_replicas():
     assert [write_quorum(r) for r in range(1, 6)] == [1, 2, 2, 3, 3]
 
 
 @settings(max_examples=1, deadline=None)
 @given(st.just(None))
-def test_another_process_agrees(_):
+def test_the_ranking_is_the_same_in_another_process(_):
     """And this very answer stands for ever: chunks lie where it says."""
     members = [StorageMember("n1", 100), StorageMember("n2", 100), StorageMember("n3", 250)]
     here = [ranking(i, members) for i in many(6)]
@@ -137,14 +137,14 @@ def test_a_new_member_takes_at_most_one_copy_and_moves_no_other(chunk_id, member
 
 
 @given(chunk_ids, zoned_lists, st.integers(1, 9), st.data())
-def test_more_weight_never_loses_a_copy(chunk_id, members, replicas, data):
+def test_a_member_keeps_its_chunks_when_its_weight_rises(chunk_id, members, replicas, data):
     chosen = data.draw(st.sampled_from(members))
     heavier = [m._replace(weight=m.weight * 2) if m is chosen else m for m in members]
     assert chosen.id not in owners(chunk_id, members, replicas) or chosen.id in owners(chunk_id, heavier, replicas)
 
 
 @given(chunk_ids, member_lists, st.data())
-def test_zones_of_one_and_one_zone_for_all_change_nothing(chunk_id, members, data):
+def test_single_member_zones_or_one_common_zone_do_not_change_the_ranking(chunk_id, members, data):
     some = data.draw(st.sets(st.sampled_from(members)))
     own = [m._replace(zone=f"zone of {m.id}") if m in some else m for m in members]
     assert ranking(chunk_id, own) == ranking(chunk_id, members)

@@ -29,7 +29,7 @@ def boot(world: World, member: str) -> int:
     return int(world.ok(c.MemberBoot(member, b"again", "1", 2))["epoch"])
 
 
-def test_one_entry_takes_who_it_was_off_the_list(world: World) -> None:
+def test_a_rejoin_replaces_the_old_identity_in_one_entry(world: World) -> None:
     world.ok(c.MemberSet(OLD.id, weight=250, mode="draining"))
     world.ok(c.MemberZone(OLD.id, "rack-1"))
     epoch = boot(world, OLD.id)
@@ -50,7 +50,7 @@ def test_one_entry_takes_who_it_was_off_the_list(world: World) -> None:
     assert member is not None and member.mode == "active"
 
 
-def test_asked_twice_it_is_done_once(world: World) -> None:
+def test_a_repeated_rejoin_is_idempotent(world: World) -> None:
     world.ok(BACK)
     again = replace(BACK, spec=replace(NEW, fingerprint="8" * 64))
     assert world.ok(again)["member"] == NEW.id
@@ -60,7 +60,7 @@ def test_asked_twice_it_is_done_once(world: World) -> None:
     assert world.refused(again) == Code.CONFLICT, "it runs already"
 
 
-def test_a_late_request_of_a_killed_process_leaves_the_certificate_of_its_successor_listed(world: World) -> None:
+def test_a_delayed_rejoin_request_does_not_unlist_the_certificate_of_a_later_attempt(world: World) -> None:
     world.rise()
     for digit in "45678":  # the host uses the certificate of the last request but one
         world.now_ms += 1
@@ -69,7 +69,7 @@ def test_a_late_request_of_a_killed_process_leaves_the_certificate_of_its_succes
     world.ok(c.CertAdd(NEW.id, "9" * 64, 5))
 
 
-def test_which_members_may_not_rejoin(world: World) -> None:
+def test_a_rejoin_is_refused_for_an_invalid_certificate_an_old_version_or_a_leaving_member(world: World) -> None:
     assert world.refused(replace(BACK, certificate="7" * 64)) == Code.PERMISSION
     assert world.refused(replace(BACK, certificate=MEMBERS[0].fingerprint)) == Code.PERMISSION, "another member's"
     assert world.refused(replace(BACK, supports=1)) == Code.CONFLICT

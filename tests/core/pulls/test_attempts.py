@@ -162,7 +162,7 @@ def test_a_file_stays_on_the_server_until_it_has_passed_inspection_and_a_virus_i
     assert (w.poll(is_manual=True).failed, server.names(), server.count("fetch")) == (1, ["bad"], 2)
 
 
-def test_a_job_whose_target_leads_elsewhere_deletes_nothing(w, server):
+def test_a_job_deletes_nothing_after_its_target_resolves_to_another_location(w, server):
     w.edit(after="delete")
     server.put("a")
     w.poll_until_killed("remove")
@@ -205,7 +205,7 @@ def test_moved_files_are_not_taken_again(w, server):
     assert (server.names(), w.job.taken_files) == (["Done/READY", "Done/a", "Done/d/READY", "Done/d/b"], 2)
 
 
-def test_only_complete_listings_with_other_files_age_a_record(w, server, monkeypatch):
+def test_a_record_expires_only_if_complete_nonempty_listings_omit_its_file(w, server, monkeypatch):
     def poll_for_long():
         w.poll()
         w.now_ms += FORGET_AFTER_MS

@@ -38,7 +38,7 @@ def test_a_write_just_before_the_removal_is_not_lost(w):
     assert (w.poll().lost, w.stored_names(), w.server.names()) == (0, ["a", "a (2)"], [])
 
 
-def test_each_new_ctime_costs_one_reading_and_a_record_without_one_costs_none(w):
+def test_a_file_is_rehashed_once_per_ctime_change_but_not_for_its_first_ctime(w):
     w.server.put("a")
     w.poll()
     for ctime_ns, readings in (1, 0), ((w.now_ms + 1000) * 10**6, 1), (2, 2):

@@ -51,7 +51,7 @@ def test_an_exclusion_protects_files_whose_removal_is_pending_and_keeps_their_re
     assert (w.job.taken_files, w.server.names()) == (4, [])
 
 
-def test_no_file_is_read_again_under_another_spelling_and_its_marker_is_still_removed(w):
+def test_an_equivalent_source_path_fetches_no_file_again_and_still_removes_its_marker(w):
     w.edit(if_unchanged="take", marker="{{name}}.ok")
     w.server.put("a")
     w.server.put("a.ok")
@@ -67,7 +67,7 @@ def test_no_file_is_read_again_under_another_spelling_and_its_marker_is_still_re
 
 
 @pytest.mark.parametrize(("source", "max_resolved"), [("/link", 32), ("/home/out", 0), ("out", 0)])
-def test_a_file_stays_until_a_job_with_another_spelling_has_it(w, source, max_resolved, monkeypatch):
+def test_a_file_is_not_deleted_until_a_job_with_an_equivalent_path_has_fetched_it(w, source, max_resolved, monkeypatch):
     monkeypatch.setattr(directories, "MAX_RESOLVED", max_resolved)
     w.edit(after="delete", source="/home/out")
     connect(w, "second", "")
@@ -84,7 +84,7 @@ def test_a_file_stays_until_a_job_with_another_spelling_has_it(w, source, max_re
         assert w.server.names() == []
 
 
-def test_a_job_waits_for_another_only_while_that_exists_and_leads_to_its_directory(w):
+def test_a_job_waits_only_for_existing_jobs_with_the_same_source_directory(w):
     w.edit(after="delete")
     connect(w, "second", "/elsewhere")
     add_job(w, "copy", connection="second")
@@ -96,7 +96,7 @@ def test_a_job_waits_for_another_only_while_that_exists_and_leads_to_its_directo
         assert w.server.names() == left
 
 
-def test_no_archive_is_taken_again_under_any_spelling(w):
+def test_archived_files_are_not_fetched_again_through_any_equivalent_path(w):
     w.edit(recursive=True)
     for number, given in enumerate(({"after": "move", "move_to": "out/1"}, {"move_to": "/link/2"},
                                     {"move_to": "/home/out/3"}, {"after": "delete", "from": "/link"}), 1):
@@ -124,7 +124,7 @@ def test_a_server_that_cannot_resolve_paths_still_has_its_files_moved(w, answer)
     assert (w.poll().listed, w.poll().listed, w.server.names()) == (1, 0, ["done/a"])
 
 
-def test_doubtful_subdirectories_need_attention_until_they_are_excluded(w):
+def test_subdirectories_that_look_like_archives_need_attention_until_excluded(w):
     def kinds():
         return [entry.kind for entry in attention.entries({"in": summary_of(w.machine, "in", w.now_ms)})]
 

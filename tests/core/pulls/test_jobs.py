@@ -144,7 +144,7 @@ def test_nothing_is_stored_while_the_target_leads_to_another_location(w):
         assert "leads to /ann/f instead of /:f" in w.apply(command).rejection.text
 
 
-def test_what_happens_to_an_existing_name(w):
+def test_an_existing_name_is_numbered_skipped_or_replaced_as_configured(w):
     w.connect()
     upload = w.ok(w.creating(A))["upload"]
     w.put(w.ann, "f/a.csv", 7)
@@ -194,7 +194,7 @@ def test_only_a_file_that_has_passed_its_inspection_counts_as_taken(w):
     assert (w.job.taken_files, w.machine.pulls.run(w.run).taken, w.machine.pulls.run(w.run).taken_bytes) == (1, 2, 20)
 
 
-def test_a_note_never_changes_whether_a_file_is_stored_and_doubles_its_pause(w):
+def test_a_failure_report_never_changes_whether_a_file_is_stored_and_doubles_the_retry_delay(w):
     w.connect()
     w.take(A)
     for file, state in ((A, "failed"), (A, "skipped"), (B, "taken")):
@@ -249,7 +249,7 @@ def test_the_number_of_records_is_bounded(w, monkeypatch):
     assert [record.path for record in w.machine.pulls.files(w.job.id)] == [b"out/z", b"out/y", b"out/x"]
 
 
-def test_runs_do_not_overlap_and_each_time_has_one(w):
+def test_runs_do_not_overlap_and_each_scheduled_time_runs_once(w):
     w.start(is_scheduled=True)
     assert w.refused(c.PullBegin("in", "id-n2", w.now_ms + 1)) == w.refused(c.PullBegin("in", "id-n2")) == Code.CONFLICT
     w.end()

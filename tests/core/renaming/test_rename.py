@@ -131,7 +131,7 @@ def test_drafts_partial_uploads_and_inspection_continue(w):
 
 
 @pytest.mark.parametrize(("email", "user", "tokens"), [(None, "zoe", 1), ("z@new.example", None, 0), ("", None, 0)])
-def test_an_invitation_and_a_sign_in_by_address_last_as_long_as_the_address(w, email, user, tokens):
+def test_invitations_and_email_sign_in_survive_a_rename_unless_the_address_changes(w, email, user, tokens):
     w.do("set user ann", email="a@old.example")
     w.ok(c.UserInvite("ann", "0" * 64, b"", 3_600_000, "id-n1"))
     w.ok(renaming(w, email=email))
@@ -226,7 +226,7 @@ def test_a_running_pull_job_reconnects_and_remembers_its_files():
     assert (w.job.settings.user, w.job.location, w.job.records, w.attempt_now[1]) == ("zoe", "/zoe", 1, 2)
 
 
-def test_sessions_begin_among_the_same_files(w):
+def test_the_start_directory_still_points_to_the_same_directory(w):
     w.do("set group all", start_directory="/home/{user}")
     w.ok(renaming(w))
     assert w.machine.profiles.start_directory("zoe") == "/home/ann"

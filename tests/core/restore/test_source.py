@@ -30,14 +30,14 @@ def test_the_snapshot_is_protected_and_the_credentials_are_kept_until_the_copy_i
     assert settings.get("restoring_snapshot", "") == "" and restoring.machine.restore.current() is None
 
 
-def test_shares_of_an_earlier_placement_do_not_end_the_copy(restoring: World) -> None:
+def test_a_restore_cannot_complete_under_an_outdated_placement(restoring: World) -> None:
     placement = restoring.machine.settings.placement
     restoring.ok(BEGIN)
     assert restoring.refused(c.RestoreEnd(placement)) == Code.STALE_PLACEMENT
     assert restoring.machine.restore.current() is not None
 
 
-def test_each_way_to_end_makes_the_repairers_check_all_content_again(restoring: World) -> None:
+def test_completing_or_abandoning_a_restore_advances_the_placement_epoch(restoring: World) -> None:
     settings = restoring.machine.settings
     for end in (lambda: c.RestoreEnd(settings.placement), c.RestoreAbandon):
         placement = settings.placement

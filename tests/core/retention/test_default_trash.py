@@ -66,7 +66,7 @@ def test_trash_keeps_its_period_when_the_default_ends_and_later_trash_gets_the_n
     assert w.kept("/ann", trash=True) == []
 
 
-def test_a_second_reduction_purges_nothing_but_an_explicit_period_does_as_forecast(w):
+def test_lowering_the_default_twice_purges_nothing_but_an_explicit_period_purges_as_forecast(w):
     w.ok(default(HOUR))
     delete(w, "f/a", 1)
     w.ok(default(60))

@@ -102,7 +102,7 @@ def play(w, model, dice, size):
 
 
 @pytest.mark.parametrize("seed", scaled([0b0101, 0b1010, 0b1111], range(16)))  # a bit for each term
-def test_the_folder_is_as_the_model_says_and_a_replay_gives_the_same(seed):
+def test_retention_matches_the_model_and_replays_identically(seed):
     terms = {"versions": 2, "trash_s": 2 * HOUR, "expire_s": 1800, "write_once_s": 1200}
     terms = {term: value * (seed >> bit & 1) for bit, (term, value) in enumerate(terms.items())}
     w, model, dice = Keeps(":memory:"), Model(**terms), random.Random(seed)

@@ -40,7 +40,7 @@ def w(tmp_path, template):
 
 
 @protections
-def test_a_protected_file_neither_changes_nor_goes(w, protection):
+def test_a_protected_file_cannot_be_changed_or_removed(w, protection):
     w.put(w.bob, "f/d/x")
     w.put(w.ann, "y")
     w.ok(c.Link(w.ann, path("f/d/x"), path("f/twin")))
@@ -61,7 +61,7 @@ def test_a_protected_file_neither_changes_nor_goes(w, protection):
 
 
 @protections
-def test_rules_are_bound_too_also_for_what_they_made(w, protection):
+def test_rules_cannot_change_a_protected_file_even_if_they_created_it(w, protection):
     w.ok(protection)
     for name in "ab":
         w.ok(RuleSet(name, json.dumps({**READ_HERE, "on": ["upload"], "actions": [{"line": "a"}]})))
@@ -76,7 +76,7 @@ def test_rules_are_bound_too_also_for_what_they_made(w, protection):
 
 
 @protections
-def test_an_upload_syncs_and_takes_its_name_and_times(w, protection):
+def test_a_protected_upload_can_still_sync_get_its_final_name_and_set_its_times(w, protection):
     w.ok(protection)
     w.policy(versions=3)
     upload = w.begin(w.ann, "f/d/x.filepart")["upload"]
@@ -91,7 +91,7 @@ def test_an_upload_syncs_and_takes_its_name_and_times(w, protection):
     assert w.kept("/:f/d/x") == []
 
 
-def test_a_hold_stops_an_open_upload_the_directories_above_and_the_removal_of_a_user(w):
+def test_a_hold_blocks_an_open_upload_a_parent_rename_and_the_removal_of_its_user(w):
     w.ok(c.Mkdir(w.ann, path("d")))
     upload = w.begin(w.ann, "d/x")["upload"]
     w.publish(w.ann, upload, goes_on=True)
@@ -102,7 +102,7 @@ def test_a_hold_stops_an_open_upload_the_directories_above_and_the_removal_of_a_
     w.ok(c.UserRemove("ann"))
 
 
-def test_one_administrator_cannot_be_two(w):
+def test_one_administrator_cannot_act_as_two_keepers(w):
     def accept(password_hash):
         w.ok(a.AdminInvite("eve", password_hash, 1000, True))
         w.ok(a.AdminSignIn("eve", w.index, w.now_ms // 30_000, password_hash, "", password_hash, b"seed"))
@@ -125,7 +125,7 @@ def test_one_administrator_cannot_be_two(w):
     assert w.refused(r.HoldAdd("i", "/:g")) == w.refused(r.RetentionSet("/:g", write_once_s=1)) == Code.CONFLICT
 
 
-def test_write_once_is_shortened_by_two_who_ask_for_the_same_in_time(w):
+def test_shortening_write_once_needs_matching_unexpired_requests_from_two_keepers(w):
     def ask(seconds, actor):
         return w.ok(r.RetentionSet("/:f", write_once_s=seconds, actor=actor))["done"]
 
@@ -139,7 +139,7 @@ def test_write_once_is_shortened_by_two_who_ask_for_the_same_in_time(w):
 
 
 @pytest.mark.parametrize("jumps", [[YEAR_MS], [-YEAR_MS], [YEAR_MS, -YEAR_MS], [-60_000, 60_000] * 70])
-def test_a_clock_that_jumps_neither_hastens_nor_stops_time(w, jumps):
+def test_a_clock_jump_neither_skips_nor_stalls_a_retention_period(w, jumps):
     w.policy(expire_s=HOUR, write_once_s=HOUR)
     w.put(w.ann, "f/d/x")
     for jump in jumps:
@@ -151,7 +151,7 @@ def test_a_clock_that_jumps_neither_hastens_nor_stops_time(w, jumps):
     assert w.names("f/d") == [] and w.last()["outcome"] == "expired"
 
 
-def test_files_from_before_expire_in_bounded_steps_whatever_times_clients_gave(w):
+def test_existing_files_expire_in_bounded_steps_regardless_of_client_timestamps(w):
     for number in range(FILES_AT_ONCE + 5):
         w.put(w.ann, f"f/d/{number}")
     w.wait(HOUR + 1)
@@ -163,7 +163,7 @@ def test_files_from_before_expire_in_bounded_steps_whatever_times_clients_gave(w
     assert w.names("f/d") == [b"new"]
 
 
-def test_an_archive_gets_paths_and_links_replaces_nothing_and_is_waited_for(w):
+def test_archiving_preserves_paths_and_links_overwrites_nothing_and_retries_if_blocked(w):
     w.policy(expire_s=60, archive="/:g")
     assert w.refused(r.RetentionSet("/:g", expire_s=1, archive="/:f")) == Code.INVALID
     w.denied(change("remove folder g"))
@@ -182,7 +182,7 @@ def test_an_archive_gets_paths_and_links_replaces_nothing_and_is_waited_for(w):
     assert (w.stored("folder f"), w.stored("folder g")) == ((0, 0), (2, 20))
 
 
-def test_sweep_repair_and_check_know_what_is_kept_until_it_is_purged(w):
+def test_sweep_repair_and_check_include_versions_and_trash_until_they_are_purged(w):
     def known():
         with closing(open_reader(w.file)) as reader:
             found = sorted(one.size for page in all_contents(reader) for _, one in page)

@@ -100,7 +100,7 @@ def test_a_replaced_target_is_kept(r, verb):
     assert trash(r, "/:g") == [1]
 
 
-def test_another_rule_keeps_only_what_a_download_has_led_to(r):
+def test_a_chained_rule_keeps_deleted_files_only_if_a_download_started_the_chain(r):
     r.rule(on=["download"])
     r.rule("next", folders=["g"])
     collect(r, verb="move", target="/:g/a")

@@ -13,7 +13,7 @@ def add_policies(world, numbers):
     world.settle()
 
 
-def test_a_check_a_step_a_change_and_the_sweep_take_as_many_steps_with_ten_times_the_policies():
+def test_the_sql_cost_of_retention_does_not_grow_with_the_number_of_policies():
     counts = []
     for size in (8, 80):
         world, steps = Keeps(":memory:"), []

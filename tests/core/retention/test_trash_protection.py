@@ -102,7 +102,7 @@ def test_a_flood_purges_the_flooders_oldest_trash_only(full):
     assert full.last()["outcome"].endswith("for room")
 
 
-def test_so_does_a_flood_by_overwriting_the_victims_file(full):
+def test_a_flood_of_overwrites_purges_no_content_of_other_users(full):
     full.put(full.bob, "f/shared", 50)
     for _ in range(20):
         full.put(full.ann, "f/shared", 100)
@@ -110,14 +110,14 @@ def test_so_does_a_flood_by_overwriting_the_victims_file(full):
     assert ("/:f/ledger", 400) in trash(full) and sorted(full.kept("/:f/shared")) == [50, *[100] * 5]
 
 
-def test_so_does_a_flood_by_versions_which_are_never_purged(full):
+def test_a_flood_of_versions_purges_neither_versions_nor_the_trash_of_other_users(full):
     for name in "abce" * 4:
         full.put(full.ann, f"f/{name}", 100)
     full.settle()
     assert trash(full) == [("/:f/ledger", 400)] and full.kept("/:f/a") == [100] * 3
 
 
-def test_so_does_a_flood_that_a_rule_delivers(r):
+def test_a_flood_delivered_by_a_rule_purges_only_the_trash_of_its_sender(r):
     r.policy("/:g", trash_s=DAY, max_kept_bytes=1000)
     r.rule(folders=["f"])
     for event, (session, name, size) in enumerate([(r.bob, "ledger", 400)] * 2 + [(r.ann, "junk", 100)] * 12, 1):
@@ -127,7 +127,7 @@ def test_so_does_a_flood_that_a_rule_delivers(r):
     assert trash(r, "/:g") == [("/:g/junk", 100)] * 6 + [("/:g/ledger", 400)]
 
 
-def test_a_user_cannot_purge_what_it_deleted_of_others_by_flooding(full):
+def test_a_user_cannot_purge_the_files_of_others_by_deleting_them_and_flooding_the_trash(full):
     full.put(full.bob, "f/evidence", 50)
     full.ok(c.Remove(full.ann, path("f/evidence")))
     for number in range(20):
@@ -136,7 +136,7 @@ def test_a_user_cannot_purge_what_it_deleted_of_others_by_flooding(full):
     assert {("/:f/evidence", 50), ("/:f/ledger", 400)} < set(trash(full))
 
 
-def test_a_trash_that_was_filled_to_the_brim_makes_space_for_others(r):
+def test_a_trash_filled_by_one_user_makes_space_for_other_users(r):
     r.policy(trash_s=DAY, max_kept_bytes=1000)
     discard(r, r.ann, "f/junk", 100, times=10)
     discard(r, r.bob, "f/ledger", 400)
@@ -193,7 +193,7 @@ def test_files_that_expire_as_the_policy_intends_are_not_kept(r):
     assert (r.names("f"), r.names("g"), trash(r), trash(r, "/:g")) == ([b"d"], [], [], [])
 
 
-def test_a_new_upload_does_not_take_the_protection_from_the_expired_file_of_its_name(r):
+def test_an_expired_file_stays_restorable_after_a_new_upload_to_its_name(r):
     r.put(r.ann, "f/a", 7)
     r.wait(HOUR)
     r.policy(expire_s=360, versions=1)
@@ -218,7 +218,7 @@ def test_a_folder_with_restorable_files_is_removed_only_by_force(monkeypatch, r)
     {"expire_s": HOUR}, {"expire_s": 10 * HOUR}, {"expire_s": HOUR, "archive": "/:g"}, {"trash_s": HOUR},
     {"versions": 1, "trash_s": HOUR}, {"max_kept_bytes": 25}, OFF], ids=str)
 @pytest.mark.parametrize("is_held", [False, True])
-def test_the_forecast_is_what_then_happens(r, terms, is_held):
+def test_the_forecast_matches_the_effect_of_the_policy(r, terms, is_held):
     r.policy(versions=3, trash_s=DAY)
     for name in ("a", "a", "a", "b", "d/c"):
         r.put(r.ann, f"f/{name}", 10)

@@ -147,7 +147,7 @@ def test_a_refused_revocation_changes_nothing(w):
     w.ok(c.Mkdir(w.ann, path("still")))
 
 
-def test_an_administrators_restrictions_return_with_the_key_but_the_users_own_do_not(w):
+def test_a_key_added_again_keeps_only_the_restrictions_set_by_an_administrator(w):
     w.ok(c.OwnKeyAdd(w.https(), f'from="203.0.113.0/24" {key_line(2)}'))
     w.ok(c.UserRevoke("ann"))
     for seed in (1, 2):

@@ -50,7 +50,7 @@ def inspected(r, name, verdict=None):
     return r.index
 
 
-def test_each_directory_has_a_batch_and_conditions_on_names_and_sizes_spare_the_marker(r):
+def test_each_directory_has_a_batch_and_its_marker_is_exempt_from_name_and_size_conditions(r):
     r.rule(**MARKED, names="p*", min_bytes=5)
     send(r, "p2 d/p3 other p1.part")
     r.ok(r.move("f/p1.part", "f/p1"))
@@ -317,7 +317,7 @@ def test_an_upload_over_quota_is_missing_even_if_its_report_is_late(r, meanwhile
                        "x.done: the batch is incomplete: a was refused for its size or a quota"]
 
 
-def test_a_marker_does_not_go_without_its_file_in_a_failed_batch(r):
+def test_a_marker_is_not_delivered_while_its_file_is_in_a_failed_batch(r):
     r.rule(**MARKED)
     send(r, "a.xml b.xml a.done c.xml b.done c.done b.xml b.done d.xml d.done")
     look(r)

@@ -169,7 +169,7 @@ def test_an_unconfirmed_push_is_neither_replaced_nor_counted_as_delivered(w, is_
     assert trash(w) == [1]
 
 
-def test_a_newer_file_that_was_not_sent_lets_the_older_pass_and_starts_over(w):
+def test_an_unsent_newer_file_lets_the_older_push_proceed_and_loses_its_progress(w):
     upload(w, 1, 2)
     claim(w, 2, is_sent=False, progress="half")
     report(w, 2, "lost", 1000)
@@ -187,7 +187,7 @@ def test_an_event_does_not_wait_for_one_that_it_blocks(w):
     assert claim(w, 1)["final"]
 
 
-def test_records_are_bounded_and_a_forgotten_one_fails_the_older_event(w):
+def test_delivery_records_are_bounded_and_an_event_fails_if_its_record_was_evicted(w):
     w = w.copied(":memory:")  # a replay would have the usual limits
     upload(w, 1, 2, 3)
     push(w, 2)
@@ -216,7 +216,7 @@ def batches(w, first, second, marker_size=0, actions=("push",)):
 
 @pytest.mark.parametrize(("names", "marker_size", "outcome"), [
     ("ab", 0, "leftovers"), ("a", 0, "superseded"), ("a", 1, "superseded"), ("ab", 1, Code.INVALID)])
-def test_the_marker_of_an_overtaken_batch(w, names, marker_size, outcome):
+def test_the_marker_of_an_overtaken_batch_is_sent_superseded_or_refused(w, names, marker_size, outcome):
     older, newer = batches(w, names, "a", marker_size)
     push(w, newer, b"a")
     push(w, newer, b"done")

@@ -32,7 +32,7 @@ def test_each_upload_to_one_name_is_moved(r):
 
 
 @pytest.mark.parametrize("action", [("move", "/:g/a"), ("move", "/:f/d/a"), ("delete",)])
-def test_the_next_upload_does_not_follow_the_file_that_a_rule_takes(r, action):
+def test_an_open_overwrite_keeps_its_name_when_a_rule_moves_or_deletes_the_old_file(r, action):
     r.rule(names="a", folders=["f"])
     r.put(r.ann, "f/a", 1)
     upload = r.begin(r.ann, "f/a", truncate=True)["upload"]
@@ -142,7 +142,7 @@ def test_one_sessions_events_run_in_order_and_sessions_in_parallel(r):
     assert r.due() == [3, 4]
 
 
-def test_an_event_that_was_given_up_stops_only_markers_and_is_first_again_after_a_retry(r):
+def test_a_failed_event_blocks_only_markers_and_runs_first_after_a_retry(r):
     r.rule()
     for name, size in (("bad", 5), ("good", 5), ("bad.fin", 0)):
         r.put(r.ann, name, size)

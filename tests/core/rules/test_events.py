@@ -35,7 +35,7 @@ def act(w, number, *what):
         pass
 
 
-def test_each_deed_is_one_event(w):
+def test_each_operation_triggers_one_event(w):
     rule(w, on=[one for one in TRIGGERS if one != INSPECT])
     w.put(w.login(), "in/x", 0)
     w.ok(c.ReadEnd(((w.bob, w.ok(c.OpenRead(w.bob, path("in/x")))["open"], 0, True),)))
@@ -83,7 +83,7 @@ def test_a_full_queue_is_reported_and_stops_no_upload(w):
     assert sum("misses events" in record["target"] for record in w.machine.audit.query(kind="admin")) == 1
 
 
-def test_a_turn_counts_once_and_a_retry_follows_the_changed_rule(w):
+def test_an_attempt_counts_once_and_a_retry_uses_the_changed_rule(w):
     rule(w, actions="ab")
     w.put(w.ann, "x")
     rule(w, actions="a")
@@ -110,7 +110,7 @@ def test_an_event_keeps_its_content_and_leaves_a_newer_file_alone(w):
     assert (w.machine.browser.file("/:g/a/b/x").manifest, w.stat("x")["size"]) == (content(5), 6)
 
 
-def test_a_download_in_part_does_not_have_its_file_deleted(w):
+def test_a_rule_cannot_delete_a_file_after_a_partial_download(w):
     w.put(w.ann, "x", 5)
     rule(w, on=["download"])
     for size in (4, 5):
@@ -130,7 +130,7 @@ def test_rules_that_trigger_each_other_come_to_an_end(w):
     assert w.stored("folder f") == w.stored("folder g") == (1, 10)
 
 
-def test_a_target_is_reached_by_no_link_and_within_its_quota(w):
+def test_a_move_follows_no_link_and_obeys_the_target_quota(w):
     w.put(w.ann, "in/y")
     w.ok(c.Symlink(w.ann, path("in/l"), b"."))
     w.do("set folder g", quota_bytes=9)

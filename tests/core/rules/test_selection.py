@@ -49,7 +49,7 @@ def arrivals(w):
 
 
 @SELECTIONS
-async def test_each_way_into_the_selection_arrives_once_and_can_be_verified(w, selection):
+async def test_a_file_moved_or_linked_into_the_selection_arrives_once_and_leaves_a_tombstone(w, selection):
     w.rule(**selection)
     await w.expect(**selection)
     for name in ("a", "b", "batch/c"):
@@ -170,7 +170,7 @@ def test_nothing_enters_an_inspected_selection_without_a_verdict(w, selection):
 
 
 @pytest.mark.parametrize("kind", ["upload", "inspect", "expectation"])
-async def test_only_a_move_into_the_selection_is_limited(w, kind, monkeypatch):
+async def test_the_move_limit_applies_only_to_moves_into_the_selection(w, kind, monkeypatch):
     mkdir(w, "f/ready/x")
     for name in ("tmp/batch/a", "tmp/batch/b", "ready/x/a", "ready/x/b"):
         w.upload(f"f/{name}")

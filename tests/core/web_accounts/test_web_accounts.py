@@ -105,7 +105,7 @@ def test_idle_time_counts_from_the_last_session_and_the_lifetime_is_absolute(w):
     assert w.machine.user_sign_ins.next_expiry_ms(0) is None
 
 
-def test_one_sign_in_too_many_ends_the_oldest(w):
+def test_exceeding_the_sign_in_limit_ends_the_oldest_sign_in(w):
     oldest = w.browser("0")
     ended = [w.ok(w.signing_in(str(number)))["sessions"] for number in range(1, MAX_SIGN_INS + 1)]
     assert ended == [[]] * (MAX_SIGN_INS - 1) + [[oldest]] and not w.is_in("0") and w.is_in("1")
@@ -171,14 +171,14 @@ def test_neither_an_api_key_nor_an_ssh_session_changes_credentials(w):
         assert {w.refused(command) for command in commands} == {Code.PERMISSION}
 
 
-def test_a_new_password_replaces_every_sign_in_with_one(w):
+def test_a_password_change_ends_all_sign_ins_and_issues_a_new_one(w):
     sessions = [w.browser(), w.browser("stolen"), w.ok(w.logging_in(""))["session"]]
     assert sorted(w.ok(c.OwnPasswordSet(sessions[0], w.credential(), "new", "next"))["sessions"]) == sessions
     assert [w.is_in(ticket) for ticket in ("t", "stolen", "next")] == [False, False, True]
     assert w.machine.users.get("ann").password_hash == "new" and w.machine.sessions.get(w.ann)
 
 
-def test_no_password_is_set_without_one_and_nothing_that_a_directory_manages(w):
+def test_users_cannot_set_a_first_password_or_change_credentials_that_a_directory_manages(w):
     assert w.refused(c.OwnPasswordSet(w.browser("b", "bob"), w.credential("bob"), "new", "next")) == Code.PERMISSION
     w.do("set user ann", directory="corp")
     session = w.browser()
@@ -186,7 +186,7 @@ def test_no_password_is_set_without_one_and_nothing_that_a_directory_manages(w):
     assert w.refused(c.OwnKeyAdd(session, key_line())) == Code.PERMISSION
 
 
-def test_an_administrators_restrictions_return_with_the_key(w):
+def test_removing_and_adding_a_key_does_not_lift_restrictions_set_by_an_administrator(w):
     session = w.browser()
     fingerprint = w.ok(c.UserKeyAdd("ann", f'from="10.0.0.0/8",expiry-time="20231115Z" {key_line()}'))["fingerprint"]
     restricted = w.keys()
