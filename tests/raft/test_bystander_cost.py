@@ -44,7 +44,7 @@ def commit(bench: Bench, command: c.Command) -> Sent:
     return sent + [(out.member, decode(out.body)) for out in bench.replica.hurry()]
 
 
-def test_twenty_visits_cost_a_bystander_one_message(bench: Bench) -> None:
+def test_twenty_short_sessions_cost_an_uninvolved_follower_one_message(bench: Bench) -> None:
     lead(bench)
     sent = [message for command in 20 * VISIT for message in commit(bench, command)]
     while "a" not in with_entries(sent):
@@ -52,7 +52,7 @@ def test_twenty_visits_cost_a_bystander_one_message(bench: Bench) -> None:
     assert [len(message.entries) for member, message in sent if member == "a"] == [20 * len(VISIT)]
 
 
-def test_visits_share_the_transaction_of_the_next_tick(bench: Bench) -> None:
+def test_a_follower_defers_applying_a_short_session_until_the_next_tick(bench: Bench) -> None:
     for index, command in enumerate(VISIT, 2):
         entry = (stamped.command_of(c.Envelope(command), 5), index, 1)
         bench.tell("a", AppendEntries(1, index, index - 1, int(index > 2), [entry]))
@@ -62,7 +62,8 @@ def test_visits_share_the_transaction_of_the_next_tick(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize(("command", "messages"), [(c.EventAttempt(1, 1), 1), (c.SessionKill(1), 2)])
-def test_a_rule_waits_for_the_paced_round_but_a_kill_does_not(bench: Bench, command: c.Command, messages: int) -> None:
+def test_a_rule_command_waits_for_the_paced_round_but_a_session_kill_does_not(
+        bench: Bench, command: c.Command, messages: int) -> None:
     lead(bench)
     bench.replica.pacer.set_interval(0.05)
     received = [message for member, message in commit(bench, command) if member == "a"]
@@ -77,7 +78,8 @@ def test_pipelined_commands_wait_for_a_round_only_among_near_voters(bench: Bench
 
 
 @pytest.mark.parametrize(("round_trip_s", "queued_s", "rounds"), [(0.01, 0.08, 1), (0.1, 0.001, MAX_ROUNDS)])
-def test_reads_overlap_for_distance_but_not_for_load(round_trip_s: float, queued_s: float, rounds: int) -> None:
+def test_reads_overlap_under_network_latency_but_not_under_load(
+        round_trip_s: float, queued_s: float, rounds: int) -> None:
     window, chance, now = ReadWindow(), Random(1), 0.0
     for number in range(200):
         took_s = round_trip_s + chance.uniform(0, queued_s)
@@ -87,7 +89,8 @@ def test_reads_overlap_for_distance_but_not_for_load(round_trip_s: float, queued
 
 
 @pytest.mark.parametrize(("files", "most_statements", "most_calls"), [(0, 19, 240), (8, 33, 980)])
-def test_the_cost_of_applying_a_visit(files: int, most_statements: int, most_calls: int) -> None:
+def test_applying_a_short_session_takes_a_bounded_number_of_statements_and_calls(
+        files: int, most_statements: int, most_calls: int) -> None:
     world, visits = Ruled(":memory:"), 20
     if not files:
         world.rule(on=["upload"])  # which must not make a poll more expensive

@@ -26,28 +26,28 @@ def made(own_ms: int, **others: int) -> Clocks:
 
 
 @pytest.mark.parametrize(("own", "b", "c"), [(9000, 1000, 1001), (1000, 9000, 1001), (1, 1000, 1001), (1000, 1001, 1)])
-def test_of_three_the_one_that_is_wrong_does_not_count(own: int, b: int, c: int) -> None:
+def test_one_wrong_clock_among_three_is_ignored(own: int, b: int, c: int) -> None:
     assert made(own, b=b, c=c).stamp_ms("abc", "a", 10.0) in (1000, 1001)
 
 
-def test_of_two_the_earlier_counts_and_one_alone_goes_by_its_own() -> None:
+def test_two_voters_use_the_earlier_clock_and_a_single_voter_uses_its_own() -> None:
     assert made(9000, b=1000).stamp_ms("ab", "a", 10.0) == 1000
     assert made(1000, b=9000).stamp_ms("ab", "a", 10.0) == 1000
     assert made(9000).stamp_ms("a", "a", 10.0) == 9000
 
 
-def test_less_than_a_majority_knows_no_time() -> None:
+def test_a_timestamp_needs_recent_clocks_from_a_majority() -> None:
     assert made(1000).stamp_ms("abc", "a", 10.0) is None
     assert made(1000, b=1000).stamp_ms("abcd", "a", 10.0) is None
     assert made(1000, x=1000, y=1000).stamp_ms("abc", "a", 10.0) is None, "who does not vote does not count"
     assert made(1000, b=1000).stamp_ms("abc", "a", 11.0 + HEARD_WITHIN_S) is None, "nor one that was heard long ago"
 
 
-def test_a_clock_goes_on_between_two_acknowledgements() -> None:
+def test_a_reported_clock_is_extrapolated_between_acknowledgements() -> None:
     assert made(0, b=1000, c=1000).stamp_ms("abc", "a", 12.5) == 3500
 
 
-def test_a_clock_before_1970_is_none() -> None:
+def test_a_clock_before_1970_is_clamped_to_zero() -> None:
     assert made(-5).stamp_ms("a", "a", 10.0) == 0
 
 
@@ -96,7 +96,7 @@ class Stamps:
 
 @pytest.mark.parametrize("jump_s", [HOUR_S, -HOUR_S], ids=["forward", "back"])
 @pytest.mark.parametrize("size", [3, 5])
-def test_an_hours_jump_of_any_one_clock_does_not_move_the_states_time(size: int, jump_s: float) -> None:
+def test_a_one_hour_jump_of_any_single_clock_does_not_affect_cluster_time(size: int, jump_s: float) -> None:
     world = Virtual(size)
     world.now = 1_000_000.0
     with patches.use_clock(lambda: world.now):
@@ -114,7 +114,7 @@ def test_an_hours_jump_of_any_one_clock_does_not_move_the_states_time(size: int,
         assert all(abs(at - 1000 * world.now) < 500 for at in stamps.now_ms.values())
 
 
-def test_a_leader_that_begins_with_a_wrong_clock_does_not_move_it_either() -> None:
+def test_a_new_leader_with_a_wrong_clock_does_not_affect_cluster_time() -> None:
     world = Virtual(3)
     world.now = 1_000_000.0
     with patches.use_clock(lambda: world.now):

@@ -78,7 +78,7 @@ def numbers(host: Host) -> list[int]:
 
 
 @with_files
-async def test_too_old_a_program_stops_at_a_snapshot_and_keeps_what_it_has(
+async def test_an_outdated_program_stops_at_a_newer_snapshot_and_keeps_its_files(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     with trio.fail_after(60):
         await cluster.start()
@@ -132,7 +132,7 @@ async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: Liv
 
 @pytest.mark.parametrize(
     ("state_mib", "disk_mib", "due_mib"), [(1, 1 << 20, 64), (200, 1 << 20, 192), (200, 3200, 100)])
-def test_a_large_state_is_copied_after_about_as_much_log_as_it_has_bytes(
+def test_compaction_is_due_when_the_log_is_about_as_large_as_the_state(
         state_mib: int, disk_mib: int, due_mib: int) -> None:
     log = Mock(base_index=0, bytes_written=0)
     schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1, copied_bytes=state_mib << 20)])
@@ -174,7 +174,7 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
 
 
 @with_files
-async def test_a_snapshot_in_the_making_does_not_hold_up_the_end(
+async def test_a_snapshot_in_progress_does_not_delay_shutdown(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     calls, go_on = [], threading.Event()
 
@@ -254,7 +254,7 @@ async def test_the_older_of_two_snapshots_replaces_a_damaged_one(cluster: LiveCl
 
 
 @with_both
-async def test_a_snapshot_that_is_not_given_is_asked_for_again(cluster: LiveCluster) -> None:
+async def test_a_failed_snapshot_request_is_retried(cluster: LiveCluster) -> None:
     with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
@@ -361,7 +361,7 @@ async def test_a_pinned_checkpoint_stays_unchanged_while_the_wal_is_recycled(
     await cluster.stop()
 
 
-async def test_a_long_read_delays_the_checkpoint_but_no_commit_and_stops_resting(
+async def test_a_long_read_delays_only_the_checkpoint_and_is_then_no_longer_throttled(
         nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cpu_throttle, "time", clock := Mock(monotonic=lambda: 0, thread_time=lambda: 0))
     cluster, throttle = LiveCluster(nursery, tmp_path, 1, "streams"), cpu_throttle.CpuThrottle()

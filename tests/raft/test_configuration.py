@@ -43,7 +43,7 @@ def restarted(bench: Bench) -> Bench:
 
 
 @given(IDS.filter(bool), IDS)
-def test_there_and_back(voters: set[str], learners: set[str]) -> None:
+def test_a_configuration_round_trips(voters: set[str], learners: set[str]) -> None:
     made = Configuration(tuple(sorted(voters)), tuple(sorted(learners - voters)))
     assert decode(made.encode()) == made
 
@@ -51,7 +51,7 @@ def test_there_and_back(voters: set[str], learners: set[str]) -> None:
 @pytest.mark.parametrize("body", [b"", b"\xc0", b"\x93\x01\x90\x90", b"\x93\x01\x92\xa1b\xa1a\x90",
                                   b"\x93\x02\x91\xa1a\x90", b"\x93\x01\x91\xa1a\x91\xa1a", b"\x93\x01\x91\x01\x90",
                                   b"\x93\x01\xa1a\x90"])
-def test_nonsense_is_refused_before_it_is_in_the_log(body: bytes, three: Bench) -> None:
+def test_a_malformed_configuration_is_refused_before_it_reaches_the_log(body: bytes, three: Bench) -> None:
     with pytest.raises(FrameError):
         decode(KIND + body)
     with pytest.raises(FrameError):
@@ -59,7 +59,7 @@ def test_nonsense_is_refused_before_it_is_in_the_log(body: bytes, three: Bench) 
 
 
 @given(IDS.filter(bool), IDS, IDS, IDS)
-def test_steps_change_at_most_one_voter_and_come_to_an_end(
+def test_reconfiguration_changes_at_most_one_voter_per_step_and_terminates(
         voters: set[str], learners: set[str], listed: set[str], ready: set[str]) -> None:
     present = Configuration(tuple(sorted(voters)), tuple(sorted(learners - voters)))
     leader = min(voters)
@@ -117,7 +117,7 @@ def test_a_new_leader_waits_for_an_entry_of_its_own_term(three: Bench) -> None:
     assert three.engine.configuration == Configuration(("a", "b", "c"))
 
 
-def test_what_is_cut_off_counts_no_more(three: Bench) -> None:
+def test_a_truncated_configuration_entry_no_longer_applies(three: Bench) -> None:
     grown = Configuration(("a", "b", "c"), ("d",)).encode()
     three.tell("a", AppendEntries(1, 1, 1, 0, [(b"\x01", 2, 1), (grown, 3, 1)]))
     assert three.engine.configuration.learners == ("d",)
@@ -165,7 +165,7 @@ def test_a_removed_member_is_not_sent_to_and_not_counted(three: Bench) -> None:
     assert three.engine.commit_index() == last
 
 
-def test_a_leader_that_is_not_listed_stays_until_it_handed_over(three: Bench) -> None:
+def test_a_leader_does_not_remove_itself_from_the_configuration(three: Bench) -> None:
     three.lead()
     three.replica.want_members(["a", "c"], ["a", "c"])
     three.tick()

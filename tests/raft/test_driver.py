@@ -78,7 +78,7 @@ async def test_a_clean_stop_of_all_keeps_everything(cluster: LiveCluster) -> Non
     await until(lambda: all(h.machine.payloads == [b"1", b"2", b"3", b"4"] for h in cluster.hosts.values()))
 
 
-async def test_without_a_majority_a_queued_command_certainly_did_not_happen(cluster: LiveCluster) -> None:
+async def test_commands_and_barriers_fail_with_no_quorum_without_a_majority(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     survivor = follower_of(cluster, leader)
     for host in cluster.hosts.values():
@@ -125,7 +125,7 @@ async def test_a_lost_forward_ends_as_unknown_and_leaves_no_trace(cluster: LiveC
     assert outcome.ok and follower.machine.payloads == [b"x"], "one id, applied once, however often proposed"
 
 
-async def test_a_link_that_takes_nothing_means_not_applied(cluster: LiveCluster) -> None:
+async def test_a_proposal_that_cannot_be_sent_fails_as_not_applied(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     follower = follower_of(cluster, leader)
     assert follower.driver
@@ -178,7 +178,7 @@ async def test_barriers_are_coalesced(cluster: LiveCluster) -> None:
     assert len(results) == 200 and driver.status().last_index - before <= 3
 
 
-async def test_a_caller_that_comes_during_a_barrier_waits_for_the_next(cluster: LiveCluster) -> None:
+async def test_a_barrier_requested_during_another_waits_for_the_next_entry(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     assert leader.driver
     driver = leader.driver
@@ -197,7 +197,7 @@ async def test_a_caller_that_comes_during_a_barrier_waits_for_the_next(cluster: 
     assert len(indexes) == 2 and indexes[1] > indexes[0]
 
 
-async def test_a_caller_that_comes_during_a_round_waits_for_the_next(cluster: LiveCluster) -> None:
+async def test_a_barrier_requested_during_a_confirmation_round_waits_for_the_next_round(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     assert leader.driver
     driver, rounds, done = leader.driver, set[int](), list[int]()

@@ -41,7 +41,7 @@ def grant(question: PreVote) -> PreVoteReply:
 
 
 # --- asking ---------------------------------------------------------------------------------------------------------
-def test_a_member_that_hears_no_leader_asks_and_raises_no_term(bench: Bench) -> None:
+def test_a_member_without_a_leader_sends_pre_votes_and_keeps_its_term(bench: Bench) -> None:
     for _ in range(30):
         bench.ask()
     assert (bench.engine.state(), bench.engine.term()) == (FOLLOWER, 0)
@@ -50,9 +50,8 @@ def test_a_member_that_hears_no_leader_asks_and_raises_no_term(bench: Bench) -> 
 
 @pytest.mark.parametrize(("rival", "rival_last_index", "after_s", "state"), [
     ("a", 1, 0.0, FOLLOWER), ("c", 1, 0.0, CANDIDATE), ("c", 2, 0.0, FOLLOWER), ("a", 1, 0.1, CANDIDATE)])
-def test_of_simultaneous_pre_votes_the_longer_log_or_the_lower_id_prevails(
-    bench: Bench, rival: str, rival_last_index: int, after_s: float, state: int
-) -> None:
+def test_the_longer_log_or_the_lower_id_wins_simultaneous_pre_votes(
+        bench: Bench, rival: str, rival_last_index: int, after_s: float, state: int) -> None:
     question = bench.ask()
     bench.tick(after_s)
     assert bench.tell(rival, PreVote(0, 9, rival_last_index, 0)) == [(rival, PreVoteReply(0, 9, True))]
@@ -113,7 +112,7 @@ def test_a_pause_ends_the_round(five: Bench) -> None:
     assert five.engine.state() == FOLLOWER and five.engine.term() == 0
 
 
-def test_a_candidate_that_did_not_win_asks_again_before_it_raises_its_term_again(bench: Bench) -> None:
+def test_a_failed_candidate_repeats_the_pre_vote_before_raising_its_term(bench: Bench) -> None:
     bench.stand()
     for _ in range(10):
         assert bench.ask().term == 1
@@ -127,7 +126,7 @@ def test_a_refusal_carries_the_term_to_a_member_that_lags(bench: Bench) -> None:
     assert bench.ask().term == 7
 
 
-def test_a_lone_voter_asks_nobody() -> None:
+def test_a_single_voter_elects_itself() -> None:
     bench = Bench("a", ["a"])
     with patches.use_clock(lambda: bench.now):
         bench.start().tick(1.2)
@@ -135,7 +134,7 @@ def test_a_lone_voter_asks_nobody() -> None:
 
 
 # --- answering ------------------------------------------------------------------------------------------------------
-def test_an_answer_changes_nothing(bench: Bench) -> None:
+def test_answering_a_pre_vote_changes_no_state(bench: Bench) -> None:
     assert bench.tell("c", PreVote(99, 5, 1, 0)) == [("c", PreVoteReply(0, 5, True))]
     assert bench.engine.term() == 0
     assert bench.tell("a", PreVote(3, 6, 1, 0)) == [("a", PreVoteReply(0, 6, True))], "a yes binds nobody"
@@ -146,7 +145,7 @@ def test_an_answer_changes_nothing(bench: Bench) -> None:
     assert bench.tell("c", PreVote(9, 9, 11, 1)) == [("c", PreVoteReply(9, 9, True))]
 
 
-def test_a_member_that_hears_its_leader_refuses_and_takes_no_term(bench: Bench) -> None:
+def test_a_member_with_a_live_leader_refuses_votes_and_keeps_its_term(bench: Bench) -> None:
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
     bench.tell("c", Vote(2))
     assert bench.tell("c", PreVote(2, 1, 1, 0)) == [("c", PreVoteReply(2, 1, True))], "that leader's term is over"
@@ -164,7 +163,7 @@ def test_a_member_that_hears_its_leader_refuses_and_takes_no_term(bench: Bench) 
     assert bench.tell("c", RequestVote(9, 50, 8)) == [("c", Vote(9))]
 
 
-def test_a_leader_with_a_majority_says_no_and_stays(bench: Bench) -> None:
+def test_a_leader_with_a_majority_refuses_votes_and_remains_leader(bench: Bench) -> None:
     bench.lead()
     term = bench.engine.term()
     for _ in range(20):
@@ -178,7 +177,7 @@ def test_a_leader_with_a_majority_says_no_and_stays(bench: Bench) -> None:
     assert bench.tell("c", RequestVote(term + 6, 50, term)) == [("c", Vote(term + 6))], "and then it follows nobody"
 
 
-def test_a_leader_that_lost_its_majority_hears_a_candidate(bench: Bench) -> None:
+def test_a_leader_that_lost_its_majority_grants_a_vote(bench: Bench) -> None:
     bench.lead()
     bench.tick(0.6)
     term = bench.engine.term()
@@ -186,7 +185,7 @@ def test_a_leader_that_lost_its_majority_hears_a_candidate(bench: Bench) -> None
     assert bench.tell("c", RequestVote(term + 1, 50, term)) == [("c", Vote(term + 1))]
 
 
-def test_an_election_that_the_leader_asked_for_is_exempt(bench: Bench) -> None:
+def test_a_leadership_transfer_skips_the_pre_vote_and_the_live_leader_check(bench: Bench) -> None:
     bench.tell("a", AppendEntries(2, 1, 1, 0, []))
     assert bench.tell("c", RequestVote(3, 50, 2, True)) == [("c", Vote(3))]
     bench.tell("c", AppendEntries(3, 1, 1, 0, []))
@@ -198,7 +197,7 @@ def test_an_election_that_the_leader_asked_for_is_exempt(bench: Bench) -> None:
     assert ("a", RequestVote(5, 1, 0, False)) in bench.tick(), "the next one is its own"
 
 
-def test_an_answer_leaves_after_the_disk_as_a_vote_would(bench: Bench) -> None:
+def test_a_pre_vote_reply_waits_for_the_disk_like_a_vote(bench: Bench) -> None:
     """A member whose disk does not answer could not vote either: its yes would only raise terms in vain."""
     bench.tell("a", AppendEntries(2, 1, 1, 0, []))
     bench.now += 1
@@ -208,7 +207,7 @@ def test_an_answer_leaves_after_the_disk_as_a_vote_would(bench: Bench) -> None:
 
 
 # --- the whole effect -----------------------------------------------------------------------------------------------
-def test_a_member_removed_without_knowing_it_asks_in_vain(bench: Bench) -> None:
+def test_a_member_unaware_of_its_removal_never_starts_an_election(bench: Bench) -> None:
     removed = Bench("c", ["a", "b", "c"])
     removed.now = bench.now
     removed.start()

@@ -64,7 +64,7 @@ def test_late_and_repeated_appends_change_nothing(bench: Bench, stock: dict[str,
         assert reply == AppendReply(1, True, 1, 2 + len(late)), "it acknowledges what this message verified, no more"
 
 
-def test_what_was_said_a_moment_ago_is_not_said_again_but_after_a_new_link_or_in_a_new_term(bench: Bench) -> None:
+def test_a_recent_acknowledgement_is_repeated_only_on_a_new_link_or_in_a_new_term(bench: Bench) -> None:
     """A follower need not answer the mere news of a commit: that is a message and a round there for each commit."""
     def news(term: int) -> AppendEntries:
         return AppendEntries(term, 8, 11, 1, [])
@@ -127,21 +127,21 @@ def test_a_committed_entry_is_never_truncated(bench: Bench) -> None:
     assert bench.replica.journal.last_index == 11
 
 
-def test_it_commits_no_further_than_the_message_verified(bench: Bench) -> None:
+def test_a_follower_commits_only_entries_that_the_leader_has_matched(bench: Bench) -> None:
     """A tail of an old leader must not be committed by a heartbeat that says nothing about it."""
     bench.tell("a", AppendEntries(1, 1, 1, 0, NO_OPS))
     bench.tell("c", AppendEntries(2, 11, 3, 1, []))
     assert bench.engine.commit_index() == 3
 
 
-def test_a_gap_is_refused_with_the_place_to_go_on_from(bench: Bench) -> None:
+def test_an_append_after_a_gap_is_refused_with_the_index_to_resume_from(bench: Bench) -> None:
     assert bench.tell("a", AppendEntries(1, 1, 20, 1, [])) == [("a", AppendReply(1, False, 20, 2))]
     bench.tell("a", AppendEntries(1, 1, 1, 0, NO_OPS))
     ((_, reply),) = bench.tell("c", AppendEntries(3, 1, 8, 2, []))
     assert reply == AppendReply(3, False, 8, 2), "a whole term that does not fit is skipped at once"
 
 
-def test_what_answers_an_offer_is_within_the_log_of_who_offers(bench: Bench) -> None:
+def test_the_reply_to_a_snapshot_offer_stays_within_the_log_of_the_leader(bench: Bench) -> None:
     """The tail of an older term may be longer than all that the leader has (seed 745 of the soak)."""
     bench.tell("a", AppendEntries(1, 1, 1, 0, NO_OPS))
     offer = SnapshotOffer(2, 6, 2, bytes(32))
@@ -159,7 +159,7 @@ def test_a_deposed_leader_is_notified(bench: Bench) -> None:
 
 
 # --- the barrier ----------------------------------------------------------------------------------------------------
-def test_votes_and_acknowledgements_leave_after_the_disk_has_them(bench: Bench) -> None:
+def test_votes_and_acknowledgements_are_sent_only_once_durable(bench: Bench) -> None:
     replica = bench.replica
     bench.flush()
     for message, kind in ((RequestVote(4, 1, 0), Vote), (AppendEntries(4, 1, 1, 0, NO_OPS), AppendReply)):
@@ -172,7 +172,7 @@ def test_votes_and_acknowledgements_leave_after_the_disk_has_them(bench: Bench) 
     assert (again.getCurrentTerm(), again.getVotedForNodeId(), again.last_index) == (4, "a", 11)
 
 
-def test_a_candidacy_leaves_after_its_own_vote_is_durable(bench: Bench) -> None:
+def test_a_candidate_requests_votes_only_after_its_own_vote_is_durable(bench: Bench) -> None:
     question = bench.ask()
     bench.replica.receive("c", encode(PreVoteReply(0, question.round, True)))
     while True:
@@ -343,7 +343,7 @@ def test_commands_of_any_size_get_through(bench: Bench, stock: dict[str, bool]) 
         assert proposal.outcome is not None and proposal.outcome.ok
 
 
-def test_an_entry_that_is_no_command_is_rejected_alike_everywhere(bench: Bench) -> None:
+def test_an_undecodable_entry_does_not_reach_the_state_machine(bench: Bench) -> None:
     bad = [(b"\x00junk", 2, 1), (b"\x00" + bytes(8) + b"junk", 3, 1), (b"\x07" + bytes(20), 4, 1)]
     bench.tell("a", AppendEntries(1, 4, 1, 0, bad))
     bench.replica.apply()
@@ -363,7 +363,7 @@ def test_an_exception_in_apply_stops_instead_of_wedging(bench: Bench, stock: dic
     assert proposal.outcome is None and proposal.error is None
 
 
-def test_the_leader_stamps_and_the_log_keeps_the_stamp(bench: Bench) -> None:
+def test_an_entry_carries_the_timestamp_of_the_leader(bench: Bench) -> None:
     seen: list[int] = []
     bench.machine._on_entry = lambda entry: seen.append(entry.stamp_ms)
     bench.lead().propose()
@@ -374,7 +374,7 @@ def test_the_leader_stamps_and_the_log_keeps_the_stamp(bench: Bench) -> None:
     assert seen == [5]
 
 
-def test_forwarded_commands_are_placed_once_and_answered_once(bench: Bench) -> None:
+def test_forwarded_commands_are_appended_once_and_answered_once(bench: Bench) -> None:
     bench.lead()
     term, payload = bench.engine.term(), encode_envelope(Envelope(NoOp(b"x")))
     last = bench.replica.journal.last_index
@@ -390,12 +390,12 @@ def test_forwarded_commands_are_placed_once_and_answered_once(bench: Bench) -> N
     assert bench.replica.journal.last_index == last + 2
 
 
-def test_a_follower_refuses_forwards_and_says_so(bench: Bench) -> None:
+def test_a_follower_refuses_forwarded_commands(bench: Bench) -> None:
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
     assert bench.tell("c", Forward(1, 9, [(1, b"x")])) == [("c", ForwardReply(1, [(1, 0)]))]
 
 
-def test_what_a_forward_ends_as(bench: Bench) -> None:
+def test_a_failed_forward_ends_as_not_applied_or_outcome_unknown(bench: Bench) -> None:
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
     refused, taken, lost = bench.propose(), bench.propose(), bench.propose()
     ((_, forward),) = bench.tick()
@@ -411,7 +411,7 @@ def test_what_a_forward_ends_as(bench: Bench) -> None:
     assert isinstance(taken.error, NotApplied), "another leader's entry is committed at its place"
 
 
-def test_a_truncated_placement_is_unknown_at_once(bench: Bench) -> None:
+def test_a_truncated_proposal_immediately_has_an_unknown_outcome(bench: Bench) -> None:
     bench.lead()
     proposal = bench.propose()
     bench.tick()
@@ -421,7 +421,7 @@ def test_a_truncated_placement_is_unknown_at_once(bench: Bench) -> None:
     assert isinstance(proposal.error, OutcomeUnknown)
 
 
-def test_a_full_queue_is_not_applied(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_proposal_to_a_full_queue_fails_as_not_applied(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "MAX_PENDING", 3)
     for _ in range(3):
         bench.propose()
@@ -452,7 +452,7 @@ def test_a_follower_far_behind_is_caught_up_without_sending_twice(bench: Bench) 
     assert have == last and sent_bytes == total
 
 
-def test_a_follower_far_behind_is_sent_no_more_at_once_than_a_window(bench: Bench) -> None:
+def test_a_lagging_follower_is_sent_at_most_one_window_at_a_time(bench: Bench) -> None:
     """What is packed and queued in one go holds up everybody else, and heartbeats queue behind it on a slow link."""
     bench.lead()
     for _ in range(40):
@@ -468,7 +468,7 @@ def test_a_follower_far_behind_is_sent_no_more_at_once_than_a_window(bench: Benc
 
 
 # --- start ----------------------------------------------------------------------------------------------------------
-def test_replay_skips_what_the_machine_holds(bench: Bench) -> None:
+def test_replay_skips_entries_that_are_already_applied(bench: Bench) -> None:
     bench.lead()
     for number in range(5):
         bench.propose(b"%d" % number)
@@ -496,7 +496,7 @@ def test_a_lost_journal_is_refused() -> None:
         Bench(machine=machine).start()
 
 
-def test_the_pin_and_the_patches_hold(monkeypatch: pytest.MonkeyPatch, stock: dict[str, bool]) -> None:
+def test_pysyncobj_is_pinned_and_patched(monkeypatch: pytest.MonkeyPatch, stock: dict[str, bool]) -> None:
     assert all(stock.values()), f"fixed upstream? {[name for name, there in stock.items() if not there]}"
     for call in (pysyncobj.pickle.loads, pysyncobj.syncobj.pickle.loads, pysyncobj.tcp_connection.pickle.loads,
                  pysyncobj.journal.loads, pysyncobj.pickle.load):

@@ -46,7 +46,7 @@ def log(journal: Journal) -> list[tuple[bytes, int, int]]:
     return journal[:]
 
 
-def test_everything_saved_is_there_again(tmp_path: Path) -> None:
+def test_entries_term_vote_and_commit_index_survive_reopening(tmp_path: Path) -> None:
     journal = filled(tmp_path / "j")
     journal.truncate_from(4)
     journal.add(b"other", 4, 2)
@@ -59,7 +59,7 @@ def test_everything_saved_is_there_again(tmp_path: Path) -> None:
     again.close()
 
 
-def test_nothing_is_durable_before_it_is_settled(tmp_path: Path) -> None:
+def test_entries_count_as_durable_only_after_their_batch_is_synced(tmp_path: Path) -> None:
     journal = Journal(str(tmp_path / "j"))
     journal.extend([(b"x", index, 1) for index in range(1, 4)])
     assert journal.durable_index == 0
@@ -117,7 +117,7 @@ def test_a_flipped_bit_before_the_last_batch_is_refused_and_nothing_changed(tmp_
         assert path.read_bytes() == damaged
 
 
-def test_bytes_of_a_command_are_never_taken_for_a_batch(tmp_path: Path) -> None:
+def test_command_bytes_are_never_mistaken_for_a_batch(tmp_path: Path) -> None:
     """A command that holds a copy of a sound batch must not make a torn tail look like damage."""
     path = tmp_path / f"j{FIRST}"
     journal = filled(tmp_path / "j")
@@ -170,7 +170,7 @@ def test_a_second_process_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("what", ["fail_sync", "fail_append"])
-def test_after_a_failed_write_or_sync_it_refuses_for_ever(what: str) -> None:
+def test_a_failed_write_or_sync_disables_the_journal_permanently(what: str) -> None:
     disk = SimDisk()
     journal = Journal("j", disk=disk)
     journal.add(b"x", 1, 1)
@@ -220,7 +220,7 @@ def test_an_unwritable_directory_is_an_error(tmp_path: Path) -> None:
 @settings(max_examples=scaled(60, 150), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["add", "add", "cut", "term", "save", "save", "power"]), st.integers(0, 9)),
                 max_size=40), st.integers(0, 1 << 30))
-def test_what_was_settled_survives_any_power_cut(steps: list[tuple[str, int]], seed: int) -> None:
+def test_synced_entries_survive_any_power_cut(steps: list[tuple[str, int]], seed: int) -> None:
     """A model: after a power cut the log is a whole number of saves, and no fewer than were settled."""
     rng, disk = Random(seed), SimDisk()
     journal = Journal("j", disk=disk)
@@ -281,7 +281,7 @@ def grown(path: Path, count: int = 60) -> Journal:
     return journal
 
 
-def test_old_entries_are_read_while_a_batch_behind_them_is_on_its_way(
+def test_old_entries_are_readable_while_a_later_batch_is_being_written(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader sends a lagging follower what stands before a batch that the disk does not have yet (seed 225)."""
     monkeypatch.setattr(journal_module, "MEMORY_BYTES", 1500)
@@ -320,7 +320,7 @@ def test_a_damaged_old_entry_is_never_sent(tmp_path: Path, tiny: None) -> None:
         Journal(str(tmp_path / "j"))
 
 
-def test_compaction_drops_whole_segments_and_the_log_begins_behind_them(tmp_path: Path, tiny: None) -> None:
+def test_compaction_drops_whole_segments_and_the_log_begins_after_them(tmp_path: Path, tiny: None) -> None:
     journal = grown(tmp_path / "j")
     entries = all_entries(journal)
     journal.compact(40, keep_bytes=1 << 30)
@@ -338,7 +338,7 @@ def test_compaction_drops_whole_segments_and_the_log_begins_behind_them(tmp_path
     again.close()
 
 
-def test_a_removal_that_power_undid_in_part_is_done_again(tmp_path: Path, tiny: None) -> None:
+def test_a_segment_removal_undone_by_a_power_loss_is_repeated(tmp_path: Path, tiny: None) -> None:
     journal = grown(tmp_path / "j")
     first = (tmp_path / f"j{FIRST}").read_bytes()
     journal.compact(40, keep_bytes=0)
@@ -350,7 +350,7 @@ def test_a_removal_that_power_undid_in_part_is_done_again(tmp_path: Path, tiny: 
     again.close()
 
 
-def test_a_missing_tail_of_a_segment_that_others_follow_is_damage(tmp_path: Path, tiny: None) -> None:
+def test_a_truncated_segment_before_the_last_is_corruption(tmp_path: Path, tiny: None) -> None:
     grown(tmp_path / "j").close()
     second = tmp_path / "j.00000002"
     second.write_bytes(second.read_bytes()[:-5])
@@ -358,7 +358,7 @@ def test_a_missing_tail_of_a_segment_that_others_follow_is_damage(tmp_path: Path
         Journal(str(tmp_path / "j"))
 
 
-def test_a_reset_log_begins_behind_the_snapshot(tmp_path: Path, tiny: None) -> None:
+def test_a_reset_log_begins_after_the_snapshot(tmp_path: Path, tiny: None) -> None:
     journal = grown(tmp_path / "j")
     configured = Configuration(("a", "b")).encode()
     journal.setCurrentTerm(12, "c")
@@ -374,7 +374,7 @@ def test_a_reset_log_begins_behind_the_snapshot(tmp_path: Path, tiny: None) -> N
     again.close()
 
 
-def test_a_reset_counts_although_the_old_segments_are_still_there(tmp_path: Path, tiny: None) -> None:
+def test_a_reset_applies_even_if_the_old_segments_remain(tmp_path: Path, tiny: None) -> None:
     journal = grown(tmp_path / "j")
     old = {path: path.read_bytes() for path in tmp_path.iterdir()}
     journal.reset_to(500, 11, b"")
@@ -387,7 +387,7 @@ def test_a_reset_counts_although_the_old_segments_are_still_there(tmp_path: Path
     again.close()
 
 
-def test_a_reset_while_a_batch_is_being_written_waits_for_its_own(tmp_path: Path) -> None:
+def test_a_reset_is_not_made_durable_by_a_batch_already_in_progress(tmp_path: Path) -> None:
     journal = filled(tmp_path / "j")
     journal.add(b"under way", 6, 1)
     batch = journal.take()
@@ -459,7 +459,7 @@ def _model(steps: list[tuple[str, int]], rng: Random) -> None:
         check(journal, model)
 
 
-def test_a_full_disk_is_waited_for_and_leaves_nothing_of_what_it_refused() -> None:
+def test_a_write_to_a_full_disk_waits_for_space_and_leaves_no_partial_batch() -> None:
     disk = SimDisk()
     journal = Journal("j", disk=disk)
     journal.add(b"first", 1, 1)
@@ -482,7 +482,7 @@ def test_a_full_disk_is_waited_for_and_leaves_nothing_of_what_it_refused() -> No
     assert [entry[0] for entry in log(Journal("j", disk=disk))] == [b"first", b"second"]
 
 
-def test_a_full_disk_that_nobody_waits_for_fails_the_journal() -> None:
+def test_a_full_disk_fails_a_journal_that_cannot_wait_for_space() -> None:
     disk = SimDisk()
     journal = Journal("j", disk=disk)
     disk.last("j").fail_append = True
@@ -496,7 +496,7 @@ def test_a_full_disk_that_nobody_waits_for_fails_the_journal() -> None:
         journal.put(batch)
 
 
-def test_behind_a_clean_close_no_tail_is_torn(tmp_path: Path) -> None:
+def test_a_damaged_tail_after_a_clean_close_is_not_treated_as_a_torn_write(tmp_path: Path) -> None:
     """A vote may stand in the last batch: cut off, it would be forgotten."""
     journal = filled(tmp_path / "j")
     journal.close()

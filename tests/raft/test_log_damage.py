@@ -118,7 +118,7 @@ def test_a_torn_write_does_not_prevent_the_repair():
 
 
 @pytest.mark.parametrize("problem", ["older state", "newer state", "damaged anchor", "foreign anchor"])
-def test_there_is_no_repair_without_proof(problem):
+def test_a_repair_needs_a_valid_anchor_and_a_matching_state(problem):
     disk, _ = written(continues=False)
     flip(disk, b"entry 2.")
     if problem == "damaged anchor":
@@ -162,7 +162,7 @@ def test_a_rewrite_repairs_damage_anywhere_even_if_the_old_files_remain(index):
     assert reopened(disk, was_closed=False) is None, "acknowledged entries were truncated as a torn write"
 
 
-def test_the_remains_end_before_the_first_lost_entry():
+def test_the_salvaged_log_ends_before_the_first_lost_entry():
     disk, journal = written()
     flip(disk, b"entry 11.")  # the anchor has a copy
     flip(disk, b"entry 13.")

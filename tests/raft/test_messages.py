@@ -102,19 +102,19 @@ BAD: list[list[Any]] = [
 
 
 @pytest.mark.parametrize("message", GOOD, ids=lambda m: type(m).__name__)
-def test_a_message_comes_through(message: Message) -> None:
+def test_a_message_round_trips(message: Message) -> None:
     assert decode(encode(message)) == message
 
 
 @pytest.mark.parametrize("value", BAD, ids=lambda v: repr(v)[:40])
-def test_what_no_member_sends_is_refused(value: list[Any]) -> None:
+def test_malformed_messages_are_refused(value: list[Any]) -> None:
     with pytest.raises(FrameError):
         decode(msgpack.packb(value))
 
 
 @settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.binary(max_size=200))
-def test_noise_is_refused_or_means_something(body: bytes) -> None:
+def test_random_bytes_decode_or_raise_frame_error(body: bytes) -> None:
     try:
         decode(body)
     except FrameError:

@@ -26,7 +26,7 @@ def test_the_window_closes_and_opens() -> None:
     assert not progress.may_send()
 
 
-def test_a_refusal_probes_and_its_echoes_do_not_reset_again() -> None:
+def test_a_refusal_starts_probing_and_stale_refusals_are_ignored() -> None:
     progress = Progress(50)
     progress.sent(60, 1)
     assert progress.refused(49, 10) and progress.next == 10 and progress.may_send()
@@ -38,14 +38,14 @@ def test_a_refusal_probes_and_its_echoes_do_not_reset_again() -> None:
     assert progress.next == 21 and progress.may_send() and not progress.probing
 
 
-def test_what_is_acknowledged_is_never_refused() -> None:
+def test_a_refusal_of_acknowledged_entries_is_ignored() -> None:
     progress = Progress(2)
     progress.sent(30, 1)
     progress.acknowledged(30)
     assert not progress.refused(30, 5) and progress.next == 31
 
 
-def test_a_lost_link_goes_on_from_what_was_acknowledged_at_the_next_heartbeat() -> None:
+def test_replication_resumes_from_the_acknowledged_index_at_the_heartbeat_after_a_lost_link() -> None:
     progress = Progress(2)
     progress.sent(30, 1)
     progress.acknowledged(10)

@@ -47,7 +47,8 @@ async def test_retries_keep_the_id(autojump_clock: trio.testing.MockClock) -> No
     assert command_id is not None and (command_id.member, command_id.epoch, command_id.seq) == ("m", 7, 1)
 
 
-async def test_never_possibly_applied_is_no_quorum_at_the_deadline(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_command_that_was_certainly_not_applied_times_out_as_no_quorum(
+        autojump_clock: trio.testing.MockClock) -> None:
     driver = FakeDriver(lambda n: NotApplied("no leader"))
     started = trio.current_time()
     with pytest.raises(NoQuorum, match="no quorum"):
@@ -56,7 +57,8 @@ async def test_never_possibly_applied_is_no_quorum_at_the_deadline(autojump_cloc
     assert len(driver.seen) < 60, "it waits between attempts"
 
 
-async def test_once_possibly_applied_is_unknown_at_the_deadline(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_command_that_may_have_been_applied_times_out_as_outcome_unknown(
+        autojump_clock: trio.testing.MockClock) -> None:
     driver = FakeDriver(lambda n: OutcomeUnknown("?") if n == 1 else NotApplied("no leader"))
     with pytest.raises(OutcomeUnknown, match="outcome unknown"):
         await Proposer(driver, "m", 1).execute(NoOp(), timeout_s=2)
@@ -71,7 +73,8 @@ async def test_a_lost_attempt_is_repeated_well_before_the_deadline(autojump_cloc
     assert len(driver.attempts) == 3 and max(driver.attempts) <= proposer.ATTEMPT_S
 
 
-async def test_acked_below_follows_the_oldest_open_command(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_acknowledged_sequence_number_follows_the_oldest_open_command(
+        autojump_clock: trio.testing.MockClock) -> None:
     gates = {seq: trio.Event() for seq in (1, 2, 3)}
 
     class Gated(CallbackDriver):
@@ -99,7 +102,8 @@ async def test_acked_below_follows_the_oldest_open_command(autojump_clock: trio.
     assert marks == [(1, 1), (2, 1), (3, 1), (4, 1), (5, 3)] and it.acked_below == 6
 
 
-async def test_a_cancelled_command_does_not_hold_the_mark(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_cancelled_command_does_not_hold_back_the_acknowledged_sequence_number(
+        autojump_clock: trio.testing.MockClock) -> None:
     it = Proposer(FakeDriver(lambda n: None), "m", 1)
     with trio.move_on_after(0.5):
         await it.execute(NoOp())

@@ -57,7 +57,7 @@ def heals(world: Virtual) -> None:
 
 
 # --- one-way cuts ----------------------------------------------------------------------------------------------------
-def test_a_follower_that_cannot_hear_its_leader(world: Virtual) -> None:
+def test_a_follower_that_cannot_receive_from_its_leader_causes_no_election(world: Virtual) -> None:
     leader = world.settle()
     deaf, *rest = others(world, leader)
     world.cut = {(leader.name, deaf)}
@@ -67,7 +67,7 @@ def test_a_follower_that_cannot_hear_its_leader(world: Virtual) -> None:
     heals(world)
 
 
-def test_a_follower_whose_answers_do_not_arrive(world: Virtual) -> None:
+def test_a_follower_whose_replies_are_lost_causes_no_election(world: Virtual) -> None:
     leader = world.settle()
     mute, *rest = others(world, leader)
     world.cut = {(mute, leader.name)}
@@ -76,7 +76,7 @@ def test_a_follower_whose_answers_do_not_arrive(world: Virtual) -> None:
     heals(world)
 
 
-def test_a_leader_that_can_send_but_not_hear(world: Virtual) -> None:
+def test_a_leader_that_can_send_but_not_receive_is_replaced_once(world: Virtual) -> None:
     leader = world.settle()
     rest = others(world, leader)
     world.cut = {(name, leader.name) for name in rest}
@@ -85,7 +85,7 @@ def test_a_leader_that_can_send_but_not_hear(world: Virtual) -> None:
     heals(world)
 
 
-def test_a_leader_that_can_hear_but_not_send(world: Virtual) -> None:
+def test_a_leader_that_can_receive_but_not_send_is_replaced_once(world: Virtual) -> None:
     leader = world.settle()
     rest = others(world, leader)
     world.cut = {(leader.name, name) for name in rest}
@@ -107,7 +107,7 @@ def test_a_ring_of_one_way_links_elects_nobody_and_raises_no_term(world: Virtual
 # --- bridges ---------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("at", [0, 1, 2])
 @pytest.mark.parametrize("world", [(3, 1)], indirect=True, ids=["three"])
-def test_two_of_three_that_see_only_the_third(world: Virtual, at: int) -> None:
+def test_a_cut_between_two_of_three_members_causes_no_election(world: Virtual, at: int) -> None:
     leader = world.settle()
     middle = world.names[at]
     world.cut_both(*(name for name in world.names if name != middle))
@@ -118,7 +118,7 @@ def test_two_of_three_that_see_only_the_third(world: Virtual, at: int) -> None:
 
 
 @pytest.mark.parametrize("world", fives(scaled(1, 2)), indirect=True)
-def test_two_and_two_that_see_only_the_fifth(world: Virtual) -> None:
+def test_two_pairs_linked_only_by_a_fifth_member_need_at_most_one_election(world: Virtual) -> None:
     world.settle()
     for one in "ab":
         for other in "de":
@@ -128,7 +128,7 @@ def test_two_and_two_that_see_only_the_fifth(world: Virtual) -> None:
 
 
 @pytest.mark.parametrize("world", fives(scaled(1, 2)), indirect=True)
-def test_a_chain_of_five(world: Virtual) -> None:
+def test_five_members_linked_in_a_chain_need_at_most_two_elections(world: Virtual) -> None:
     world.settle()
     for at, one in enumerate(world.names):
         for other in world.names[at + 2 :]:
@@ -138,7 +138,7 @@ def test_a_chain_of_five(world: Virtual) -> None:
 
 
 @pytest.mark.parametrize("world", fives(scaled(1, 3)), indirect=True)
-def test_any_one_way_cuts_around_a_whole_majority(world: Virtual) -> None:
+def test_a_connected_majority_keeps_writing_despite_random_one_way_cuts(world: Virtual) -> None:
     """The cuts change six times, and spare only the links among three. The first leader is any of the five."""
     world.settle()
     rng = Random(world.rng.random())
@@ -165,7 +165,7 @@ def test_a_member_that_was_cut_off_for_minutes_comes_back_unnoticed(world: Virtu
     assert leader.leads
 
 
-def test_a_member_that_comes_and_goes_disturbs_nobody(world: Virtual) -> None:
+def test_a_flapping_member_causes_no_election(world: Virtual) -> None:
     leader = world.settle()
     flapping, *rest = others(world, leader)
     began, before = world.now, max(world.terms())
@@ -179,7 +179,7 @@ def test_a_member_that_comes_and_goes_disturbs_nobody(world: Virtual) -> None:
     assert world.longest_pause(leader.name, began) < 0.5
 
 
-def test_a_member_that_was_stopped_wakes_unnoticed(world: Virtual) -> None:
+def test_a_paused_member_resumes_without_causing_an_election(world: Virtual) -> None:
     leader = world.settle()
     sleeper, *rest = others(world, leader)
     term = max(world.terms())
@@ -229,7 +229,7 @@ def test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time(
 
 
 # --- disks -----------------------------------------------------------------------------------------------------------
-def test_a_stall_of_three_seconds_of_any_disk_moves_no_leader(world: Virtual) -> None:
+def test_a_three_second_stall_of_any_disk_does_not_change_the_leader(world: Virtual) -> None:
     leader = world.settle()
     world.writers = set(world.names)
     for name in world.names:
@@ -241,7 +241,7 @@ def test_a_stall_of_three_seconds_of_any_disk_moves_no_leader(world: Virtual) ->
         assert all(world.written[other][-1] > world.now - 0.3 for other in world.names)
 
 
-def test_a_stall_of_ten_seconds_of_the_leaders_disk_moves_it_away(world: Virtual) -> None:
+def test_a_leader_hands_over_during_a_ten_second_disk_stall(world: Virtual) -> None:
     leader = world.settle()
     rest = others(world, leader)
     world.run(5)
@@ -269,7 +269,7 @@ def test_an_isolated_leader_steps_down_within_a_second_while_its_disk_hangs(worl
     assert not leader.leads
 
 
-def test_a_follower_whose_disk_hangs_for_minutes_holds_nobody_up(world: Virtual) -> None:
+def test_a_follower_with_a_hung_disk_does_not_block_the_others(world: Virtual) -> None:
     leader = world.settle()
     slow, *rest = others(world, leader)
     world.members[slow].hangs = True
@@ -281,7 +281,7 @@ def test_a_follower_whose_disk_hangs_for_minutes_holds_nobody_up(world: Virtual)
 
 # --- clocks ----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0], ids=["forward", "back"])
-def test_jumps_of_any_wall_clock_move_nobody(world: Virtual, jump_s: float) -> None:
+def test_a_wall_clock_jump_does_not_change_the_leader(world: Virtual, jump_s: float) -> None:
     leader = world.settle()
     world.writers = set(world.names)
     for name in world.names:

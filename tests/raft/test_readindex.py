@@ -95,7 +95,7 @@ def test_a_request_during_a_round_waits_for_the_next(leader: Bench) -> None:
     assert [to for to, _ in leader.tell("c", Confirmed(term, second.round))] == ["d"]
 
 
-def test_what_is_committed_after_the_question_need_not_be_waited_for(leader: Bench) -> None:
+def test_a_read_does_not_wait_for_entries_committed_after_its_request(leader: Bench) -> None:
     term, commit = leader.engine.term(), leader.engine.commit_index()
     leader.tell("c", ReadIndexRequest(term, 7))
     question = confirm(leader.tick())
@@ -124,7 +124,7 @@ def test_a_new_leader_answers_nothing_before_an_entry_of_its_term_is_committed()
         assert bench.tell("a", Confirmed(term, question.round)) == [("c", ReadIndexReply(term, 7, 2))]
 
 
-def test_of_three_voters_the_one_that_asks_makes_the_majority() -> None:
+def test_the_requester_and_the_leader_are_a_majority_of_three_voters() -> None:
     bench = Bench()
     with patches.use_clock(lambda: bench.now):
         bench.start().lead()
@@ -155,7 +155,7 @@ def test_only_voters_confirm(leader: Bench) -> None:
         assert not leader.tell(stranger, Confirmed(term, question.round))
 
 
-def test_a_round_whose_messages_are_lost_is_said_again_to_those_who_did_not_answer(leader: Bench) -> None:
+def test_a_confirmation_request_is_resent_to_voters_that_did_not_answer(leader: Bench) -> None:
     term = leader.engine.term()
     leader.tell("c", ReadIndexRequest(term, 7))
     question = confirm(leader.tick())
@@ -168,7 +168,7 @@ def test_a_round_whose_messages_are_lost_is_said_again_to_those_who_did_not_answ
     assert [member for member, _ in again] == ["c", "d", "e"] * 2 and all(m == question for _, m in again)
 
 
-def test_a_round_asks_those_who_answered_first_and_everybody_if_one_is_late(leader: Bench) -> None:
+def test_a_round_asks_the_fastest_voters_first_and_the_rest_if_one_is_late(leader: Bench) -> None:
     term = leader.engine.term()
     leader.tell("c", ReadIndexRequest(term, 7))
     first = confirm(leader.tick())
@@ -188,7 +188,7 @@ def test_a_leader_relies_on_the_round_of_a_follower_only_if_both_have_the_same_v
     confirm(leader.tick())
 
 
-def test_a_lone_member_needs_nobody() -> None:
+def test_a_single_member_reads_without_confirmation() -> None:
     bench = Bench("b", ["b"])
     with patches.use_clock(lambda: bench.now):
         bench.start()
@@ -207,15 +207,15 @@ def test_a_follower_confirms_its_term_and_reports_a_later_one(follower: Bench) -
     assert follower.tell("c", Confirm(8, 1)) == [("c", Confirmed(8, 1))] and follower.engine.term() == 8
 
 
-def test_a_leader_confirms_its_term_to_nobody(leader: Bench) -> None:
+def test_a_leader_drops_confirmation_requests(leader: Bench) -> None:
     assert not leader.tell("c", Confirm(leader.engine.term(), 1)) and leader.replica.status().dropped_messages == 1
 
 
-def test_a_follower_refuses_questions(follower: Bench) -> None:
+def test_a_follower_refuses_read_index_requests(follower: Bench) -> None:
     assert follower.tell("c", ReadIndexRequest(3, 5)) == [("c", ReadIndexReply(3, 5, 0))]
 
 
-def test_a_question_is_answered_once_all_that_was_committed_is_applied(follower: Bench) -> None:
+def test_a_read_completes_once_its_read_index_is_applied(follower: Bench) -> None:
     told = asked(follower)
     ((to, question),) = of(ReadIndexRequest, follower.tick())
     assert to == "a" and isinstance(question, ReadIndexRequest) and question.term == 3
@@ -233,7 +233,7 @@ def test_a_question_is_answered_once_all_that_was_committed_is_applied(follower:
 
 
 @pytest.mark.parametrize("how", ["refused", "link", "another leader"])
-def test_a_question_that_comes_to_nothing_is_over_at_once(follower: Bench, how: str) -> None:
+def test_a_read_fails_immediately_on_a_refusal_a_lost_link_or_a_new_term(follower: Bench, how: str) -> None:
     told = asked(follower)
     ((_, question),) = of(ReadIndexRequest, follower.tick())
     assert isinstance(question, ReadIndexRequest)
@@ -248,7 +248,7 @@ def test_a_question_that_comes_to_nothing_is_over_at_once(follower: Bench, how: 
     assert told == [0]
 
 
-def test_a_question_waits_for_a_leader(follower: Bench) -> None:
+def test_a_read_waits_for_a_leader(follower: Bench) -> None:
     follower.replica.disconnected("a")
     told = asked(follower)
     assert not of(ReadIndexRequest, follower.tick())
@@ -256,7 +256,7 @@ def test_a_question_waits_for_a_leader(follower: Bench) -> None:
     assert len(of(ReadIndexRequest, follower.tick())) == 1 and not told
 
 
-def test_an_expired_question_fails_once(follower: Bench) -> None:
+def test_an_expired_read_fails_once(follower: Bench) -> None:
     told = asked(follower)
     ((_, question),) = of(ReadIndexRequest, follower.tick())
     assert isinstance(question, ReadIndexRequest)
@@ -302,7 +302,7 @@ def test_a_follower_needs_the_index_and_a_majority_in_either_order(one_of_five: 
     assert told == [11]
 
 
-def test_a_voter_of_a_later_term_fails_the_question_that_the_old_leader_answered(one_of_five: Bench) -> None:
+def test_a_voter_in_a_later_term_fails_a_read_that_the_old_leader_answered(one_of_five: Bench) -> None:
     told = asked(one_of_five)
     reply, confirmed = own_round(one_of_five, to="cde")
     one_of_five.tell("a", reply)
@@ -311,7 +311,7 @@ def test_a_voter_of_a_later_term_fails_the_question_that_the_old_leader_answered
     assert told == [0]
 
 
-def test_a_follower_whose_round_is_late_leaves_it_to_the_leader(one_of_five: Bench) -> None:
+def test_a_follower_falls_back_to_the_leader_if_its_own_round_is_late(one_of_five: Bench) -> None:
     told = asked(one_of_five)
     reply, _ = own_round(one_of_five, to="cde")
     one_of_five.tell("a", reply)
@@ -334,7 +334,7 @@ def measured(bench, round_trip_s):
     bench.replica.reads._window.record(bench.now - round_trip_s, bench.now)
 
 
-def test_a_follower_overlaps_its_questions_only_while_every_recent_answer_was_slow(follower):
+def test_a_follower_overlaps_read_requests_only_while_every_recent_reply_was_slow(follower):
     reads = follower.replica.reads
 
     def overlaps_after(round_trip_s):
@@ -352,7 +352,7 @@ def test_a_follower_overlaps_its_questions_only_while_every_recent_answer_was_sl
     assert [overlaps_after(0.1) for _ in range(25)][-1]
 
 
-def test_an_answer_serves_earlier_questions_but_no_later_one(follower):
+def test_a_reply_completes_earlier_reads_but_no_later_one(follower):
     told, numbers = [], []
     for _ in range(3):
         told.append(asked(follower))

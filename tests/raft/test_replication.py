@@ -199,7 +199,7 @@ def test_an_apply_batch_is_bounded_in_bytes(follower: Bench, monkeypatch: pytest
     assert sizes == [2, 2, 1]
 
 
-def test_a_step_of_long_work_ends_its_batch(follower: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expensive_command_ends_its_apply_batch(follower: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     short, long = (stamped.command_of(one, 5) for one in (ROUTINE, Envelope(PlanStep("p"))))
     batches, apply_batch = [], follower.machine.apply_batch
     monkeypatch.setattr(follower.machine, "apply_batch", lambda batch: batches.append(batch) or apply_batch(batch))

@@ -42,7 +42,7 @@ def reopened(folder: SnapshotFolder) -> SnapshotFolder:
     return SnapshotFolder(folder.path)
 
 
-def test_what_was_made_restores_byte_for_byte(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
+def test_a_snapshot_restores_byte_for_byte(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
     made = folder.make(str(state), 77, 5, CONFIGURED)
     assert len(made.blocks) == 6 and os.listdir(tmp_path / "raft") == ["snapshot.0000000000000077"]
     again = reopened(folder)
@@ -63,7 +63,7 @@ def test_header_and_blocks_are_found_by_their_hashes(state: Path, folder: Snapsh
     assert folder.find(bytes(32)) is None
 
 
-def test_the_last_two_are_kept(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
+def test_the_last_two_snapshots_are_kept(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
     for index in (5, 9, 12):
         for old in folder.adopt(folder.make(str(state), index, 1, CONFIGURED)):
             folder.discard(old)
@@ -113,7 +113,7 @@ def test_a_full_disk_leaves_nothing(state: Path, folder: SnapshotFolder, monkeyp
     assert reopened(folder).held == [] and os.listdir(tmp_path / "raft") == []
 
 
-def test_making_one_can_be_broken_off_between_blocks(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
+def test_snapshot_creation_can_be_aborted_between_blocks(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
     class Stop(Exception):
         pass
 
@@ -128,7 +128,8 @@ def test_making_one_can_be_broken_off_between_blocks(state: Path, folder: Snapsh
     assert os.listdir(tmp_path / "raft") == [] and children() <= before
 
 
-def test_a_large_one_is_synced_bit_by_bit(state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_large_snapshot_is_synced_incrementally(
+        state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch) -> None:
     sizes, real = [0], os.fdatasync
 
     def sync(fd: int) -> None:
@@ -148,7 +149,7 @@ def children() -> set[str]:
     return set(Path(f"/proc/self/task/{threading.get_native_id()}/children").read_text().split())
 
 
-def test_the_process_that_compresses_goes_behind_others_and_ends_with_its_use() -> None:
+def test_the_compressor_process_has_low_priority_and_exits_after_use() -> None:
     data, before = b"some state " * 10_000, children()
     with Deflater() as deflate:
         assert zlib.decompress(deflate(data)) == data and zlib.decompress(deflate(b"")) == b""
@@ -157,7 +158,7 @@ def test_the_process_that_compresses_goes_behind_others_and_ends_with_its_use() 
     assert children() <= before
 
 
-def test_it_ends_when_nobody_writes_to_it_any_more() -> None:
+def test_the_compressor_process_exits_when_its_input_is_closed() -> None:
     with Deflater() as deflate:
         deflate(b"x")
         assert deflate.process.stdin is not None
@@ -165,8 +166,8 @@ def test_it_ends_when_nobody_writes_to_it_any_more() -> None:
         assert deflate.process.wait(60) == 0
 
 
-def test_without_it_no_snapshot_is_made(state: Path, folder: SnapshotFolder, tmp_path: Path,
-                                        monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_creation_fails_if_the_compressor_process_dies(
+        state: Path, folder: SnapshotFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     class Dead(Deflater):
         def __enter__(self) -> Deflater:
             super().__enter__()
@@ -180,7 +181,7 @@ def test_without_it_no_snapshot_is_made(state: Path, folder: SnapshotFolder, tmp
     assert os.listdir(tmp_path / "raft") == []
 
 
-def test_a_disk_that_reads_otherwise_than_was_written_is_not_trusted(
+def test_a_snapshot_that_reads_back_differently_is_discarded(
         state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     real = os.fsync
 
@@ -194,7 +195,7 @@ def test_a_disk_that_reads_otherwise_than_was_written_is_not_trusted(
     assert os.listdir(tmp_path / "raft") == []
 
 
-def test_a_block_that_unpacks_to_more_than_any_may_is_refused(folder: SnapshotFolder, tmp_path: Path) -> None:
+def test_a_block_that_decompresses_beyond_the_limit_is_refused(folder: SnapshotFolder, tmp_path: Path) -> None:
     bomb = zlib.compress(bytes(50 << 20), 9)
     with SnapshotWriter(folder, 3) as writer:
         writer.add(bomb, digest(bomb))
@@ -211,6 +212,6 @@ def test_a_block_that_unpacks_to_more_than_any_may_is_refused(folder: SnapshotFo
     Snapshot(1, 1, b"", 5, ((1 << 21, bytes(32)),)).header(),
     Snapshot(1, 1, b"", 5, ((5, bytes(31)),)).header(),
 ])
-def test_a_header_that_makes_no_sense_is_refused(header: bytes) -> None:
+def test_a_malformed_header_is_refused(header: bytes) -> None:
     with pytest.raises(FrameError):
         read_header(header)

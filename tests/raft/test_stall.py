@@ -112,7 +112,7 @@ async def hold_up(stalls: Stalls, victim: Host, seq: int, seconds: float, throug
     return result
 
 
-async def test_a_stall_of_the_leaders_disk_moves_no_leader(stalls: Stalls) -> None:
+async def test_a_leader_keeps_its_role_during_a_short_disk_stall(stalls: Stalls) -> None:
     leader = await stalls.cluster.leader()
     assert leader.driver
     await leader.driver.propose(command(b"0", 1), timeout_s=60)
@@ -126,7 +126,7 @@ async def test_a_stall_of_the_leaders_disk_moves_no_leader(stalls: Stalls) -> No
 
 
 @pytest.mark.timed
-async def test_a_longer_stall_of_the_leaders_disk_moves_the_leadership_away(stalls: Stalls) -> None:
+async def test_a_leader_hands_over_during_a_long_disk_stall(stalls: Stalls) -> None:
     leader = await stalls.cluster.leader()
     assert leader.driver
     await leader.driver.propose(command(b"0", 1), timeout_s=60)
@@ -149,7 +149,7 @@ async def test_a_longer_stall_of_the_leaders_disk_moves_the_leadership_away(stal
 
 
 @pytest.mark.parametrize("stalls", [2], indirect=True, ids=["two"])
-async def test_a_stall_of_the_other_disk_of_two_moves_no_leader(stalls: Stalls) -> None:
+async def test_a_short_disk_stall_of_the_only_follower_does_not_change_the_leader(stalls: Stalls) -> None:
     """Its acknowledgement is needed for each command, so the leader waits; it must not take it for dead so soon."""
     leader = await stalls.cluster.leader()
     (other,) = [host for host in stalls.cluster.hosts.values() if host is not leader]
@@ -165,7 +165,7 @@ async def test_a_stall_of_the_other_disk_of_two_moves_no_leader(stalls: Stalls) 
 
 
 @pytest.mark.parametrize("stalls", [2], indirect=True, ids=["two"])
-async def test_a_disk_that_is_dead_holds_nobody_up_for_ever(stalls: Stalls) -> None:
+async def test_a_long_disk_stall_of_the_only_follower_ends_the_quorum(stalls: Stalls) -> None:
     leader = await stalls.cluster.leader()
     (other,) = [host for host in stalls.cluster.hosts.values() if host is not leader]
     assert leader.driver

@@ -21,12 +21,12 @@ from tests.support.raft.stock_library import stock
 COVERED = {
     # pickle
     "a frame from the network is unpickled": ["raft.test_messages:test_a_pickle_bomb_does_nothing",
-                                              "raft.test_engine:test_the_pin_and_the_patches_hold"],
+                                              "raft.test_engine:test_pysyncobj_is_pinned_and_patched"],
     "a command is unpickled": ["raft.test_messages:test_a_pickle_bomb_does_nothing",
-                               "raft.test_engine:test_an_entry_that_is_no_command_is_rejected_alike_everywhere"],
+                               "raft.test_engine:test_an_undecodable_entry_does_not_reach_the_state_machine"],
     # the journal
-    "the journal is never fsynced": ["raft.test_engine:test_votes_and_acknowledgements_leave_after_the_disk_has_them",
-                                     "raft.test_journal:test_what_was_settled_survives_any_power_cut"],
+    "the journal is never fsynced": ["raft.test_engine:test_votes_and_acknowledgements_are_sent_only_once_durable",
+                                     "raft.test_journal:test_synced_entries_survive_any_power_cut"],
     "a flipped bit loads silently": [
         "raft.test_journal:test_a_flipped_bit_before_the_last_batch_is_refused_and_nothing_changed"],
     "a zeroed tail is an error or a wrong log": ["raft.test_journal:test_a_zeroed_tail_is_cut_off"],
@@ -56,13 +56,13 @@ COVERED = {
     "one voter's repeated vote counts twice": ["raft.test_engine:test_a_repeated_vote_counts_once"],
     "a paused member disturbs a live leader": [
         "raft.test_engine:test_a_member_that_was_stopped_does_not_disturb_a_live_leader",
-        "raft.test_quiet:test_a_member_that_was_stopped_wakes_unnoticed"],
+        "raft.test_quiet:test_a_paused_member_resumes_without_causing_an_election"],
     "a member that was cut off raises terms": [
-        "raft.test_elections:test_a_member_that_hears_no_leader_asks_and_raises_no_term",
+        "raft.test_elections:test_a_member_without_a_leader_sends_pre_votes_and_keeps_its_term",
         "raft.test_quiet:test_a_member_that_was_cut_off_for_minutes_comes_back_unnoticed"],
     "a member that was cut off deposes the leader": [
-        "raft.test_elections:test_a_leader_with_a_majority_says_no_and_stays",
-        "raft.test_quiet:test_a_member_that_comes_and_goes_disturbs_nobody"],
+        "raft.test_elections:test_a_leader_with_a_majority_refuses_votes_and_remains_leader",
+        "raft.test_quiet:test_a_flapping_member_causes_no_election"],
     "an isolated leader leads on for half a minute": [
         "raft.test_quiet:test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time"],
     # commands
@@ -70,32 +70,32 @@ COVERED = {
                                      "core.machine.test_state_machine:test_a_failing_handler_is_rolled_back_and_rejected_alike_"
                                      "everywhere"],
     "a command that is sent again is applied again": [
-        "raft.test_engine:test_forwarded_commands_are_placed_once_and_answered_once",
+        "raft.test_engine:test_forwarded_commands_are_appended_once_and_answered_once",
         "core.machine.test_state_machine:test_a_retried_command_is_applied_once_and_gives_the_same_outcome_byte_for_byte"],
     "a command near a multiple of the batch size stalls": ["raft.test_engine:test_commands_of_any_size_get_through"],
     "a callback never fires": [
         "raft.test_quiet:test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time",
-        "raft.test_engine:test_what_a_forward_ends_as"],
+        "raft.test_engine:test_a_failed_forward_ends_as_not_applied_or_outcome_unknown"],
     # members and versions
     "two uncommitted membership changes are taken": ["raft.test_configuration:test_one_change_at_a_time"],
     "an unsupported version is skipped and all behind it is counted wrong": [
-        "raft.test_engine:test_an_entry_that_is_no_command_is_rejected_alike_everywhere"],
+        "raft.test_engine:test_an_undecodable_entry_does_not_reach_the_state_machine"],
 }
 
 __all__ = ["stock"]
 
 
 @pytest.mark.parametrize("defect", COVERED)
-def test_the_stock_library_has_it_still(defect: str, stock: dict[str, bool]) -> None:
+def test_the_unpatched_library_still_has_the_defect(defect: str, stock: dict[str, bool]) -> None:
     assert stock[defect], "fixed upstream? Then what replaces it here may go"
 
 
-def test_nothing_that_is_shown_is_left_uncovered(stock: dict[str, bool]) -> None:
+def test_every_demonstrated_defect_is_mapped_to_tests(stock: dict[str, bool]) -> None:
     assert set(stock) == set(COVERED)
 
 
 @pytest.mark.parametrize("test", sorted({test for tests in COVERED.values() for test in tests}))
-def test_each_replacement_is_tested(test: str) -> None:
+def test_each_test_named_for_a_defect_exists(test: str) -> None:
     module, name = test.split(":")
     path = Path(__file__).parents[1] / f"{module.replace('.', '/')}.py"
     assert f"def {name}(" in path.read_text()

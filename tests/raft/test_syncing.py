@@ -25,7 +25,7 @@ async def run(thread: SyncThread, step: Callable[[], object]) -> None:
     await wait(thread)
 
 
-async def test_the_loop_goes_on_while_a_step_blocks() -> None:
+async def test_the_event_loop_runs_while_a_step_blocks() -> None:
     thread, gate, turns = SyncThread(), threading.Event(), 0
     done = trio.Event()
 
@@ -48,7 +48,7 @@ async def test_the_loop_goes_on_while_a_step_blocks() -> None:
         thread.close()
 
 
-async def test_a_wait_that_was_cancelled_can_be_taken_up_again() -> None:
+async def test_a_cancelled_wait_can_be_resumed() -> None:
     thread, gate = SyncThread(), threading.Event()
     try:
         with trio.move_on_after(0.001) as first:
@@ -62,7 +62,7 @@ async def test_a_wait_that_was_cancelled_can_be_taken_up_again() -> None:
         thread.close()
 
 
-async def test_steps_run_in_one_thread_that_is_not_the_loops_and_their_errors_come_back() -> None:
+async def test_steps_run_in_one_separate_thread_and_their_errors_propagate() -> None:
     thread, ran = SyncThread(), list[int]()
 
     def fails() -> None:
@@ -91,7 +91,7 @@ async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
     assert set(threading.enumerate()) <= threads  # trio's idle threads end when they like
 
 
-async def test_what_was_broken_off_does_not_hold_up_the_end() -> None:
+async def test_a_stuck_cancelled_step_does_not_block_close() -> None:
     thread, gate = SyncThread(), threading.Event()
     with trio.move_on_after(0.01):
         await run(thread, lambda: gate.wait(60))
@@ -115,7 +115,7 @@ async def test_a_signal_in_the_thread_changes_nothing() -> None:
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-async def test_a_thread_that_died_is_an_error_and_no_endless_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_dead_sync_thread_is_reported_as_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     thread = SyncThread()
     monkeypatch.setattr(os, "write", broken_for(thread._done, os.write))  # the thread cannot say that it is done
     thread.begin(lambda: None)

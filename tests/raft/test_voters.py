@@ -119,7 +119,7 @@ def test_the_intended_leader_gets_a_vote_even_in_a_full_zone() -> None:
 
 @settings(max_examples=40)
 @given(st.text("xyz", min_size=6, max_size=9), st.sampled_from(["a", "abcde", "abcdef"]))
-def test_the_voters_come_to_rest_spread_over_the_zones(zones: str, voters: str) -> None:
+def test_the_voters_converge_to_an_even_spread_over_the_zones(zones: str, voters: str) -> None:
     group = Group(zones, voters)
     group.run()
     assert group.run(4) == "" and len(group.configuration.voters) == 5
