@@ -39,7 +39,7 @@ def restart(hosts: list[Host]) -> None:
         host.start()
 
 
-def test_crashes_partitions_and_lost_records_accuse_nobody(sim: CheckedCluster) -> None:
+def test_crashes_partitions_and_lost_records_cause_no_false_alarm(sim: CheckedCluster) -> None:
     for _ in range(150):
         host, fault = sim.rng.choice(list(sim.members.values())), sim.rng.random()
         if host.replica is None:

@@ -48,12 +48,12 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_good(name: str) -> None:
+def test_a_linearizable_history_is_accepted(name: str) -> None:
     assert violation(GOOD[name]) is None
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad(name: str) -> None:
+def test_a_non_linearizable_history_is_reported(name: str) -> None:
     text = violation(BAD[name])
     assert text is not None and text.startswith("register ") and "reads" in text
 
@@ -78,7 +78,7 @@ def _by_trying_all(history: list[Operation]) -> bool:
     return False
 
 
-def test_agrees_with_trying_every_order() -> None:
+def test_the_checker_agrees_with_a_brute_force_search() -> None:
     rng, bad = Random(1), 0
     for _ in range(600):
         history: list[Operation] = []
@@ -106,7 +106,7 @@ def test_a_long_history_is_checked_quickly_and_one_late_wrong_result_is_found() 
     assert violation([*history, read(1, now + 10, now + 11)]) is not None
 
 
-def test_what_takes_too_long_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_check_beyond_the_step_limit_is_reported_as_undecided(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(linearizable, "MAX_STEPS", 50)
     with pytest.raises(Undecided):
         all_at_once = [make(n, 0, 100) for n in range(1, 9) for make in (write, read)]

@@ -23,7 +23,7 @@ MUST_BE_THERE = {
 @pytest.mark.parametrize("name", mutate.names())
 @pytest.mark.slow
 @needs_git
-def test_a_mutant_fits_the_source(name: str, tmp_path: Path) -> None:
+def test_each_mutant_patch_applies_to_the_source(name: str, tmp_path: Path) -> None:
     for file in mutate.patched_files(name):
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(mutate.ROOT / file, tmp_path / file)

@@ -29,7 +29,7 @@ JOBS = scaled(1, 0)
 
 
 @pytest.mark.slow
-def test_whole_seeds_hold() -> None:
+def test_full_length_seeds_keep_all_invariants() -> None:
     """Each at full length; together they met what they should. `./scripts/soak sim` does more of them."""
     reports = []
     for report in run_many(range(scaled(4, 20)), jobs=JOBS):
@@ -42,7 +42,7 @@ def test_whole_seeds_hold() -> None:
 
 
 @pytest.mark.slow
-def test_calm_seeds_pass_hardly_a_term() -> None:
+def test_faults_that_spare_a_majority_cause_few_elections() -> None:
     """See quiet.py: cuts that leave a majority whole, and members that come and go."""
     shapes = set()
     for report in run_many(scaled([0, 1, 6, 12, 15], range(16)), scaled(30.0, SECONDS), jobs=JOBS, calm=True):
@@ -52,7 +52,7 @@ def test_calm_seeds_pass_hardly_a_term() -> None:
 
 
 @pytest.mark.slow
-def test_a_whole_seed_is_the_same_in_every_process() -> None:
+def test_a_seed_gives_the_same_run_in_every_process() -> None:
     """Whatever the hash seed, and however slow the machine: nothing may hang on the order of a set or on real time."""
     report = run_whole_seed(5)
     code = ("import itertools, time; time.perf_counter = itertools.count().__next__;"  # a second each time one looks
@@ -171,7 +171,7 @@ def test_nothing_acknowledged_is_lost_when_all_lose_power(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_the_simulation_catches_a_node_that_answers_before_its_disk() -> None:
+def test_the_simulation_catches_a_node_that_replies_before_syncing() -> None:
     """The mutant: votes and acknowledgements leave before the sync."""
     caught = 0
     for seed in range(16):
