@@ -42,7 +42,7 @@ class Log:
 
 
 @pytest.mark.parametrize("name", [*TOLD_FROM_THE_NETWORK, *EXHAUSTED])
-async def test_an_error_is_passed_over_after_a_pause(name: str, autojump_clock: Any) -> None:
+async def test_accept_is_retried_with_a_pause_after_an_error(name: str, autojump_clock: Any) -> None:
     listening, log = Listening(*[name] * 50), Log()
     begun = trio.current_time()
     connection, address = await accept(listening, LimitedLog(log), "the port")  # type: ignore[arg-type]
@@ -62,7 +62,7 @@ async def test_a_socket_that_does_not_listen_is_reported() -> None:
         await accept(bare, LimitedLog(Log()), "the port")  # type: ignore[arg-type]
 
 
-async def test_real_connections_come_through_trios_listener() -> None:
+async def test_the_trio_listener_accepts_real_connections() -> None:
     listening = socket.create_server(("127.0.0.1", 0))
     listener = accepting.Listener(listening, LimitedLog(Log()), "the port")  # type: ignore[arg-type]
     with trio.fail_after(60):

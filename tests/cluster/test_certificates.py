@@ -19,7 +19,7 @@ from tests.support.peers.peer_nodes import make_files
 KEY = b"k" * 32
 
 
-def test_a_members_certificate_expires_in_90_days_and_is_never_too_early():
+def test_a_member_certificate_is_valid_from_1970_and_expires_in_90_days():
     now = datetime(2026, 3, 1, tzinfo=timezone.utc)
     authority = certificates.make_authority("c", now=now)
     issued = certificates.issue_member(authority, "n1", now=now)
@@ -32,7 +32,7 @@ def test_a_members_certificate_expires_in_90_days_and_is_never_too_early():
 
 
 @pytest.mark.parametrize("name", ["ü" * 30, "ü" * 32, "x" + "鯨" * 21, "🐋" * 16, "c" * 64])
-def test_a_long_name_of_a_cluster_is_cut_to_what_a_certificate_takes(name):
+def test_a_long_cluster_name_is_truncated_to_fit_the_common_name(name):
     authority = x509.load_pem_x509_certificate(certificates.make_authority(name).certificate)
     common = authority.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[0].value
     assert f"raftmft CA {name}".startswith(common) and 60 < len(common.encode()) <= 64
@@ -47,7 +47,7 @@ def test_a_joining_host_has_only_its_public_key_signed():
             certificates.sign_member(authority, "n9", wrong)
 
 
-def test_key_files_are_private_and_whole(tmp_path):
+def test_key_files_must_be_private(tmp_path):
     files, fingerprint = make_files(tmp_path, "n1", certificates.make_authority("c"))
     assert stat.S_IMODE(files.key.stat().st_mode) == 0o600
     assert certificates.load_member(files).fingerprint == fingerprint
@@ -57,7 +57,7 @@ def test_key_files_are_private_and_whole(tmp_path):
         certificates.load_member(files)
 
 
-def test_a_key_that_is_not_the_certificates_is_found(tmp_path):
+def test_a_key_that_does_not_match_its_certificate_is_detected(tmp_path):
     files, _ = make_files(tmp_path, "n1", certificates.make_authority("c"))
     certificates.write_file(files.key, certificates.make_key())
     with pytest.raises(CorruptFile, match="is not the key of"):
@@ -67,7 +67,7 @@ def test_a_key_that_is_not_the_certificates_is_found(tmp_path):
         certificates.load_member(files)
 
 
-def test_a_failed_write_leaves_the_old_file_and_no_debris(tmp_path, monkeypatch):
+def test_a_failed_write_leaves_the_old_file_and_no_temporary_file(tmp_path, monkeypatch):
     path = tmp_path / "secret"
     certificates.write_file(path, b"old")
     monkeypatch.setattr(os, "rename", lambda *a: (_ for _ in ()).throw(OSError("disk")))
@@ -77,7 +77,7 @@ def test_a_failed_write_leaves_the_old_file_and_no_debris(tmp_path, monkeypatch)
 
 
 @given(st.binary(max_size=200), st.text(max_size=20))
-def test_sealed_secrets_open_only_as_they_were_sealed(plaintext, name):
+def test_unsealing_needs_the_same_key_and_name_and_intact_data(plaintext, name):
     sealed = seal(KEY, name, plaintext)
     assert unseal(KEY, name, sealed) == plaintext
     assert sealed != seal(KEY, name, plaintext)

@@ -45,7 +45,7 @@ async def answers(stream, count: int) -> list:
     return found
 
 
-async def test_a_full_chunk_leaves_once_and_a_smaller_one_for_each(tmp_path):
+async def test_a_full_chunk_is_chained_and_a_smaller_one_is_sent_to_each_owner(tmp_path):
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         chunk_id, data = chunk()
@@ -57,7 +57,7 @@ async def test_a_full_chunk_leaves_once_and_a_smaller_one_for_each(tmp_path):
         assert n1.pool.in_flight_bytes("n2") == n2.forwarding.held_bytes == 0
 
 
-async def test_nobody_waits_for_a_dial_over_a_broken_link_in_the_chain(tmp_path):
+async def test_forwarding_does_not_dial_a_member_whose_link_is_broken(tmp_path):
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, _ = cluster.nodes.values()
         n2.pool._is_link_broken = lambda member: member == "n3"
@@ -65,7 +65,7 @@ async def test_nobody_waits_for_a_dial_over_a_broken_link_in_the_chain(tmp_path)
         assert await put(n1, chunk()[1], 2) == {"n2", "n3"}
 
 
-async def test_a_longer_chain_answers_for_each_member(tmp_path):
+async def test_a_long_chain_returns_an_acknowledgement_from_each_member(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", "n5") as cluster:
         n1 = cluster.nodes["n1"]
         chunk_id, data = chunk()
@@ -75,7 +75,7 @@ async def test_a_longer_chain_answers_for_each_member(tmp_path):
             assert cluster.nodes[name].forwarding.counts["passed_on"] == (name != "n5")
 
 
-async def test_a_slow_member_holds_up_neither_the_one_before_nor_the_one_behind(tmp_path):
+async def test_a_slow_member_delays_neither_its_predecessor_nor_its_successor(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
@@ -144,7 +144,7 @@ async def test_the_others_get_their_copies_when_the_first_dies(tmp_path):
 
 
 @pytest.mark.timed
-async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path):
+async def test_a_silent_first_member_is_bypassed_after_a_timeout(tmp_path):
     async with cluster_of(tmp_path, *OWNERS, puts={"stall_s": NEVER_S, "chain_patience_s": 0.2}) as cluster:
         n1, n2, n3 = cluster.nodes.values()
 
@@ -162,7 +162,7 @@ async def test_a_silent_first_member_is_waited_for_only_so_long(tmp_path):
 
 
 @pytest.mark.parametrize("then", [("n2",), ("n1",), ("n3", "n2"), ("stranger",), ("n3", "stranger")])
-async def test_a_list_with_a_loop_or_a_stranger_is_not_followed(tmp_path, then):
+async def test_a_chain_with_a_loop_or_an_unknown_member_is_not_followed(tmp_path, then):
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         stream = await n1.dial_bulk("n2")
@@ -174,7 +174,7 @@ async def test_a_list_with_a_loop_or_a_stranger_is_not_followed(tmp_path, then):
         assert chunk_id in n2.storage.survivors() and not n3.storage.chunks and n2.forwarding.held_bytes == 0
 
 
-async def test_a_member_that_was_removed_gets_nothing_passed_on(tmp_path):
+async def test_no_chunk_is_forwarded_to_a_removed_member(tmp_path):
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         del cluster.directory[n3.fingerprint]
@@ -183,7 +183,7 @@ async def test_a_member_that_was_removed_gets_nothing_passed_on(tmp_path):
         assert told["n2"] == "" and "unknown member" in told["n3"] and not n3.storage.chunks
 
 
-async def test_what_is_passed_on_is_bounded_and_the_rest_is_sent_from_where_it_came(tmp_path, monkeypatch):
+async def test_forwarding_is_bounded_and_the_origin_sends_the_excess_directly(tmp_path, monkeypatch):
     monkeypatch.setattr(forwarding, "MAX_PASSING_BYTES", 2 * peer.MAX_BULK_BODY)
     gate, most = threading.Event(), []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
@@ -201,7 +201,7 @@ async def test_what_is_passed_on_is_bounded_and_the_rest_is_sent_from_where_it_c
         await until(lambda: n2.forwarding.held_bytes == 0)
 
 
-async def test_small_chunks_to_be_passed_on_cost_a_buffer_each_and_are_bounded_by_that(tmp_path, monkeypatch):
+async def test_each_small_chunk_counts_as_a_full_buffer_toward_the_forwarding_limit(tmp_path, monkeypatch):
     monkeypatch.setattr(forwarding, "MAX_PASSING_BYTES", 3 * peer.MAX_BULK_BODY)
     gate = threading.Event()
     async with cluster_of(tmp_path, *OWNERS) as cluster:
@@ -247,7 +247,7 @@ async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies
 
 
 @pytest.mark.timed
-async def test_the_first_members_budget_and_patience_end_with_its_own_answer(tmp_path, monkeypatch):
+async def test_the_reply_of_the_first_member_releases_its_budget_and_ends_its_timeout(tmp_path, monkeypatch):
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 2 * MIB)
     async with cluster_of(tmp_path, *OWNERS, puts=PATIENT, pool={"progress_look_s": 0.02}) as cluster:
         n1, n2, _ = cluster.nodes.values()
@@ -287,7 +287,7 @@ async def test_a_buffer_is_used_again_only_when_its_chunk_is_stored_and_passed_o
             assert [node.storage.chunks[i][1] == data for i, data in (first, second)] == [True, True]
 
 
-async def test_nobodys_bytes_are_kept_once_all_have_answered_or_were_given_up(tmp_path, monkeypatch):
+async def test_chunk_data_is_freed_once_every_copy_is_acknowledged_or_abandoned(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 2 * MIB)
     gate, jobs = threading.Event(), []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
@@ -307,7 +307,7 @@ async def test_nobodys_bytes_are_kept_once_all_have_answered_or_were_given_up(tm
         assert not any(job.source._data for job in jobs)
 
 
-async def test_a_slow_member_that_gets_on_slows_who_puts_and_loses_nothing(tmp_path, monkeypatch):
+async def test_a_slow_member_applies_backpressure_and_receives_every_chunk(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
@@ -322,7 +322,7 @@ async def test_a_slow_member_that_gets_on_slows_who_puts_and_loses_nothing(tmp_p
 
 
 @pytest.mark.timed
-async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkeypatch):
+async def test_a_stalled_member_does_not_delay_every_put(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 3 * MIB)
     gate = threading.Event()
     # Three puts must fit into it.
@@ -336,7 +336,7 @@ async def test_a_member_that_does_not_get_on_is_waited_for_once(tmp_path, monkey
         gate.set()
 
 
-async def test_a_cancelled_put_leaves_nothing_counted(tmp_path):
+async def test_a_cancelled_put_releases_its_budget(tmp_path):
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         for _ in range(10):

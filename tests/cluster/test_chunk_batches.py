@@ -7,7 +7,7 @@ from raftmft.store.disk import SegmentStore
 from tests.support.store.chunks import chunk
 
 
-async def test_a_batch_is_stored_and_its_lookup_spares_condemned_ones(tmp_path):
+async def test_a_batch_is_stored_and_a_lookup_cancels_the_pending_deletion_of_its_chunks(tmp_path):
     chunks = [chunk(number, 20) for number in range(2 * LOOKUPS_PER_STEP + 1)]
     ids = [chunk_id for chunk_id, _ in chunks]
     with closing(SegmentStore(tmp_path, reserve_bytes=0)) as store:

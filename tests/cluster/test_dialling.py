@@ -13,7 +13,7 @@ def wanted(turns: DialSchedule, now: float, linked: str = "", known: str = ALL, 
     return "".join(sorted(turns.wanted(now, known, linked, is_moved=is_moved)))
 
 
-def test_the_greater_id_dials() -> None:
+def test_the_member_with_the_greater_id_dials() -> None:
     assert [wanted(DialSchedule(me), 0) for me in "ace"] == ["", "ab", "abcd"]
     assert wanted(DialSchedule("c"), 0, known="abde") == "ab", "whether it is among the known or not"
 
@@ -31,7 +31,7 @@ def test_a_member_that_lacks_a_majority_for_a_while_dials_all_others() -> None:
 @pytest.mark.parametrize(("known", "linked", "is_alone"), [
     ("a", "", False), ("ab", "", True), ("ab", "b", False), ("abc", "b", False), ("abcd", "b", True),
     ("abcd", "bc", False), ("abc", "xyz", True)])
-def test_a_majority_of_those_that_are_known(known: str, linked: str, is_alone: bool) -> None:
+def test_isolation_is_judged_by_a_majority_of_the_known_members(known: str, linked: str, is_alone: bool) -> None:
     turns = DialSchedule("a")
     wanted(turns, 0, linked, known)
     assert bool(wanted(turns, ALONE_S, linked, known)) == is_alone
@@ -41,13 +41,13 @@ def test_a_member_that_moved_dials_all_unlinked_members_at_once() -> None:
     assert wanted(DialSchedule("c"), 0, linked="e", is_moved=True) == "abd"
 
 
-def test_out_of_turn_it_is_done_patiently() -> None:
+def test_dialling_out_of_turn_uses_a_longer_backoff() -> None:
     turns = DialSchedule("c")
     assert turns.backoff_max_s("b", is_moved=False) == turns.backoff_max_s("d", is_moved=True) == MAX_BACKOFF_S
     assert turns.backoff_max_s("d", is_moved=False) == MAX_ALONE_BACKOFF_S
 
 
-def test_it_is_reported_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_missing_majority_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
     turns = DialSchedule("a")
     for now in range(20):

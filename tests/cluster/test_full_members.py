@@ -66,7 +66,7 @@ async def test_the_next_in_rank_replaces_a_full_owner_from_the_beginning(autojum
     assert sorted(others.held) == ["n2", "n5"] and others.sent == 2, "as many copies as ever, none sent in vain"
 
 
-async def test_one_that_has_not_said_yet_that_it_is_full_is_stood_in_for_as_well(autojump_clock: object) -> None:
+async def test_a_full_owner_gets_a_stand_in_even_before_it_reports_being_full(autojump_clock: object) -> None:
     others = Others()
     others.unsaid = {"n2", "n3"}
     assert not await put(others, need=2)
@@ -81,7 +81,7 @@ async def test_a_put_fails_soon_if_too_few_members_have_space(autojump_clock: ob
     assert trio.current_time() - began < 2 * replicator.NO_ROOM_S
 
 
-async def test_a_member_whose_disk_hangs_holds_up_no_reader(autojump_clock: object) -> None:
+async def test_a_member_with_a_hung_disk_does_not_block_a_read(autojump_clock: object) -> None:
     asked = []
 
     async def get(member: str, chunk_id: bytes) -> bytearray | None:

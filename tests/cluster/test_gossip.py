@@ -108,7 +108,7 @@ async def test_loads_spread_and_watchers_are_notified_until_they_unsubscribe():
         assert told == []
 
 
-async def test_another_key_is_another_cluster():
+async def test_datagrams_signed_with_another_key_are_dropped():
     async with cluster_of("a", "b") as cluster:
         await cluster.start("x", key=b"another")
         a, x = cluster.nodes["a"], cluster.nodes["x"]
@@ -126,7 +126,7 @@ async def test_noise_from_strangers_is_dropped_and_counted():
         assert all_alive(cluster)
 
 
-async def test_captured_datagrams_do_not_raise_the_dead(monkeypatch):
+async def test_replayed_datagrams_do_not_revive_a_dead_member(monkeypatch):
     """Everything b ever sent is sent again and again after b's death, to a restarted a as well."""
     real, captured = socket.socket.sendto, []
 
@@ -218,7 +218,7 @@ async def test_host_names_are_resolved_and_unresolvable_ones_cause_no_error(monk
         assert sum("nowhere.invalid" in r.message for r in caplog.records) <= 2, "once by each member"
 
 
-async def test_members_that_come_go_and_move():
+async def test_gossip_follows_added_removed_and_moved_members():
     async with cluster_of("a", "b", "c") as cluster:
         await until(lambda: all_alive(cluster))
         del cluster.addresses["c"]

@@ -124,7 +124,7 @@ async def test_a_member_that_lists_an_older_certificate_links_and_lists_the_new_
 
 
 @BOTH_WAYS
-async def test_both_may_have_renewed(pair: dict[str, Member], dialler: str) -> None:
+async def test_members_link_after_both_have_renewed_their_certificates(pair: dict[str, Member], dialler: str) -> None:
     for member in pair.values():
         member.renew(2)
     await link(pair[dialler], pair["new" if dialler == "old" else "old"])
@@ -157,7 +157,7 @@ async def test_a_member_that_no_peer_accepts_is_notified(
 
 
 @BOTH_WAYS
-async def test_a_chain_opens_no_bulk_link(pair: dict[str, Member], dialler: str) -> None:
+async def test_a_certificate_chain_is_not_accepted_on_a_bulk_link(pair: dict[str, Member], dialler: str) -> None:
     old, new = pair["old"], pair["new"]
     new.renew()
     with pytest.raises(PeerRefused, match="not listed"):
@@ -165,7 +165,7 @@ async def test_a_chain_opens_no_bulk_link(pair: dict[str, Member], dialler: str)
     assert not old.judged
 
 
-async def test_one_members_chain_is_no_other_members(pair: dict[str, Member], tmp_path: Path) -> None:
+async def test_a_member_cannot_use_its_chain_to_impersonate_another(pair: dict[str, Member], tmp_path: Path) -> None:
     old, thief = pair["old"], Member(tmp_path / "thief", "thief")
     old.lists(thief)
     thief.renew()
@@ -175,7 +175,7 @@ async def test_one_members_chain_is_no_other_members(pair: dict[str, Member], tm
     assert old.judged == ["new"] and not old.welcomed
 
 
-async def test_a_peer_that_asks_twice_is_disconnected(pair: dict[str, Member]) -> None:
+async def test_a_peer_that_requests_the_chain_twice_is_disconnected(pair: dict[str, Member]) -> None:
     old, new = pair["old"], pair["new"]
     async with new.listening() as address:
         connection = await trio.open_tcp_stream(*address)
@@ -197,7 +197,7 @@ async def test_a_peer_that_asks_twice_is_disconnected(pair: dict[str, Member]) -
         assert not new.welcomed
 
 
-async def test_a_listed_member_that_asks_may_go_away_again(pair: dict[str, Member]) -> None:
+async def test_a_handshake_that_the_dialler_rejects_creates_no_link(pair: dict[str, Member]) -> None:
     """Who is not convinced closes; the other must not have taken that for a link."""
     old, new = pair["old"], pair["new"]
     new.renew()

@@ -71,7 +71,7 @@ async def door(tmp_path, outcomes, asked) -> AsyncIterator[JoinToken]:
             nursery.cancel_scope.cancel()
 
 
-async def test_admitted(tmp_path):
+async def test_a_host_with_a_valid_token_is_admitted(tmp_path):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
         admitted, authority = await ask_to_join(token, request)
@@ -101,13 +101,13 @@ async def test_the_secret_is_not_sent_to_a_former_member(tmp_path):
     assert asked == []
 
 
-async def test_a_proof_is_of_one_certificate_and_one_nonce():
+async def test_a_proof_is_bound_to_its_certificate_and_nonce():
     key = joining.proof_key(KEY, hash_of(SECRET))
     proofs = {joining.proof(key, nonce, der) for nonce in (b"1" * 32, b"2" * 32) for der in (b"a", b"b")}
     assert len(proofs) == 4 and joining.proof_key(KEY, hash_of(b"t" * 32)) != key
 
 
-async def test_a_genuine_authority_shown_by_an_impostor_is_no_proof(tmp_path):
+async def test_an_impostor_that_presents_the_genuine_ca_is_refused(tmp_path):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
         impostor, _ = make_files(tmp_path / "impostor", "n1", certificates.make_authority("test"))
@@ -128,7 +128,7 @@ async def test_a_genuine_authority_shown_by_an_impostor_is_no_proof(tmp_path):
 
 
 @pytest.mark.parametrize("off_ms", [-YEAR_MS, YEAR_MS, 6 * 60_000])
-async def test_a_wrong_clock_is_called_by_its_name(tmp_path, off_ms):
+async def test_clock_skew_is_named_as_the_cause(tmp_path, off_ms):
     asked = []
     async with door(tmp_path, [ADMITTED], asked) as token:
         with pytest.raises(ConfigError, match="this host's clock differs.*synchronize the clocks \\(NTP\\)"):
@@ -136,7 +136,7 @@ async def test_a_wrong_clock_is_called_by_its_name(tmp_path, off_ms):
     assert asked == []
 
 
-async def test_no_quorum_and_unknown_are_asked_again_with_the_same_key(tmp_path):
+async def test_a_join_is_retried_with_the_same_key_after_no_quorum_or_an_unknown_outcome(tmp_path):
     asked = []
     async with door(tmp_path, [NoQuorum("no quorum"), OutcomeUnknown("unknown"), ADMITTED], asked) as token:
         assert (await ask_to_join(token, request))[0] == ADMITTED
@@ -146,7 +146,7 @@ async def test_no_quorum_and_unknown_are_asked_again_with_the_same_key(tmp_path)
 @pytest.mark.timed
 @pytest.mark.parametrize(("outcome", "error", "limit"), [
     (NoQuorum("no quorum"), NoQuorum, "no_quorum_limit_s"), (OutcomeUnknown("x"), OutcomeUnknown, "unknown_limit_s")])
-async def test_it_gives_up_in_time(tmp_path, outcome, error, limit):
+async def test_join_retries_end_at_their_time_limit(tmp_path, outcome, error, limit):
     asked = []
     limits = {"no_quorum_limit_s": NEVER_S, "unknown_limit_s": NEVER_S, limit: 0.5}
     async with door(tmp_path, [outcome], asked) as token:
@@ -155,7 +155,7 @@ async def test_it_gives_up_in_time(tmp_path, outcome, error, limit):
     assert len(asked) > 1
 
 
-async def test_a_member_that_falls_silent_when_asked_may_have_done_it(tmp_path):
+async def test_an_unanswered_join_request_has_an_unknown_outcome(tmp_path):
     asked = []
     async with door(tmp_path, [None], asked) as token:
         with pytest.raises(OutcomeUnknown, match="did not answer the request"):
@@ -163,7 +163,7 @@ async def test_a_member_that_falls_silent_when_asked_may_have_done_it(tmp_path):
     assert asked
 
 
-async def test_a_refusal_is_final_and_nobody_is_unreachable(tmp_path):
+async def test_a_refusal_is_not_retried_and_a_closed_port_is_reported_as_unreachable(tmp_path):
     asked = []
     async with door(tmp_path, [RaftmftError("the token was used already")], asked) as token:
         with pytest.raises(RaftmftError, match="used already"):

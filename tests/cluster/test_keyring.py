@@ -92,7 +92,7 @@ def test_a_member_that_missed_the_offer_has_no_key_until_it_fetches_it(path: Pat
     assert KeyRing.load(path).current(name_of(K2)).key == K2
 
 
-def test_wrong_offers_and_too_many(path: Path) -> None:
+def test_invalid_key_offers_are_refused_and_stored_offers_are_bounded(path: Path) -> None:
     ring = KeyRing.load(path)
     for name, base, key in ((FIRST, FIRST, K2), (name_of(K2), "other", K2), (name_of(K3), FIRST, K2),
                             (name_of(b"x"), FIRST, b"x")):
@@ -113,7 +113,7 @@ def test_a_failed_write_changes_nothing(path: Path, monkeypatch: pytest.MonkeyPa
     assert ring.names() == [FIRST] and held(path) == {FIRST}
 
 
-def test_a_rotation_needs_a_majority_of_those_who_are_members_now() -> None:
+def test_a_rotation_needs_a_majority_of_the_current_members() -> None:
     rotation = Rotation("", 7)
     assert rotation.to_ask(["a", "b", "c"], {"b", "x"}) == ["b"]
     rotation.holders |= {"a", "gone"}

@@ -139,7 +139,7 @@ def test_a_chain_visits_each_site_once():
     assert not mapped(b=DISTANT, c=other).small_chain("bc", need=2)
 
 
-def test_a_line_is_slow_only_beside_one_that_was_measured_to_be_much_faster():
+def test_a_link_counts_as_slow_only_if_another_was_measured_to_be_much_faster():
     assert mapped(b=Line(0.0001, 2e7), c=Line(0.004, 1e10)) == LineMap()
     assert not mapped(b=Line(0, 5e6), c=Line(0, 18e6)).tiers
     assert not map_lines({"b": "", "c": ""}, {}, {"b": 1e6}).tiers
@@ -222,7 +222,7 @@ def test_a_lag_keeps_growing_if_repair_is_slower_than_the_uploads(fetched_per_s,
     assert len(meter._open) <= MAX_ANNOUNCEMENTS
 
 
-async def test_a_pause_of_the_near_member_sends_nothing_across_the_long_line_again(autojump_clock):
+async def test_a_pause_of_the_near_member_causes_no_resend_to_the_distant_one(autojump_clock):
     network = Network(b=DISTANT, c=NEAR)
     network.lines["c"] = Line(1.5, zone="paused")
     await network.upload(8)

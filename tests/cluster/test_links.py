@@ -101,7 +101,7 @@ async def test_a_newer_connection_replaces_the_older(tmp_path):
         await until(lambda: n1.links.connected() == {"n2"} and n2.links.connected() == {"n1"})
 
 
-async def test_of_two_links_that_crossed_the_one_dialled_in_turn_stays(tmp_path):
+async def test_simultaneous_dials_keep_the_link_of_the_designated_dialler(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", links={"dial_timeout_s": 60.0}) as cluster:
         n1, n2 = cluster.nodes.values()
         before = n1.links._links["n2"], n2.links._links["n1"]
@@ -266,7 +266,7 @@ async def test_malformed_messages_drop_the_link_and_nothing_else(tmp_path):
         assert n1.links.connected() == {"n3"}
 
 
-async def test_what_a_later_version_sends_is_counted_and_the_link_stays(tmp_path):
+async def test_unknown_message_kinds_are_counted_and_the_link_stays_up(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         await until(lambda: "n1" in n2.links.connected())
@@ -329,7 +329,7 @@ async def test_requests_are_answered_refused_or_lost(tmp_path):
         assert lost and not n2.links._asked
 
 
-async def test_keys_change_and_nothing_is_lost_reordered_or_reported(tmp_path, monkeypatch):
+async def test_rekeying_loses_and_reorders_nothing_and_reports_no_link_change(tmp_path, monkeypatch):
     async with cluster_of(tmp_path, "n1", "n2", links={"look_at_keys_s": 0.01}) as cluster:
         n1, n2 = cluster.nodes.values()
         release = trio.Event()
@@ -375,7 +375,7 @@ async def test_keys_change_and_nothing_is_lost_reordered_or_reported(tmp_path, m
         await until(lambda: not n2.links.connected() and not n1.listener._members["n2"])
 
 
-async def test_a_link_that_was_succeeded_ends_when_all_answers_have_come(tmp_path, monkeypatch):
+async def test_a_superseded_link_closes_without_a_link_down_event(tmp_path, monkeypatch):
     async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1}) as cluster:
         n1, n2 = cluster.nodes.values()
         first = n2.links._links["n1"]
@@ -399,7 +399,7 @@ async def test_messages_that_arrive_with_the_hello_are_handled_without_further_d
         stream.close()
 
 
-async def test_a_successor_is_read_when_the_old_link_has_said_its_last_word(tmp_path):
+async def test_a_successor_link_is_read_only_after_the_last_message_of_the_old_link(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         got, old = record(n1), n1.links._links["n2"]
@@ -432,7 +432,7 @@ async def test_a_loss_on_the_old_link_is_reported_as_a_link_that_went_down(tmp_p
         stream.close()
 
 
-async def test_a_version_that_knows_no_successors_sees_a_link_replaced(tmp_path, monkeypatch):
+async def test_a_peer_without_successor_support_is_reconnected_instead(tmp_path, monkeypatch):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         del n1.links._handlers[links.SUCCEED]
@@ -444,7 +444,7 @@ async def test_a_version_that_knows_no_successors_sees_a_link_replaced(tmp_path,
         await until(lambda: n1.links.connected() == {"n2"} and n2.links.connected() == {"n1"})
 
 
-async def test_at_most_so_many_requests_run_at_once(tmp_path, monkeypatch):
+async def test_concurrent_requests_are_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(links, "MAX_REQUESTS", 4)
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
@@ -473,7 +473,7 @@ async def test_at_most_so_many_requests_run_at_once(tmp_path, monkeypatch):
         assert sum("too many" in str(result) for result in results) == 2 and results.count(None) == 4
 
 
-async def test_a_member_whose_port_is_a_strangers_is_dialled_with_patience(tmp_path, caplog):
+async def test_dialling_a_port_of_another_service_fails_and_is_counted(tmp_path, caplog):
     with socket.create_server(("127.0.0.1", 0)) as stranger:
         async with cluster_of(tmp_path, "n2") as cluster:
             n2 = cluster.nodes["n2"]

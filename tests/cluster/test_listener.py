@@ -50,7 +50,7 @@ class Bomb:
 @pytest.mark.parametrize("data", [b"GET / HTTP/1.1\r\n\r\n", pickle.dumps(Bomb()), b"\xc3" + os.urandom(64),
                                   b"SSH-2.0-x\r\n", b"\x00" * 100_000],
                          ids=["http", "pickle", "random", "ssh", "zeros"])
-async def test_strangers_are_closed_and_counted(tmp_path, data):
+async def test_connections_with_an_unknown_protocol_are_closed_and_counted(tmp_path, data):
     async with cluster_of(tmp_path, "n1") as cluster:
         node = cluster.nodes["n1"]
         assert await closed_by_server(node.address, data) == b""
@@ -114,7 +114,7 @@ async def test_another_ca_is_refused_by_either_side(tmp_path):
 
 @pytest.mark.parametrize(("change", "reason"), [
     ({"cluster_id": "c-2"}, "this is cluster c-1"), ({"member": "n3"}, "your certificate is that of n2")])
-async def test_a_hello_that_contradicts_is_refused(tmp_path, change, reason):
+async def test_a_hello_with_the_wrong_member_or_cluster_is_refused(tmp_path, change, reason):
     async with cluster_of(tmp_path, "n1") as cluster:
         me, fingerprint = make_self(tmp_path / "n2", "n2", cluster.authority)
         cluster.directory[fingerprint] = "n2"
@@ -148,7 +148,7 @@ async def test_a_member_of_a_later_version_is_welcomed_and_one_of_too_old_a_vers
             await hello.dial(me, "n1", cluster.nodes["n1"].address, peer.BULK, lambda: cluster.directory)
 
 
-async def test_a_dialler_does_not_take_one_member_for_another(tmp_path):
+async def test_a_dialler_refuses_the_certificate_of_the_wrong_member(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
         with pytest.raises(PeerRefused, match="is not n3: its certificate is that of n1"):
@@ -208,7 +208,7 @@ async def test_an_undecided_connection_is_closed_at_its_deadline(tmp_path):
         assert node.listener.counts["slow"] == 2 and not node.listener._undecided
 
 
-async def test_refusals_are_logged_once_in_a_while(tmp_path, caplog):
+async def test_the_logging_of_refusals_is_rate_limited(tmp_path, caplog):
     async with cluster_of(tmp_path, "n1") as cluster:
         for _ in range(20):
             await closed_by_server(cluster.nodes["n1"].address, b"junk")
@@ -257,7 +257,7 @@ async def test_a_partition_drill_refuses_members_without_a_socket_filter(tmp_pat
         (await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory)).close()
 
 
-async def test_cut_off_closes_all_of_one_member_and_nobody_elses(tmp_path):
+async def test_cut_off_closes_only_the_connections_of_the_given_member(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1 = cluster.nodes["n1"]
         assert n1.listener.cut_off("n2") == 1 and n1.listener.cut_off("n9") == 0
@@ -266,7 +266,7 @@ async def test_cut_off_closes_all_of_one_member_and_nobody_elses(tmp_path):
         await until(lambda: n1.links.connected() == {"n2", "n3"})  # still listed: it comes back
 
 
-async def test_one_member_cannot_open_connections_without_end(tmp_path, monkeypatch):
+async def test_connections_per_member_are_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "CONNECTIONS_PER_MEMBER", 3)
     async with cluster_of(tmp_path, "n1") as cluster:
         n1 = cluster.nodes["n1"]

@@ -20,7 +20,7 @@ def chunk(seed: int, size: int = 1000) -> tuple[bytes, bytes]:
     return blake3(data).digest(), data
 
 
-async def test_put_returns_only_once_a_power_cut_would_spare_the_chunk(nursery):
+async def test_put_returns_only_when_the_chunk_is_durable(nursery):
     storage = MemoryStorage()
     local_chunks = LocalChunks(storage)
     await nursery.start(local_chunks.run)
@@ -34,7 +34,7 @@ async def test_put_returns_only_once_a_power_cut_would_spare_the_chunk(nursery):
     assert storage.syncs == syncs
 
 
-async def test_a_hit_on_a_workers_unsynced_append_waits_for_a_sync_of_its_segment(nursery):
+async def test_a_duplicate_of_an_unsynced_worker_chunk_waits_for_a_sync_of_its_segment(nursery):
     storage = MemoryStorage()
     local_chunks = LocalChunks(storage)
     await nursery.start(local_chunks.run)
@@ -62,7 +62,7 @@ async def test_a_touch_is_answered_after_a_sync_that_began_later_even_if_the_chu
     assert storage.syncs == 2 and len(storage.chunks) == 1
 
 
-async def test_what_is_put_again_on_purpose_is_appended_again(nursery):
+async def test_a_duplicate_chunk_is_appended_again_only_on_request(nursery):
     storage = MemoryStorage()
     local_chunks = LocalChunks(storage)
     await nursery.start(local_chunks.run)
@@ -130,7 +130,7 @@ async def test_a_failed_sync_fails_all_that_wait_and_stops_the_node():
     assert not storage.survivors()
 
 
-async def test_a_damaged_copy_is_forgotten_and_never_given(nursery):
+async def test_a_damaged_copy_is_dropped_and_never_served(nursery):
     storage = MemoryStorage()
     local_chunks = LocalChunks(storage)
     await nursery.start(local_chunks.run)

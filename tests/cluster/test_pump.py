@@ -122,7 +122,7 @@ async def test_stalled_connections_share_few_pipes_and_a_cut_resets_them(join, m
 
 
 @in_loop
-async def test_urgent_data_is_no_end_of_file(join):
+async def test_urgent_data_is_not_mistaken_for_end_of_file(join):
     client, server, _ = join()
     client.send(b"before!", socket.MSG_OOB)
     await send_and_close(client, b" after")

@@ -30,7 +30,7 @@ def guards() -> tuple[PrefaceGuard, PrefaceGuard, Clock]:
     return PrefaceGuard(KEY, "n1", clock_ms=clock), PrefaceGuard(KEY, "n2", clock_ms=clock), clock
 
 
-def test_a_preface_is_taken_once_by_the_member_it_is_for():
+def test_a_preface_is_accepted_once_and_only_by_its_target():
     n1, n2, _ = guards()
     data = n1.make("n2", "192.0.2.7", 50022, 30)
     taken = n2.check(data)
@@ -180,7 +180,7 @@ async def test_forged_stale_and_broken_prefaces_are_closed(nursery):
 
 
 @pytest.mark.parametrize("serve", [lambda stream: trio.sleep_forever(), lambda stream: stream.aclose()])
-async def test_a_target_that_says_nothing_is_given_up(nursery, serve):
+async def test_a_silent_target_times_out(nursery, serve):
     target = Target(serve, b"")
     address = await nursery.start(target.run)
     with trio.fail_after(GUARD_S), pytest.raises(OSError, match=r"sent nothing|without sending data"):

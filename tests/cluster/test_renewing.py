@@ -34,7 +34,7 @@ class Crash(Exception):
     pass
 
 
-def test_the_new_pair_is_taken(files: CertificateFiles) -> None:
+def test_a_prepared_key_and_certificate_replace_the_old_pair(files: CertificateFiles) -> None:
     renewing.prepare(files, NEW)
     assert load_member(files) == OLD
     renewing.take(files)
@@ -43,7 +43,7 @@ def test_the_new_pair_is_taken(files: CertificateFiles) -> None:
 
 
 @pytest.mark.parametrize("renames", [0, 1, 2])
-def test_a_crash_between_any_two_renames_leaves_a_pair_that_fits(
+def test_a_crash_between_any_two_renames_leaves_a_matching_pair(
         files: CertificateFiles, monkeypatch: pytest.MonkeyPatch, renames: int) -> None:
     renewing.prepare(files, NEW)
     real, left = os.rename, [renames]
@@ -72,7 +72,7 @@ def test_a_crash_while_it_is_prepared_leaves_the_old_pair(files: CertificateFile
     assert load_member(files) == OLD and not key.exists()
 
 
-def test_two_thirds_of_its_life() -> None:
+def test_renewal_is_due_after_two_thirds_of_the_lifetime() -> None:
     begin = NOW - timedelta(days=1)
     due = begin + timedelta(days=NODE_DAYS + 1) * 2 / 3
     assert not renewing.is_due(OLD.certificate, due - timedelta(seconds=1)) and renewing.is_due(OLD.certificate, due)

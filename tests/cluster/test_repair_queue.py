@@ -39,7 +39,7 @@ class Gate:
         return await self.get(member, chunk_id)
 
 
-async def test_all_that_is_to_come_is_counted_and_taken_off_as_it_comes(world, nursery, monkeypatch):
+async def test_the_backlog_is_counted_in_advance_and_shrinks_as_chunks_arrive(world, nursery, monkeypatch):
     monkeypatch.setattr(repair_queue, "BLOCK_CHUNKS", 7)
     here = world.publish_small(3)
     for chunk_id in here:
@@ -58,7 +58,7 @@ async def test_all_that_is_to_come_is_counted_and_taken_off_as_it_comes(world, n
     assert (world.repairer.age_s, world.repairer.lacking_bytes, world.repairer.lacking) == (0, 0, 0)
 
 
-async def test_a_large_file_is_counted_by_what_its_index_names(world, nursery):
+async def test_the_backlog_of_a_large_file_is_counted_from_its_index_chunk(world, nursery):
     ids, index_id = world.publish_large(600)
     world.owned = lambda chunk_id: chunk_id != index_id and chunk_id[0] < 128
     gate = Gate(world)
@@ -69,7 +69,7 @@ async def test_a_large_file_is_counted_by_what_its_index_names(world, nursery):
     await until(lambda: world.repairer.lacking == mine)
 
 
-async def test_what_no_member_has_counts_once(world):
+async def test_a_chunk_that_no_member_has_is_counted_once(world):
     lost = world.publish_small(5)
     for chunk_id in lost[:2]:
         del world.remote[chunk_id]
@@ -77,7 +77,7 @@ async def test_what_no_member_has_counts_once(world):
     assert (world.repairer.missing, world.repairer.lacking) == (2, 2)
 
 
-async def test_another_placement_is_counted_again(world, nursery):
+async def test_the_backlog_is_recounted_after_a_placement_change(world, nursery):
     world.owned = lambda chunk_id: False
     world.publish_small(4)
     await world.repairer.look(world.applied)
@@ -211,7 +211,7 @@ async def test_batches_share_round_trips_within_the_budget(world, autojump_clock
 
 
 @pytest.mark.parametrize("fault", ["none", "old version", "damaged", "lies", "hangs", "too large"])
-async def test_a_batch_arrives_whatever_the_first_member_does(tmp_path, monkeypatch, fault):
+async def test_a_batch_is_fetched_despite_a_faulty_first_member(tmp_path, monkeypatch, fault):
     contents = [os.urandom(300_000 if fault == "too large" else 100) for _ in range(6)]
     chunks = {blake3(data).digest(): data for data in contents}
     lost, rare, *common = chunks

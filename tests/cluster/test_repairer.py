@@ -24,7 +24,7 @@ async def world(tmp_path, nursery):
     return world
 
 
-async def test_all_that_was_published_comes_to_be_held_durably_before_the_marker_says_so(world):
+async def test_published_chunks_are_durable_before_the_marker_advances(world):
     ids = [i for _ in range(200) for i in world.publish_small(2)]
     moved = []
     move = world.repairer._marker.move
@@ -42,7 +42,7 @@ async def test_all_that_was_published_comes_to_be_held_durably_before_the_marker
     assert world.repairer.missing == 0 and world.repairer.repaired == 400
 
 
-async def test_what_is_held_but_not_synced_is_synced_before_the_marker_moves(world):
+async def test_unsynced_local_chunks_are_synced_before_the_marker_advances(world):
     [chunk_id] = world.publish_small()
     world.storage.append(chunk_id, world.remote[chunk_id], segment="worker-3")
     await world.repairer.look(world.applied)
@@ -56,7 +56,7 @@ async def test_one_sync_serves_many_files(world):
     assert world.repairer.repaired_through == 300 and world.storage.syncs <= 2
 
 
-async def test_what_has_one_copy_left_comes_first(world):
+async def test_chunks_with_only_one_copy_are_repaired_first(world):
     small = [world.publish_tiny(3) for _ in range(900)]
     large, index_id = world.publish_large(700)
     world.last_copies = {small[-1][1], large[650], small[3][0]}
@@ -65,7 +65,7 @@ async def test_what_has_one_copy_left_comes_first(world):
     assert len(world.asked) == len({*world.asked}) == 900 * 3 + 701 and world.repairer.missing == 0
 
 
-async def test_only_own_data_chunks_but_every_index_chunk(world):
+async def test_repair_fetches_owned_data_chunks_and_all_index_chunks(world):
     ids, index_id = world.publish_large(100)
     world.owned = lambda chunk_id: chunk_id != index_id and chunk_id[0] < 128
     await world.repairer.look(world.applied)
@@ -73,7 +73,7 @@ async def test_only_own_data_chunks_but_every_index_chunk(world):
     assert world.asked[0] == index_id
 
 
-async def test_a_checkpoints_last_chunks_are_listed_beside_its_index_chunks(world):
+async def test_repair_covers_both_the_inline_tail_and_the_index_chunks_of_a_checkpoint(world):
     ids = [world.add(os.urandom(40)) for _ in range(67)]
     index_id = world.add(b"".join(ids[:64]))
     world.publish(Manifest(CHUNK_SIZE * 67, 2, index_id + b"".join(ids[64:])))
@@ -82,7 +82,7 @@ async def test_a_checkpoints_last_chunks_are_listed_beside_its_index_chunks(worl
     assert world.storage.survivors() == {*ids, index_id} - {ids[3], ids[65]} and world.repairer.missing == 0
 
 
-async def test_an_index_chunk_is_looked_through_again_only_if_what_it_names_may_be_missing(world, monkeypatch):
+async def test_an_index_chunk_is_rescanned_only_if_its_chunks_may_be_missing(world, monkeypatch):
     ids, index_id = world.publish_large(600)
     looked = []
     find = world.storage.find
@@ -131,7 +131,7 @@ async def test_a_lost_chunk_holds_back_the_marker_but_not_the_rest(world):
     assert (world.repairer.missing, world.repairer.repaired_through) == (0, 102)
 
 
-async def test_a_lost_index_chunk_is_owed_until_it_and_its_chunks_are_held(world):
+async def test_a_lost_index_chunk_blocks_the_marker_until_it_and_its_chunks_are_stored(world):
     ids, index_id = world.publish_large(5)
     content, last = world.remote.pop(index_id), world.remote.pop(ids[-1])
     await world.repairer.look(world.applied)
@@ -144,7 +144,7 @@ async def test_a_lost_index_chunk_is_owed_until_it_and_its_chunks_are_held(world
     assert world.repairer.repaired_through == 1 and world.repairer.missing == 0
 
 
-async def test_a_file_removed_while_its_chunk_is_missing_is_owed_no_longer(world):
+async def test_a_missing_chunk_no_longer_counts_once_its_file_is_removed(world):
     [lost] = world.publish_small()
     del world.remote[lost]
     world.publish_small()
@@ -155,7 +155,7 @@ async def test_a_file_removed_while_its_chunk_is_missing_is_owed_no_longer(world
     assert world.repairer.missing == 0 and world.repairer.repaired_through == 2
 
 
-async def test_a_restart_goes_on_from_the_marker_and_a_new_placement_starts_over(world):
+async def test_a_restart_resumes_from_the_marker_and_a_new_placement_starts_over(world):
     first = world.publish_small(3)
     world.owned = lambda chunk_id: chunk_id != first[0]
     await world.repairer.look(world.applied)
@@ -171,7 +171,7 @@ async def test_a_restart_goes_on_from_the_marker_and_a_new_placement_starts_over
     assert set(first) == world.storage.survivors() and Marker(world.path).placement == 2
 
 
-async def test_what_was_applied_just_now_is_left_to_the_copies_on_their_way(world):
+async def test_repair_skips_the_newest_entries_whose_copies_may_be_in_flight(world):
     world.publish_small()
     await world.repairer.look(1)
     world.publish_small()
@@ -180,7 +180,7 @@ async def test_what_was_applied_just_now_is_left_to_the_copies_on_their_way(worl
     assert late[0] not in world.asked and world.repairer.repaired_through == 2
 
 
-async def test_all_manifests_at_one_position_are_fetched_and_owed_together(world):
+async def test_a_missing_chunk_blocks_the_marker_but_not_other_manifests_of_its_entry(world):
     ids = [world.add(os.urandom(50)) for _ in range(3)]
     world.published, world.applied = [(1, Manifest(CHUNK_SIZE, 0, chunk_id)) for chunk_id in ids], 1
     del world.remote[ids[0]]
@@ -190,7 +190,7 @@ async def test_all_manifests_at_one_position_are_fetched_and_owed_together(world
 
 
 @pytest.mark.parametrize("was_owed", [False, True])
-async def test_content_that_moves_beyond_the_horizon_is_held_before_the_marker_advances(world, was_owed):
+async def test_content_that_moves_to_a_later_index_is_stored_before_the_marker_advances(world, was_owed):
     """As when a rule copies the file of an event. A member may be removed as soon as the marker has advanced."""
     world.publish_small()
     (chunk_id,) = world.publish_small()
@@ -204,7 +204,7 @@ async def test_content_that_moves_beyond_the_horizon_is_held_before_the_marker_a
     assert chunk_id in world.storage.survivors() and world.repairer.repaired_through == world.applied
 
 
-async def test_the_marker_waits_while_the_end_of_a_full_walk_is_out_of_reach(world, monkeypatch):
+async def test_the_marker_waits_until_a_full_walk_has_caught_up_with_new_entries(world, monkeypatch):
     monkeypatch.setattr("raftmft.cluster.repairer.PAGE", 1)
     monkeypatch.setattr("raftmft.cluster.repairer.MAX_TAIL_PAGES", 2)
     for _ in range(4):
@@ -215,7 +215,7 @@ async def test_the_marker_waits_while_the_end_of_a_full_walk_is_out_of_reach(wor
     assert (world.repairer.repaired_through, world.repairer.repaired_placement) == (4, 1)
 
 
-async def test_owed_manifests_are_bounded(world, monkeypatch):
+async def test_the_list_of_incomplete_manifests_is_bounded(world, monkeypatch):
     monkeypatch.setattr(repairer_module, "MAX_OWED", 10)
     monkeypatch.setattr("raftmft.cluster.repair_queue.BLOCK_CHUNKS", 64)
     lost = {world.publish_small()[0] for _ in range(200)}
@@ -227,7 +227,7 @@ async def test_owed_manifests_are_bounded(world, monkeypatch):
     assert world.storage.survivors() == lost and world.repairer.repaired_through == 200
 
 
-async def test_it_runs_by_itself_and_when_kicked(tmp_path, nursery):
+async def test_repair_runs_at_startup_and_on_request(tmp_path, nursery):
     world = World(tmp_path, period_s=3600.0)
     await nursery.start(world.local_chunks.run)
     first = world.publish_small()
@@ -240,7 +240,7 @@ async def test_it_runs_by_itself_and_when_kicked(tmp_path, nursery):
     await until(lambda: world.repairer.repaired_through == 2)
 
 
-async def test_what_is_missing_is_tried_again_without_being_asked(tmp_path, nursery):
+async def test_a_missing_chunk_is_retried_automatically(tmp_path, nursery):
     world = World(tmp_path, period_s=3600.0)
     await nursery.start(world.local_chunks.run)
     [lost] = world.publish_small()
@@ -251,7 +251,7 @@ async def test_what_is_missing_is_tried_again_without_being_asked(tmp_path, nurs
     await until(lambda: world.repairer.missing == 0)
 
 
-async def test_what_two_passes_did_not_find_is_given_up_until_somebody_has_it(world):
+async def test_a_chunk_counts_as_given_up_after_two_failed_passes_until_it_reappears(world):
     [lost] = world.publish_small()
     data = world.remote.pop(lost)
     await world.repairer.look(world.applied)
@@ -285,7 +285,7 @@ async def test_a_damaged_copy_is_replaced_as_soon_as_somebody_has_another(world)
     assert await world.local_chunks.read(chunk_id) == data and chunk_id in world.storage.survivors()
 
 
-async def test_a_damaged_copy_that_nobody_has_and_no_file_needs_is_not_missed(world):
+async def test_an_unreferenced_damaged_chunk_does_not_count_as_missing(world):
     [chunk_id] = world.publish_small()
     await world.repairer.look(world.applied)
     del world.published[0], world.remote[chunk_id]
@@ -294,7 +294,7 @@ async def test_a_damaged_copy_that_nobody_has_and_no_file_needs_is_not_missed(wo
     assert world.repairer.missing == 0
 
 
-async def test_more_damage_than_is_remembered_is_found_by_the_walk(world, monkeypatch):
+async def test_damaged_chunks_beyond_the_tracking_limit_are_still_repaired(world, monkeypatch):
     monkeypatch.setattr(repairer_module, "MAX_DAMAGED", 3)
     ids = world.publish_small(10)
     await world.repairer.look(world.applied)
@@ -304,7 +304,7 @@ async def test_more_damage_than_is_remembered_is_found_by_the_walk(world, monkey
     assert world.repairer.missing == 0 and all(map(world.local_chunks.find, ids))
 
 
-async def test_what_is_gone_unnoticed_is_found_when_all_is_checked(world, nursery):
+async def test_a_full_check_repairs_a_silently_lost_chunk(world, nursery):
     ids = [world.publish_small()[0] for _ in range(3)]
     await nursery.start(world.repairer.run)
     await until(lambda: world.repairer.repaired_through == 3)
@@ -329,7 +329,7 @@ def test_a_damaged_marker_costs_a_walk_and_nothing_else(tmp_path, damage):
     assert (Marker(path).index, Marker(path).placement) == (0, 0)
 
 
-async def test_what_is_being_fetched_counts_as_lacking_and_not_as_missing(world, nursery):
+async def test_chunks_being_fetched_count_as_backlog_and_not_as_missing(world, nursery):
     ids, _ = world.publish_large(9)
     real, go, seen = world.get, trio.Event(), []
 
@@ -350,7 +350,7 @@ async def test_what_is_being_fetched_counts_as_lacking_and_not_as_missing(world,
 
 
 @pytest.mark.parametrize("when", ["between two passes", "during one", "before a start"])
-async def test_after_a_loss_everything_is_looked_for_again(world, when):
+async def test_all_chunks_are_checked_again_after_a_loss(world, when):
     ids = world.publish_small(3)
     await world.repairer.look(world.applied)
 
@@ -372,7 +372,7 @@ async def test_after_a_loss_everything_is_looked_for_again(world, when):
     assert world.storage.find(ids[1]) and Marker(world.path).index == world.repairer.repaired_through == world.applied
 
 
-async def test_chunks_that_a_restore_will_copy_are_neither_fetched_nor_owed(world):
+async def test_chunks_that_a_restore_will_copy_are_neither_fetched_nor_counted_as_missing(world):
     restored, uploaded = world.publish_small(2)
 
     async def left_to_restore(ids):

@@ -38,7 +38,7 @@ async def put(node, data: bytes, owners=("n1", "n2", "n3"), need: int = 1) -> tu
     return await node.replicator.put(blake3(data).digest(), lambda: data, owners, need)
 
 
-async def test_a_put_leaves_need_durable_copies_and_the_rest_follow(tmp_path):
+async def test_a_put_waits_for_the_required_durable_copies_and_the_rest_follow(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2, n3 = cluster.nodes.values()
         chunks = [chunk(size) for size in (1, 17, 4096, 65_536, 65_537, MIB, peer.MAX_BULK_BODY)]
@@ -127,7 +127,7 @@ async def test_an_owner_killed_in_the_middle_of_a_put_has_a_stand_in(tmp_path):
             gate.set()
 
 
-async def test_a_stalled_owner_gets_a_stand_in_beside_it(tmp_path):
+async def test_a_stalled_owner_gets_a_stand_in_and_still_receives_its_copy(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", puts={"stall_s": 0.2}) as cluster:
         cluster.nodes["n2"].storage.before_sync = lambda: gate.wait(NEVER_S)
@@ -138,7 +138,7 @@ async def test_a_stalled_owner_gets_a_stand_in_beside_it(tmp_path):
 
 
 @pytest.mark.timed
-async def test_without_enough_members_it_says_no_quorum_in_time(tmp_path):
+async def test_a_put_without_enough_members_fails_promptly_with_no_quorum(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2",
                           puts={"unreachable_deadline_s": scaled(1.0, UNREACHABLE_DEADLINE_S)}) as cluster:
         n1, n2 = cluster.nodes.values()
@@ -161,7 +161,7 @@ async def test_a_member_that_comes_back_in_time_is_used(tmp_path):
         assert len(cluster.nodes["n2"].storage.chunks) == 1
 
 
-async def test_bulk_connections_that_come_up_late_are_waited_for_while_the_member_talks(tmp_path):
+async def test_a_put_waits_for_a_late_bulk_connection_while_the_member_is_reachable(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3", puts={"unreachable_deadline_s": 0.2}) as cluster:
         n1, tried = cluster.nodes["n1"], []
 
@@ -176,14 +176,14 @@ async def test_bulk_connections_that_come_up_late_are_waited_for_while_the_membe
         assert len(tried) > 8
 
 
-async def test_members_that_gossip_holds_for_suspect_are_waited_for_while_they_talk(tmp_path):
+async def test_a_put_waits_for_a_suspect_member_while_it_is_reachable(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", puts={"unreachable_deadline_s": 0.2}) as cluster:
         n1, looks = cluster.nodes["n1"], []
         n1.replicator._alive = lambda member: looks.append(member) or len(looks) > 10
         assert await put(n1, chunk()[1], owners=("n1", "n2")) == ("n2",)
 
 
-async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tmp_path):
+async def test_silent_members_do_not_count_toward_the_quorum_despite_open_links(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", puts={"unreachable_deadline_s": 0.2}) as cluster:
         n1, n2 = cluster.nodes.values()
         n2.storage.before_append = lambda: pytest.fail("it is never reached")
@@ -197,7 +197,7 @@ async def test_silent_members_are_no_quorum_though_their_links_are_still_kept(tm
             await put(n1, chunk()[1])
 
 
-def test_a_pause_of_ones_own_is_not_the_silence_of_others():
+def test_a_local_pause_does_not_use_up_the_deadline_for_unreachable_members():
     alone = ShortageTimer(100.0)
     assert alone.look(100.25, True) == 0.25
     assert alone.look(160.0, True) == 0.25 + replicator.MAX_LOOK_S < UNREACHABLE_DEADLINE_S
@@ -254,7 +254,7 @@ async def test_a_large_chunk_is_hashed_once_by_its_receiver_and_never_on_the_eve
 
 
 @pytest.mark.parametrize("chains", [False, True], ids=["direct", "chain"])
-async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path, monkeypatch, chains):
+async def test_background_copies_are_bounded_and_the_rest_is_left_to_repair(tmp_path, monkeypatch, chains):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 4 * MIB)
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 3 * MIB)
     gate = threading.Event()
@@ -278,7 +278,7 @@ async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path,
         assert n3.storage.survivors() == expected and len(cluster.nodes["n2"].storage.chunks) == 12
 
 
-async def test_a_cancelled_put_breaks_nobody_elses(tmp_path):
+async def test_a_cancelled_put_does_not_affect_other_puts(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1 = cluster.nodes["n1"]
         for _ in range(10):
@@ -312,7 +312,7 @@ async def test_a_peers_death_fails_all_requests_in_progress_and_returns_their_bu
         assert n1.pool.in_flight_bytes("n2") == 0
 
 
-async def test_fetch_asks_in_order_until_somebody_has_it_whole(tmp_path):
+async def test_fetch_tries_members_in_order_until_one_has_an_intact_copy(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
         n1, n2, n3, n4 = cluster.nodes.values()
         chunk_id, data = chunk()
@@ -326,7 +326,7 @@ async def test_fetch_asks_in_order_until_somebody_has_it_whole(tmp_path):
         assert n3.damaged == [("n3", chunk_id)] and n3.local_chunks.find(chunk_id) is None
 
 
-async def test_wrong_bytes_from_a_holder_count_as_none_and_are_reported(tmp_path):
+async def test_corrupt_data_from_a_member_is_discarded_and_reported(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2, n3 = cluster.nodes.values()
         chunk_id, data = chunk()
@@ -383,7 +383,7 @@ async def test_malformed_bulk_requests_drop_only_that_connection(tmp_path, data)
         await n1.pool.put("n2", *chunk(100))
 
 
-async def test_a_bulk_request_of_a_later_version_is_refused_and_the_connection_goes_on(tmp_path):
+async def test_an_unknown_bulk_request_is_refused_and_the_connection_stays_open(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         data, chunk_id = b"content", blake3(b"content").digest()
@@ -440,7 +440,7 @@ async def test_a_peer_that_asks_and_never_reads_costs_bounded_memory(tmp_path, m
         stream.close()
 
 
-async def test_a_connection_is_retired_before_its_key_is_worn_out(tmp_path, monkeypatch):
+async def test_a_connection_is_replaced_at_the_data_limit_of_its_key(tmp_path, monkeypatch):
     monkeypatch.setattr(bulk, "RETIRE_BYTES", 5 * MIB)
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
@@ -487,7 +487,7 @@ async def test_budget_is_first_come_first_served_and_survives_cancellation():
         assert budget.used == 0
 
 
-async def test_nobody_is_dialled_without_end(tmp_path):
+async def test_an_unreachable_member_is_not_redialled_for_every_put(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, dials = cluster.nodes["n1"], []
 
@@ -503,7 +503,7 @@ async def test_nobody_is_dialled_without_end(tmp_path):
         assert hello.DIAL_TIMEOUT_S < 5
 
 
-async def test_a_connection_on_which_nothing_moves_is_given_up(tmp_path):
+async def test_a_connection_without_progress_times_out(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", pool={"progress_limit_s": 0.1, "progress_look_s": 0.02}) as cluster:
         n1, n2 = cluster.nodes.values()
 

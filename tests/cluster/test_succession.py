@@ -53,7 +53,7 @@ def test_a_member_that_lists_no_certificate_of_the_chain_accepts_none() -> None:
     assert "no certificate that" in judge(LINE[0], {OTHER.fingerprint: True}), "the authority's signature alone"
 
 
-def test_of_what_is_known_the_newest_decides() -> None:
+def test_the_newest_known_certificate_in_a_chain_decides() -> None:
     for bad in (3, 2, 1):
         known = {LINE[0].fingerprint: True, LINE[bad].fingerprint: False}
         assert "retired, revoked" in judge(LINE[3], known), bad
@@ -63,7 +63,7 @@ def test_of_what_is_known_the_newest_decides() -> None:
     assert "revoked" in judge(stolen, {LINE[0].fingerprint: True, LINE[1].fingerprint: False})
 
 
-def test_a_chain_that_was_forged_cut_or_put_together_convinces_nobody() -> None:
+def test_a_forged_truncated_or_reordered_chain_is_refused() -> None:
     known, chain = {LINE[0].fingerprint: True}, chain_of(LINE[3].certificate)
     assert judge(LINE[3], known, chain=chain) == ""
     flipped = bytearray(chain[0][1])
@@ -86,7 +86,7 @@ def test_a_chain_that_was_forged_cut_or_put_together_convinces_nobody() -> None:
     assert "no certificate that" in judge(after(OTHER), known), "a key of the authority's that is not this member's"
 
 
-def test_a_chain_is_of_one_member_of_one_cluster() -> None:
+def test_a_chain_is_bound_to_one_member_and_cluster() -> None:
     known = {LINE[0].fingerprint: True}
     assert "another member or cluster" in judge(LINE[1], known, member="id-n2")
     assert "another member or cluster" in judge(LINE[1], known, cluster="f00d")
@@ -95,7 +95,7 @@ def test_a_chain_is_of_one_member_of_one_cluster() -> None:
     assert "another member" in judge(taken, {OTHER.fingerprint: True}, member="id-n2")
 
 
-def test_loops_and_too_long_chains_end() -> None:
+def test_cyclic_and_overlong_chains_are_refused() -> None:
     one, two = (certs.issue_member(AUTHORITY, MEMBER, now=NOW) for _ in range(2))
     (forth,), (back,) = chain_of(after(one, new=two).certificate), chain_of(after(two, new=one).certificate)
     assert "cycle" in judge(two, {}, chain=(forth, back, forth))
@@ -132,7 +132,7 @@ def test_the_archive_extends_a_chain_unless_it_is_damaged_or_of_another_identity
     assert full_chain(files) == chain_of(line[-1].certificate)
 
 
-def test_a_chain_follows_its_certificate_and_disturbs_nobody(tmp_path: Path) -> None:
+def test_a_certificate_file_stays_usable_with_its_chain_appended(tmp_path: Path) -> None:
     files = certs.CertificateFiles(tmp_path / "ca.crt", tmp_path / "node.crt", tmp_path / "node.key")
     certs.write_member_files(files, AUTHORITY.certificate, LINE[3])
     assert certs.load_member(files) == LINE[3] and len(chain_of(files.certificate.read_bytes())) == 3
@@ -144,7 +144,7 @@ def test_a_chain_follows_its_certificate_and_disturbs_nobody(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("junk", [b"", b"!!!!", b"AAAA", b"kcQBYQ==", b"ksQBYcQBYg==", b"wA=="])
-def test_a_damaged_chain_is_none(junk: bytes) -> None:
+def test_a_damaged_chain_is_read_as_empty(junk: bytes) -> None:
     block = b"-----BEGIN RAFTMFT ENDORSEMENT-----\n" + junk + b"\n-----END RAFTMFT ENDORSEMENT-----\n"
     assert chain_of(LINE[1].certificate + block) == ()
     assert len(chain_of(LINE[1].certificate)) == 1

@@ -76,7 +76,7 @@ async def test_both_directions_at_once_carry_every_byte(selves, uses_threads, tu
     server.close()
 
 
-async def test_send_now_leaves_at_once_and_its_rest_leaves_later_in_order(selves):
+async def test_send_now_writes_immediately_and_sends_the_remainder_in_order(selves):
     client, server = await linked(selves)
     assert client.idle
     client.send_now(b"a" * 100)
@@ -119,7 +119,7 @@ async def test_a_cancelled_receive_loses_nothing(selves):
     server.close()
 
 
-async def test_one_sender_and_one_receiver_only_and_closing_wakes_them(selves):
+async def test_a_second_concurrent_receive_is_refused_and_closing_wakes_the_first(selves):
     client, server = await linked(selves)
     woken = []
 
@@ -159,7 +159,7 @@ async def test_closing_ends_the_threads_and_only_then_frees_the_descriptor(selve
 
 
 @pytest.mark.parametrize("uses_threads", [False, True])
-async def test_an_end_in_the_middle_of_a_message_is_no_clean_end(selves, uses_threads):
+async def test_an_eof_in_the_middle_of_a_message_is_an_error(selves, uses_threads):
     client, server = await linked(selves, uses_threads=uses_threads)
     await client.send_all(b"half")
     client.close()

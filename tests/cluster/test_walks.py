@@ -49,7 +49,7 @@ async def reach(meter: StepMeter, total: int) -> None:
             await trio.lowlevel.checkpoint()
 
 
-async def test_short_loops_of_one_walk_share_their_slices():
+async def test_short_loops_of_one_walk_share_one_budget_between_yields():
     meter, walk = StepMeter(), Walk()
     for _ in range(SLICE):
         async for _ in walk.over(range(10)):
@@ -58,7 +58,7 @@ async def test_short_loops_of_one_walk_share_their_slices():
 
 
 @pytest.mark.parametrize("last", [0, 2])
-async def test_a_loop_that_becomes_obsolete_does_not_end_normally(last):
+async def test_an_obsolete_walk_raises_an_exception(last):
     seen = []
     with pytest.raises(WalkObsolete):
         async for item in Walk(lambda: last in seen).over(range(3)):
@@ -86,7 +86,7 @@ async def test_a_witness_catches_up_without_reading_references(world, references
     assert witness.caught_up and witness.repaired_through == MANY and references.total == 0
 
 
-async def test_repair_yields_while_it_forgets_owed_files_that_were_deleted(world, references):
+async def test_repair_yields_while_it_drops_deleted_files_from_its_missing_list(world, references):
     for _ in range(2 * SLICE):
         world.publish(Manifest(1, 0, bytes(ID_SIZE)))
     await world.repairer.look(world.applied)
