@@ -8,7 +8,7 @@ from raftmft.store.chunk_memory import MAX_UNUSED, ChunkMemory
 from tests.support.peers.peer_nodes import until
 
 
-def test_what_somebody_can_see_is_never_given_to_another() -> None:
+def test_a_buffer_is_never_reused_while_a_view_of_it_exists() -> None:
     memory, chance = ChunkMemory(), random.Random(1)
     held: list[tuple[int, memoryview]] = []
     for number in range(2000):

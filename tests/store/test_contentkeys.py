@@ -27,7 +27,7 @@ def keys(*secrets: bytes, encrypts: bool = True) -> Keys:
 
 
 @given(st.binary(min_size=1, max_size=5000), st.sampled_from((OLD, OLD + WITH_GMAC_NONCES)))
-def test_what_is_stored_comes_back(content: bytes, secret: bytes) -> None:
+def test_encryption_round_trips_and_is_deterministic(content: bytes, secret: bytes) -> None:
     stored = keys(secret).encrypt(content)
     assert len(stored) == len(content) + ENCRYPTION_BYTES and (len(content) < 8 or content not in stored)
     assert keys(OLD).decrypt(stored, len(content)) == content  # as a version without GMAC nonces reads it
@@ -47,13 +47,13 @@ def test_a_new_key_encrypts_and_old_ones_still_decrypt() -> None:
         keys(OLD).decrypt(after, 7)
 
 
-def test_what_was_stored_plain_is_read_whatever_holds_now() -> None:
+def test_content_stays_readable_when_encryption_is_turned_on_or_off() -> None:
     plain = keys(OLD, encrypts=False).encrypt(b"content")
     assert plain == b"content" == Keys().encrypt(b"content") == keys(OLD, NEW).decrypt(plain, 7)
     assert keys(OLD, encrypts=False).decrypt(keys(OLD).encrypt(b"content"), 7) == b"content"
 
 
-def test_encrypted_bytes_are_content_themselves_when_a_file_says_so() -> None:
+def test_content_that_looks_like_ciphertext_is_not_decrypted() -> None:
     """Somebody stores a copy of a disk: nothing in it is decrypted."""
     copied = keys(OLD).encrypt(b"content")
     assert keys(OLD).decrypt(copied, len(copied)) == copied
@@ -61,7 +61,7 @@ def test_encrypted_bytes_are_content_themselves_when_a_file_says_so() -> None:
 
 @pytest.mark.parametrize("change", [lambda stored: stored[:-1], lambda stored: stored[:-1] + b"\0",
                                     lambda stored: stored[:10] + b"\0" + stored[11:]])
-def test_what_is_not_whole_is_not_given_out(change) -> None:
+def test_damaged_ciphertext_is_refused(change) -> None:
     with pytest.raises(RaftmftError, match="manifest is damaged"):
         keys(OLD).decrypt(change(keys(OLD).encrypt(b"content")), 7)
 

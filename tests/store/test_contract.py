@@ -76,7 +76,7 @@ class TestStore:
         assert isinstance(store.read(location), bytes)
 
     @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
-    def test_any_buffer_is_taken_and_may_change_afterwards(self, store, kind):
+    def test_append_accepts_any_buffer_type_and_copies_it(self, store, kind):
         chunk_id, data = chunk(2)
         source = bytearray(data)
         location = store.append(chunk_id, kind(source))
@@ -95,7 +95,7 @@ class TestStore:
         assert store.find(bytes(32)) is None
         assert len(store) == 0
 
-    def test_a_wrong_place_is_a_corrupt_chunk_never_other_bytes(self, store):
+    def test_reading_a_wrong_location_raises_chunk_corrupt(self, store):
         one, two = chunk(1), chunk(2)
         where = store.append(*one)
         store.append(*two)
@@ -150,7 +150,7 @@ class TestStore:
             with pytest.raises(ValueError):
                 store.read_range(location, start, length)
 
-    def test_two_copies_of_a_chunk_and_one_goes_bad(self, store):
+    def test_the_second_copy_of_a_chunk_is_used_when_the_first_is_dropped(self, store):
         chunk_id, data = chunk(5)
         first, second = store.append(chunk_id, data), store.append(chunk_id, data)
         assert first != second and store.find(chunk_id) == first and len(store) == 2
@@ -186,7 +186,7 @@ class TestStore:
         assert store.append(*chunk(2)).segment != first.segment
         store.close()
 
-    def test_a_full_store_says_so_leaves_nothing_and_recovers(self):
+    def test_a_full_store_refuses_an_append_cleanly_and_recovers(self):
         store = self.make()
         kept = chunk(1, 30_000)
         store.append(*kept)
@@ -207,7 +207,7 @@ class TestStore:
         assert store.read(store.find(kept[0]), kept[0]) == kept[1]
         store.close()
 
-    def test_a_closed_store_takes_nothing(self):
+    def test_a_closed_store_refuses_appends_and_syncs(self):
         store = self.make()
         store.append(*chunk(1))
         store.close()
@@ -217,7 +217,7 @@ class TestStore:
         with pytest.raises(RaftmftError):
             store.sync()
 
-    def test_random_content_is_no_trouble(self, store):
+    def test_random_content_round_trips(self, store):
         seen = {}
         for length in range(1, 3000, 113):
             data = os.urandom(length)

@@ -71,7 +71,7 @@ def copy_of(left: Path) -> TemporaryDirectory[str]:
 @pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(data=st.data())
-def test_whatever_happens_after_the_last_sync(left, data):
+def test_synced_chunks_survive_any_damage_to_the_unsynced_tail(left, data):
     directory, where, synced_end = left
     end = where[-1].offset + where[-1].length
     cut = data.draw(st.integers(synced_end, end), label="cut")
@@ -198,7 +198,7 @@ def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit
 
 
 @pytest.mark.parametrize("bad", ["a record's header", "a record's data", "the segment's header", "the hint"])
-def test_what_the_disk_cannot_read_is_lost_and_nothing_else(left, monkeypatch, bad):
+def test_a_read_error_loses_only_the_affected_chunks(left, monkeypatch, bad):
     directory, where, _ = left
     pread, lost = os.pread, {"a record's header": where[1].offset - 5, "a record's data": where[-2].offset + 1,
                              "the segment's header": 3}.get(bad, -1)
@@ -231,7 +231,7 @@ def test_what_the_disk_cannot_read_is_lost_and_nothing_else(left, monkeypatch, b
 
 
 @pytest.mark.parametrize("victim, at", [(-3, -20), (-1, -20), (-3, 0), (-1, 0), (None, 0)])
-def test_what_is_broken_behind_the_last_mark_may_have_been_promised(left, victim, at):
+def test_damage_after_the_last_recorded_sync_is_reported_as_a_loss(left, victim, at):
     """Only a later record tells of a sync, so the last one is known to nobody: damage there looks like a torn write."""
     directory, where, _ = left
     losses = []

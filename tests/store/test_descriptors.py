@@ -23,7 +23,7 @@ def few() -> Iterator[int]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_the_last_ones_are_kept(few: int) -> None:
+def test_the_last_file_descriptors_are_reserved(few: int) -> None:
     opened = [os.open("/dev/null", os.O_RDONLY)]
     try:
         while not are_few(opened[-1]):

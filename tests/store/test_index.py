@@ -71,7 +71,7 @@ def test_another_format_version_is_named_with_both_versions(tmp_path):
     assert path.read_bytes() == content
 
 
-def test_a_damaged_segment_header_costs_nothing_while_the_hint_is_intact(tmp_path):
+def test_a_damaged_segment_header_loses_no_chunk_while_the_hint_is_intact(tmp_path):
     _, where = written(tmp_path)
     with (tmp_path / where[0].segment).open("r+b") as file:
         file.write(b"\xff" * 8)
@@ -83,7 +83,7 @@ def test_a_damaged_segment_header_costs_nothing_while_the_hint_is_intact(tmp_pat
     assert len(index) == 0 and len(index.problems) == 1
 
 
-def test_what_was_never_written_leaves_no_debris(tmp_path):
+def test_empty_and_zeroed_segments_are_deleted_on_opening(tmp_path):
     for name, content in (("w-000001.seg", b""), ("w-000002.seg", bytes(4096)), ("w-000003.seg", b"RM")):
         (tmp_path / name).write_bytes(content)
     index = ChunkIndex(tmp_path)
@@ -99,7 +99,7 @@ def test_other_files_are_left_alone(tmp_path):
     assert len(list(tmp_path.iterdir())) == 2
 
 
-def test_a_living_writers_segment_is_busy_and_adopted_once_it_is_dead(tmp_path):
+def test_a_segment_is_adopted_only_after_its_writer_has_died(tmp_path):
     writer, where = written(tmp_path, close=False)
     index = ChunkIndex(tmp_path, lock_wait_s=0)
     assert index.busy == [where[0].segment] and len(index) == 0
@@ -121,7 +121,7 @@ def test_opening_waits_for_a_dying_writer(tmp_path, monkeypatch):
     assert not index.busy and len(index) == len(CHUNKS)
 
 
-def test_adopting_forgets_what_did_not_reach_the_disk(tmp_path):
+def test_adopting_a_segment_drops_chunks_that_did_not_reach_the_disk(tmp_path):
     """The index was told of a chunk whose data a failing disk lost; the adopted segment has it no more."""
     index = ChunkIndex(tmp_path)
     writer, where = written(tmp_path, close=False)
@@ -150,7 +150,7 @@ def test_adopt_all_takes_only_that_writers_segments(tmp_path):
     assert len(index) == 10
 
 
-def test_add_discard_and_the_rest_of_the_interface(tmp_path):
+def test_add_and_discard_report_whether_they_changed_the_index(tmp_path):
     index = ChunkIndex(tmp_path)
     one = Location("a-000001.seg", 80, 5)
     assert index.add(b"\0" * 32, one) and not index.add(b"\0" * 32, one)
@@ -168,7 +168,7 @@ places = st.builds(Location, st.sampled_from(["a-000001.seg", "b-000001.seg"]),
 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["add", "discard", "drop", "load"]), ids, places), max_size=30))
-def test_the_table_is_a_dict_of_lists(operations):
+def test_the_chunk_table_matches_a_dictionary_model(operations):
     table = ChunkTable()
     model: dict[bytes, list[Location]] = {}
     for what, chunk_id, place in operations:

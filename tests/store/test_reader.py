@@ -122,7 +122,7 @@ def test_another_processs_appends_are_made_durable_with_their_directory_entry(tm
 
 @pytest.mark.parametrize("length", [1, MAX_ONE_READ - 1, MAX_ONE_READ, MAX_ONE_READ + 1, 1 << 20])
 @pytest.mark.parametrize("harm", ["header", "first byte", "last byte", "cut"])
-def test_neither_way_to_read_a_record_gives_out_what_is_damaged(tmp_path, length, harm):
+def test_a_damaged_record_is_refused_whatever_its_size(tmp_path, length, harm):
     wanted = chunk(length, length)
     writer = SegmentWriter(tmp_path, "w", 2 << 20, reserve_bytes=0)
     where = writer.append(*wanted)

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.parametrize(("size", "count"), [(4096, 1500), (100_000, 60), (1 << 20, 8), (700, 3000)])
 @pytest.mark.parametrize("kept", [2, 20, 10_000])
-def test_after_reclaiming_the_disk_has_hardly_more_than_what_lives(tmp_path, size, count, kept, punches):
+def test_disk_use_after_reclaiming_is_close_to_the_live_data(tmp_path, size, count, kept, punches):
     store = opened(tmp_path, punches=punches)
     chunks = filled(store, [size] * count)
     for n, ((chunk_id, _), place) in enumerate(chunks):
@@ -45,7 +45,7 @@ def test_after_reclaiming_the_disk_has_hardly_more_than_what_lives(tmp_path, siz
             hint.unlink()  # and a scan finds the same
 
 
-def test_nothing_is_done_for_a_trifle(tmp_path):
+def test_a_small_amount_of_garbage_is_not_reclaimed(tmp_path):
     store = opened(tmp_path)
     chunks = filled(store, [4000] * 200)
     for (chunk_id, _), place in chunks[:15]:
@@ -106,7 +106,7 @@ def test_a_workers_chunk_is_kept_although_the_node_has_not_heard_of_it_yet(tmp_p
     store.close()
 
 
-def test_what_was_given_up_does_not_come_back_when_its_writer_dies(tmp_path):
+def test_a_dropped_chunk_does_not_reappear_when_its_writer_dies(tmp_path):
     store, worker = opened(tmp_path), SegmentWriter(tmp_path, "w", SEGMENT, reserve_bytes=0)
     chunks = [(c := chunk(n, 9000), worker.append(*c)) for n in range(4)]
     for (chunk_id, _), location in chunks:
@@ -190,7 +190,7 @@ def test_readers_find_every_chunk_at_any_moment(tmp_path, punches):
     store.close()
 
 
-def test_what_was_moved_counts_as_synced_where_it_lay(tmp_path):
+def test_syncing_a_segment_that_was_just_reclaimed_succeeds(tmp_path):
     """Somebody may have asked for a sync of the old segment just before it went."""
     store = opened(tmp_path, punches=False)
     (kept, place), *others = filled(store, [20_000] * 9)

@@ -70,7 +70,7 @@ def test_power_may_be_cut_at_any_step(tmp_path, monkeypatch, punches, logs):
     assert reclaim_under_cuts(tmp_path, monkeypatch, punches, logs) > 20
 
 
-def test_it_would_be_noticed_if_holes_came_before_their_headers_are_durable(tmp_path, monkeypatch):
+def test_the_crash_test_detects_holes_punched_before_their_headers_are_durable(tmp_path, monkeypatch):
     class Hasty:
         fdatasync = staticmethod(lambda fd: None)
 
@@ -82,7 +82,7 @@ def test_it_would_be_noticed_if_holes_came_before_their_headers_are_durable(tmp_
         reclaim_under_cuts(tmp_path, monkeypatch, True)
 
 
-def test_it_would_be_noticed_if_a_segment_went_before_its_chunks_are_durable_elsewhere(tmp_path, monkeypatch):
+def test_the_crash_test_detects_a_segment_deleted_before_its_moved_chunks_are_durable(tmp_path, monkeypatch):
     real = SegmentWriter.sync
     monkeypatch.setattr(SegmentWriter, "sync", lambda self: None if self.name.endswith("moved") else real(self))
     with pytest.raises(AssertionError, match="is lost"):

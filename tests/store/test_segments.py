@@ -176,7 +176,7 @@ def test_two_writers_of_one_name_never_share_a_segment(tmp_path):
     assert make(tmp_path).append(*chunk(3)).segment == "w-000003.seg"
 
 
-def test_an_empty_file_cleared_away_between_making_and_locking_is_not_written(tmp_path, monkeypatch):
+def test_a_segment_deleted_between_creation_and_locking_is_not_used(tmp_path, monkeypatch):
     real = files.try_lock
     cleared = []
 
@@ -193,7 +193,7 @@ def test_an_empty_file_cleared_away_between_making_and_locking_is_not_written(tm
     writer.close()
 
 
-def test_files_are_for_their_owner_alone(tmp_path):
+def test_segment_files_are_accessible_only_to_their_owner(tmp_path):
     writer = make(tmp_path / "new")
     writer.append(*chunk(1))
     writer.close()
@@ -214,7 +214,7 @@ def test_a_writer_that_wrote_nothing_leaves_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_space_is_taken_in_steps_and_given_back(tmp_path, monkeypatch):
+def test_space_is_preallocated_in_steps_and_released_on_close(tmp_path, monkeypatch):
     monkeypatch.setattr(writer_module, "PREALLOCATE_STEP", 100_000)
     writer = make(tmp_path, 1 << 20)
     where = writer.append(*chunk(1, 10_000))
@@ -228,7 +228,7 @@ def test_space_is_taken_in_steps_and_given_back(tmp_path, monkeypatch):
     assert path.stat().st_size <= first + 20_000
 
 
-def test_what_was_allocated_ahead_can_be_given_back_at_any_time(tmp_path):
+def test_preallocated_space_can_be_released_at_any_time(tmp_path):
     writer = make(tmp_path, 32 << 20)
     chunks = [chunk(n, 5000) for n in range(3)]
     where = []
@@ -280,7 +280,7 @@ def test_the_reserve_is_left_free(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_no_segment_can_be_made_on_a_full_disk_and_then_it_can(tmp_path, monkeypatch):
+def test_segment_creation_fails_on_a_full_disk_and_succeeds_once_space_is_free(tmp_path, monkeypatch):
     writer = make(tmp_path, 2000)
     first = writer.append(*chunk(1, 1500))
     real = os.open
@@ -325,7 +325,7 @@ def test_the_disk_layout_is_as_documented():
                           + entry.hex() + "83e089a7")
 
 
-def test_pages_are_made_ahead_of_small_chunks_alone(tmp_path, monkeypatch):
+def test_the_page_cache_is_prefilled_only_for_small_chunks(tmp_path, monkeypatch):
     real, made = os.preadv, []
 
     def preadv(fd, buffers, offset):
@@ -344,7 +344,7 @@ def test_pages_are_made_ahead_of_small_chunks_alone(tmp_path, monkeypatch):
     writer.close()
 
 
-def test_pages_of_a_file_that_is_too_short_are_not_waited_for(tmp_path):
+def test_prefilling_the_cache_does_not_hang_on_a_short_file(tmp_path):
     with open(tmp_path / "x", "w+b") as file:
         file.write(bytes(100))
         file.flush()

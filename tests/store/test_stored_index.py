@@ -253,7 +253,7 @@ def test_on_a_full_disk_the_buffer_is_bounded_and_deleting_frees_space(tmp_path,
     assert list(opened(tmp_path).index.ids()) == list(store.index.ids())
 
 
-def test_batches_are_not_refused_when_the_keeper_falls_behind(tmp_path):
+def test_batches_are_accepted_when_the_index_writer_falls_behind(tmp_path):
     with closing(opened(tmp_path)) as store:
         store.index.on_due = lambda: None
         for first in range(0, 4 * BUFFERED, 8):
@@ -261,7 +261,7 @@ def test_batches_are_not_refused_when_the_keeper_falls_behind(tmp_path):
         assert len(store) == 4 * BUFFERED
 
 
-def test_arrivals_are_listed_until_they_are_durably_checked(tmp_path, monkeypatch):
+def test_newly_stored_chunks_are_listed_until_their_check_is_durable(tmp_path, monkeypatch):
     store = opened(tmp_path)
     ids = [chunk_id for (chunk_id, _), _ in filled(store, [20] * 50)]
     assert store.index.stored_since(0, 10) == (ids[:10], 10)

@@ -55,7 +55,7 @@ def flip(folder: Path, place: Location, at: int = 0) -> None:
 
 
 @pytest.mark.parametrize("finished", [True, False])
-def test_each_copy_is_read_once_in_its_order_and_a_walk_can_go_on_anywhere(tmp_path: Path, finished: bool) -> None:
+def test_a_walk_reads_each_copy_once_in_order_and_can_be_resumed(tmp_path: Path, finished: bool) -> None:
     opened, where = store(tmp_path, finished=finished)
     assert list(walk.copies(opened.index, opened.directory, where[0][1].segment)) == where
     steps = walked(opened)
@@ -80,7 +80,7 @@ def test_bad_copies_are_reported_and_no_others(
     assert [copy for step in walked(opened) for copy in step.bad] == [where[3], where[5], where[9], where[-1]]
 
 
-def test_what_the_index_does_not_name_is_not_read(tmp_path: Path) -> None:
+def test_copies_that_are_not_in_the_index_are_skipped(tmp_path: Path) -> None:
     opened, where = store(tmp_path)
     for copy in (where[2], where[7]):
         flip(tmp_path, copy[1])
@@ -98,8 +98,7 @@ def test_all_copies_of_a_segment_that_is_gone_are_bad(tmp_path: Path, hint_too: 
     assert [copy for step in walked(opened) for copy in step.bad] == where
 
 
-def test_a_place_that_the_disk_cannot_read_costs_its_copy_alone(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_error_affects_only_one_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     opened, where = store(tmp_path)
     bad, real = where[2][1], os.preadv
 
