@@ -47,7 +47,7 @@ JUNK = st.recursive(st.none() | st.booleans() | st.integers(-9, 50) | st.floats(
 
 @settings(max_examples=scaled(150, 300), deadline=None)
 @given(ENVELOPES)
-def test_envelopes_there_and_back(envelope: c.Envelope) -> None:
+def test_envelopes_round_trip(envelope: c.Envelope) -> None:
     body = encode_envelope(envelope)
     again = decode_envelope(body)
     assert again == envelope and type(again.command) is type(envelope.command)
@@ -55,7 +55,7 @@ def test_envelopes_there_and_back(envelope: c.Envelope) -> None:
     hash(again)  # lists in place of tuples would show here
 
 
-def test_every_command_is_covered_and_comes_back() -> None:
+def test_every_command_has_a_sample_that_round_trips() -> None:
     assert set(FULL) == set(c.COMMANDS.values())
     for command in FULL.values():
         for identity in (None, c.CommandId("m", 1, 2)):
@@ -66,13 +66,13 @@ def test_every_command_is_covered_and_comes_back() -> None:
 
 @settings(max_examples=scaled(60, 200), deadline=None)
 @given(OUTCOMES)
-def test_outcomes_there_and_back(outcome: Outcome) -> None:
+def test_outcomes_round_trip(outcome: Outcome) -> None:
     body = encode_outcome(outcome)
     assert decode_outcome(body) == outcome
     assert encode_outcome(decode_outcome(body)) == body
 
 
-def test_what_is_on_disk_already_must_stay_readable() -> None:
+def test_the_stored_format_matches_the_golden_bytes() -> None:
     """Golden bytes of format 1: if this fails, a new VERSION is due."""
     envelope = c.Envelope(c.Checkpoint(3, 4, Manifest(0), 2), c.CommandId("m", 1, 2), 1)
     assert encode_envelope(envelope).hex() == "95012193a16d010201940304930000c40002"
@@ -138,7 +138,7 @@ def wrong_values(declared: str) -> list[Any]:
 
 
 @pytest.mark.parametrize("command", FULL.values(), ids=lambda x: type(x).__name__)
-def test_what_is_not_of_the_declared_type_is_never_encoded(command: Any) -> None:
+def test_a_field_of_the_wrong_type_is_never_encoded(command: Any) -> None:
     for field in dataclasses.fields(command):
         for wrong in wrong_values(str(field.type)):
             with pytest.raises(FrameError):
@@ -183,7 +183,7 @@ def test_bytes_after_the_end_are_refused() -> None:
         decode_outcome(encode_outcome(Outcome(1)) + b"\0")
 
 
-def test_a_command_has_a_most_size() -> None:
+def test_a_command_has_a_maximum_size() -> None:
     room = MAX_COMMAND - len(encode_envelope(c.Envelope(c.NoOp(b"x" * 100_000)))) + 100_000
     body = encode_envelope(c.Envelope(c.NoOp(b"x" * room)))
     assert len(body) == MAX_COMMAND and decode_envelope(body)
@@ -195,7 +195,7 @@ def test_a_command_has_a_most_size() -> None:
 
 @pytest.mark.parametrize("value", [{"a": object()}, {"a": 1.5}, {1: 2}, {"a": (1,)}, {"a": "\ud800"}, {"a": 1 << 64},
                                    {"a": {"b": [{2: 3}]}}, [], None])
-def test_an_outcome_that_is_no_plain_map_is_not_encoded(value: Any) -> None:
+def test_an_outcome_must_be_a_plain_map(value: Any) -> None:
     with pytest.raises(FrameError):
         encode_outcome(Outcome(1, value))
 
@@ -210,7 +210,7 @@ def test_deep_nesting_is_refused_both_ways() -> None:
         decode_outcome(msgpack.packb([1, 1, {"a": value}, None]))
 
 
-def test_text_that_is_no_unicode_is_not_encoded() -> None:
+def test_invalid_unicode_is_not_encoded() -> None:
     with pytest.raises(FrameError):
         encode_envelope(c.Envelope(c.UserAdd("a\ud800")))
 

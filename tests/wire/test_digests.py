@@ -17,7 +17,7 @@ FULL = [Claim(10_000 * at, bytes([at]) * 32, b"r" * 32 if at % 2 else b"") for a
 
 
 @pytest.mark.parametrize("claims", [[], FULL[:1], FULL], ids=len)
-def test_claims_come_through(claims: list[Claim]) -> None:
+def test_digest_claims_round_trip(claims: list[Claim]) -> None:
     assert decode_claims(encode_claims(claims)) == claims
 
 
@@ -26,7 +26,7 @@ def test_claims_come_through(claims: list[Claim]) -> None:
     [1, [[1 << 60, b"x" * 32, b""]]], [1, [[1, b"x" * 31, b""]]], [1, [["1", b"x" * 32, b""]]],
     [1, [[1, b"x" * 32, b"y"]]], [1, [[1, "x" * 32, b""]]], [1, [[1, b"x" * 32, b""]] * (KEPT_POINTS + 1)],
 ], ids=lambda value: repr(value)[:30])
-def test_what_no_member_sends_is_refused(value: Any) -> None:
+def test_malformed_claims_are_refused(value: Any) -> None:
     with pytest.raises(FrameError):
         decode_claims(msgpack.packb(value))
 
@@ -39,12 +39,12 @@ def test_an_oversized_body_is_refused_before_it_is_parsed() -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=120))
-def test_noise_is_refused_or_means_something(body: bytes) -> None:
+def test_random_bytes_decode_or_raise_frame_error(body: bytes) -> None:
     try:
         decode_claims(body)
     except FrameError:
         pass
 
 
-def test_what_a_later_version_may_send_is_passed_over() -> None:
+def test_claims_in_a_later_format_are_ignored() -> None:
     assert decode_claims(msgpack.packb([2, {"anything": 1}, 3])) == []

@@ -20,7 +20,7 @@ def test_turns_rotate_between_addresses():
     assert b"".join(waiter.key for waiter in woken) == b"aabcabaa"
 
 
-def test_a_full_queue_turns_away_the_newest_of_the_longest_line():
+def test_a_full_queue_rejects_the_newest_waiter_of_the_busiest_address():
     queue, woken = FairQueue(0, max_waiting=3), []
     waiters = [join(queue, key, woken) for key in "aaabcd"]
     assert woken == [waiters[2], waiters[1], waiters[5]] and not any(waiter.has_place for waiter in woken)
@@ -31,7 +31,7 @@ def test_an_ipv6_network_is_one_address():
     assert key_of("[::ffff:192.0.2.1]:1") == key_of("192.0.2.1") != key_of("192.0.2.2:1")
 
 
-def test_limits_hold_and_no_place_is_lost_whenever_clients_leave():
+def test_limits_apply_and_no_slot_leaks_when_clients_leave_at_random():
     queue, woken, present, draw = FairQueue(4, 2, 6), [], [], random.Random(1)
     for _ in range(1000):
         if len(present) > draw.randrange(24):

@@ -88,7 +88,7 @@ def test_both_members_may_send_their_first_message_at_once():
 
 
 @pytest.mark.parametrize("lost", range(4))
-def test_any_lost_datagram_of_the_handshake_is_made_good_by_the_next_ping(lost):
+def test_the_next_ping_recovers_from_any_lost_handshake_datagram(lost):
     net = Net()
     queue, n = [("b", net.at["a"].encode("b", PING))], 0
     while queue:
@@ -157,7 +157,7 @@ def test_a_restart_of_either_side_costs_one_lost_message_at_most(restarted):
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_replaying_everything_at_any_moment_neither_deceives_nor_disturbs(seed):
+def test_replayed_datagrams_are_never_accepted_and_do_not_break_communication(seed):
     net = Net("a", "b", seed=seed)
     number = 0
     for step in range(60):
@@ -200,7 +200,7 @@ def test_answers_to_unproven_datagrams_are_few_small_and_go_to_the_members_own_a
     assert len(later) <= gossip.HELLO_BURST + gossip.HELLO_RATE_PER_S + 1
 
 
-def test_what_is_kept_of_a_peer_is_bounded():
+def test_the_state_per_peer_is_bounded():
     net = Net()
     for _ in range(100):
         net.boot("a")
@@ -244,7 +244,7 @@ def test_noise_is_dropped_and_counted(noise):
     assert sum(codec.dropped.values()) == 1
 
 
-def test_another_clusters_key_is_no_key():
+def test_a_datagram_signed_with_another_key_is_dropped():
     net = Net()
     other = GossipCodec("a", KEY + b"!")
     assert net.deliver("b", other.encode("b", PING)) == []
@@ -309,7 +309,7 @@ MALFORMED = [
 
 
 @pytest.mark.parametrize("body", MALFORMED, ids=repr)
-def test_even_a_member_is_checked_strictly(body):
+def test_a_malformed_body_is_dropped_despite_a_valid_signature(body):
     codec = GossipCodec("b", KEY)
     assert codec.decode(signed(msgpack.packb(body)), MEMBERS, 0.0) == gossip.NOTHING
     assert codec.dropped == {"malformed": 1}
@@ -317,20 +317,20 @@ def test_even_a_member_is_checked_strictly(body):
 
 @pytest.mark.parametrize("body", [b"", b"\xc1", b"\x91" * 500, msgpack.packb(GOOD) + b"\0", b"\xc7\x05\x01hello",
                                   b"\xdd\xff\xff\xff\xff", b"\xa2\xff\xfe"])
-def test_bodies_that_are_no_msgpack(body):
+def test_invalid_msgpack_is_dropped(body):
     codec = GossipCodec("b", KEY)
     assert codec.decode(signed(body), MEMBERS, 0.0) == gossip.NOTHING
     assert codec.dropped == {"malformed": 1}
 
 
-def test_the_good_body_of_these_tests_is_good_and_later_loads_and_rumours_may_have_more_fields():
+def test_the_sample_body_parses_even_with_extra_load_and_rumour_fields():
     for body in (GOOD, changed(10, [*GOOD[10][0][4], "news"], 0, 4), changed(10, [*GOOD[10][0], "news"], 0)):
         codec = GossipCodec("b", KEY)
         codec.decode(signed(msgpack.packb(body)), MEMBERS, 0.0)
         assert codec.dropped == {"unproven": 1}
 
 
-def test_a_sequence_from_far_away_costs_nothing():
+def test_the_replay_window_handles_huge_jumps_of_the_sequence_number():
     net = acquainted()
     for seq in (1 << 62, 1, (1 << 62) - 1, (1 << 63) - 1):
         net.at["a"]._seq = seq - 1
@@ -352,7 +352,7 @@ messages = st.builds(
 
 
 @given(messages)
-def test_every_message_survives_the_trip(message):
+def test_every_message_round_trips(message):
     net = acquainted()
     assert net.send("a", "b", message) == [("b", "a", message)]
 
@@ -402,7 +402,7 @@ def test_an_invalid_load_is_sent_as_a_valid_one():
     assert got.rumours[0].load == Load(0, (1 << 63) - 1, 1.0, 0, "m" * 16, 3, 0, "v" * 32, True)
 
 
-def test_members_of_the_first_version_say_nothing_of_their_disks() -> None:
+def test_the_disk_fields_of_a_load_report_are_optional() -> None:
     load = [3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True]
     wanted = Load(3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True)
     assert gossip._load_in(load) == wanted

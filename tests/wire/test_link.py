@@ -39,13 +39,13 @@ ROWS = [(b".", 0, 1, 2, 0o40755, 3, 4, 1), (b"\xff", (1 << 63) - 1, 5, 6, 0o1006
     (Publish(4, 5, (), Manifest(1, 0, bytes(32)), "", Attrs(mode=0)), None),
     (LocateChunks([b"a", b"b"]), [None, ("w-1", 80, 5)]), (FetchChunk(b"a"), ("w-1", 80, 5)),
     (FetchChunk(b"a"), b"content"), (Drain(2), None)])
-def test_a_request_and_its_reply_come_back(message: Request[object], reply: object) -> None:
+def test_a_request_and_its_reply_round_trip(message: Request[object], reply: object) -> None:
     call = whole(wire.request(7, message, "7f3a.12", {"traceparent": "00"}))
     assert (call.id, call.message(), call.operation_id, call.trace) == (7, message, "7f3a.12", {"traceparent": "00"})
     assert whole(wire.success(7, message, reply)).value(message) == reply
 
 
-def test_failures_notifications_and_handovers_come_back() -> None:
+def test_failures_notifications_and_handovers_round_trip() -> None:
     assert whole(wire.failure(7, wire.REJECTED, "full", "quota")) == wire.Failure(7, "rejected", "full", "quota")
     call = whole(wire.notification(ConnectionEnded(3)))
     assert (call.id, call.message()) == (None, ConnectionEnded(3))
@@ -101,7 +101,7 @@ LEAVES = st.none() | st.booleans() | st.integers(-5, 5) | st.text(max_size=5) | 
 
 @given(st.recursive(
     LEAVES, lambda inner: st.lists(inner, max_size=5) | st.dictionaries(st.text(max_size=3), inner, max_size=3)))
-def test_anything_else_is_refused(value: Any) -> None:
+def test_any_value_parses_as_a_message_or_raises_frame_error(value: Any) -> None:
     try:
         message = wire.parse(value)
     except frames.FrameError:
@@ -112,7 +112,7 @@ def test_anything_else_is_refused(value: Any) -> None:
 @pytest.mark.parametrize("value", [
     [1, 2, "perhaps", None], [1, 2, "rejected", "no code"], [0, "x", "op", [], "", {}], [0, 1, "op", [], 5, {}],
     [0, 1, "op", []], [3, "op", []], [], {}])
-def test_examples_that_are_refused(value: Any) -> None:
+def test_malformed_messages_are_refused(value: Any) -> None:
     with pytest.raises(frames.FrameError):
         wire.parse(value)
 

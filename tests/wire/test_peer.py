@@ -27,7 +27,7 @@ def one(frame: bytes):
 
 
 @given(st.integers(0, 1 << 31), names, st.sampled_from([peer.CONTROL, peer.BULK, peer.LINEAGE]), names, chains)
-def test_hello_survives(version, cluster, channel, member, chain):
+def test_a_hello_and_a_welcome_round_trip(version, cluster, channel, member, chain):
     hello = peer.Hello(version, cluster, channel, member, chain)
     assert peer.decode_hello(one(peer.encode_hello(hello))) == hello
     welcome = peer.Welcome(version, member, chain=chain)
@@ -53,7 +53,7 @@ def test_a_hello_cannot_carry_a_full_chain():
     None, b"", [None], [[]], [[b"c"]], [[b"c", b"s", b"x"]], [[b"c", "s"]], ["cs"], {b"c": b"s"},
     [[b"c", b"s"]] * (peer.MAX_FULL_CHAIN + 1),
     [[b"c" * (peer.MAX_CERTIFICATE + 1), b"s"]], [[b"c", b"s" * (peer.MAX_SIGNATURE + 1)]]])
-def test_wrong_chains(chain):
+def test_malformed_certificate_chains_are_refused(chain):
     with pytest.raises(FrameError):
         peer.decode_hello({"raftmft": 1, "cluster": "c", "channel": "control", "member": "m", "chain": chain})
     with pytest.raises(FrameError):
@@ -67,7 +67,7 @@ def test_a_welcome_says_clearly_whether_the_dialler_was_removed(removed):
 
 
 @given(st.integers(0, 1 << 31), names, st.text(max_size=2000), st.booleans())
-def test_welcome_survives_and_its_refusal_is_cut(version, member, refusal, removed):
+def test_a_welcome_round_trips_with_a_long_refusal_truncated(version, member, refusal, removed):
     welcome = peer.decode_welcome(one(peer.encode_welcome(peer.Welcome(version, member, refusal, (), removed))))
     assert (welcome.version, welcome.member, welcome.is_removed) == (version, member, removed)
     assert len(welcome.refusal) <= peer.MAX_TEXT
@@ -76,17 +76,17 @@ def test_welcome_survives_and_its_refusal_is_cut(version, member, refusal, remov
 
 
 @given(st.text(min_size=1, max_size=peer.MAX_KIND), st.binary())
-def test_control_survives(kind, body):
+def test_a_control_message_round_trips(kind, body):
     assert peer.decode_control(one(peer.encode_control(kind, body))) == (kind, body)
 
 
 @given(seqs, names, st.dictionaries(st.text(), plain, max_size=4))
-def test_ask_survives(seq, op, args):
+def test_a_request_round_trips(seq, op, args):
     assert peer.decode_ask(peer.encode_ask(seq, op, args)) == (seq, op, args)
 
 
 @given(seqs, plain)
-def test_answer_survives(seq, value):
+def test_an_answer_round_trips(seq, value):
     assert peer.decode_answer(peer.encode_answer(seq, peer.OK, value)) == (seq, peer.OK, value)
 
 
@@ -96,7 +96,7 @@ def test_answer_survives(seq, value):
                            .map(tuple)),
                  st.builds(peer.Passed, seqs, names, st.text(max_size=peer.MAX_TEXT))),
        st.integers(1, peer.MAX_BULK_BODY))
-def test_bulk_survives_with_the_length_of_its_body(message, length):
+def test_a_bulk_header_round_trips_with_its_body_length(message, length):
     if isinstance(message, peer.Ack | peer.Get | peer.Passed):
         length = 0
     data = peer.encode_bulk(message, length)
@@ -106,7 +106,7 @@ def test_bulk_survives_with_the_length_of_its_body(message, length):
 
 
 @given(plain)
-def test_no_value_but_the_right_one_is_taken(value):
+def test_values_of_the_wrong_shape_are_refused(value):
     for decode in (peer.decode_hello, peer.decode_welcome, peer.decode_control):
         if decode is peer.decode_control and type(value) is list and len(value) == 2:
             continue
@@ -135,7 +135,7 @@ def test_wrong_bulk_headers(value):
         peer.decode_bulk(msgpack.packb(value), 7)
 
 
-def test_what_a_later_version_may_say_is_taken():
+def test_unknown_fields_and_kinds_from_a_later_version_are_tolerated():
     later = {"raftmft": 2, "cluster": "c", "channel": "bulk", "member": "m", "chain": [], "colour": [1]}
     assert peer.decode_hello(later) == peer.Hello(2, "c", "bulk", "m")
     later = {"raftmft": 2, "member": "m", "refusal": "", "chain": [], "removed": False, "colour": [1]}
@@ -160,7 +160,7 @@ def test_lengths_over_the_limits_are_refused_before_anything_is_read(header, bod
         peer.bulk_lengths(peer.BULK_PREFIX.pack(header, body))
 
 
-def test_a_control_message_that_the_peer_would_refuse_is_not_made():
+def test_an_oversized_control_message_is_not_encoded():
     with pytest.raises(ValueError):
         peer.encode_control("raft", bytes(peer.MAX_CONTROL))
     whole = peer.encode_control("x" * peer.MAX_KIND, bytes(peer.MAX_CONTROL - 64))

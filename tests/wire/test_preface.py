@@ -29,7 +29,7 @@ SAMPLE = Preface("192.0.2.7", 50022, "n1", "n2", 1_700_000_000_000, b"n" * 16, 2
 
 
 @given(prefaces)
-def test_survives_and_its_length_is_in_its_head(value):
+def test_a_preface_round_trips_and_its_header_gives_its_length(value):
     data = encode_preface(KEY, value)
     assert decode_preface(KEY, data) == value
     assert HEAD_SIZE + rest_length(data[:HEAD_SIZE]) == len(data)
@@ -65,7 +65,7 @@ def test_the_magic_is_neither_tls_nor_text():
     assert MAGIC[0] not in (0x16, 0x80) and MAGIC[0] > 0x7F
 
 
-def test_an_endless_preface_is_refused_by_its_head():
+def test_an_oversized_preface_is_refused_from_its_header_alone():
     with pytest.raises(FrameError):
         rest_length(preface._HEAD.pack(MAGIC, 1, preface.MAX_BODY + 1))
     with pytest.raises(FrameError):

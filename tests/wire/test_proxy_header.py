@@ -62,7 +62,7 @@ def read(pieces: list[bytes]) -> tuple[ProxyHeader | None, int]:
 
 @settings(max_examples=scaled(100, 300), deadline=None)
 @given(HEADERS, st.binary(max_size=40), st.data())
-def test_the_header_is_taken_to_its_last_byte_however_it_is_cut(header, after, data):
+def test_exactly_the_header_is_consumed_however_the_stream_is_split(header, after, data):
     whole, client = header
     stream = whole + after
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=6)))
@@ -74,7 +74,7 @@ def test_the_header_is_taken_to_its_last_byte_however_it_is_cut(header, after, d
 
 @settings(max_examples=100, deadline=None)
 @given(HEADERS)
-def test_byte_by_byte_and_never_too_early(header):
+def test_a_header_fed_byte_by_byte_is_complete_only_at_its_last_byte(header):
     whole, client = header
     reader = HeaderReader()
     for i in range(len(whole)):
@@ -85,7 +85,7 @@ def test_byte_by_byte_and_never_too_early(header):
 
 @settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.binary(max_size=300), st.sampled_from([b"", b"PROXY ", b"PROXY TCP4 ", V2_SIGNATURE, V2_SIGNATURE + b"\x21"]))
-def test_garbage_is_refused_or_waited_for_within_a_bound(garbage, opening):
+def test_random_input_is_parsed_or_refused_within_the_size_limit(garbage, opening):
     reader, taken = HeaderReader(), 0
     data = opening + garbage + bytes(V2_MOST_BYTES + 1)
     try:
@@ -110,17 +110,17 @@ def test_garbage_is_refused_or_waited_for_within_a_bound(garbage, opening):
     v2(0x21, 0x12, bytes(12)), v2(0x21, 0x31, bytes(216)), v2(0x21, 0x11, bytes(11)), v2(0x21, 0x21, bytes(35)),
     v2(0x20, 0, bytes(V2_MOST_BYTES)),
 ])
-def test_what_is_no_header_is_refused(data):
+def test_an_invalid_header_is_refused(data):
     with pytest.raises(FrameError):
         HeaderReader().feed(data)
 
 
-def test_an_over_long_header_is_refused_by_its_head_alone():
+def test_an_oversized_header_is_refused_from_its_length_field_alone():
     with pytest.raises(FrameError, match="the limit is"):
         HeaderReader().feed(V2_SIGNATURE + struct.pack(">BBH", 0x21, 0x11, 65535))
 
 
-def test_the_longest_line_is_taken():
+def test_the_longest_valid_line_is_accepted():
     address = b":".join([b"ffff"] * 8)
     most = b"PROXY UNKNOWN " + address + b" " + address + b" 65535 65535\r\n"
     assert len(most) == ph.V1_MOST_BYTES

@@ -7,7 +7,7 @@ import struct
 from raftmft.wire.refusal import refusal
 
 
-def test_it_is_an_identification_and_a_disconnect_packet() -> None:
+def test_a_refusal_is_an_ssh_identification_and_a_disconnect_packet() -> None:
     identification, _, packet = refusal("no quorum: later").partition(b"\r\n")
     assert identification.startswith(b"SSH-2.0-raftmft_")
     length, padding = struct.unpack_from(">IB", packet)
