@@ -14,7 +14,7 @@ CLAIMS = st.lists(st.builds(Claim, SIZES, st.lists(st.sampled_from("abcd"), uniq
 
 @settings(deadline=None, derandomize=True, max_examples=200)
 @given(CLAIMS, st.fixed_dictionaries(dict.fromkeys("abcd", SIZES)))
-def test_who_gets_less_has_a_full_limit_of_which_nobody_got_more(claims: list[Claim], room: dict[str, int]) -> None:
+def test_bandwidth_shares_are_max_min_fair(claims: list[Claim], room: dict[str, int]) -> None:
     shares = list(zip(claims, share(claims, room), strict=True))
     under = {key: [size for claim, size in shares if key in claim.keys] for key in room}
     assert all(sum(under[key]) <= room[key] for key in room)
@@ -28,7 +28,7 @@ def test_who_gets_less_has_a_full_limit_of_which_nobody_got_more(claims: list[Cl
 
 @settings(deadline=None, derandomize=True)
 @given(st.integers(1, 10**7), st.lists(st.tuples(st.floats(0, 3), st.sampled_from("xy"), SIZES, st.booleans())))
-def test_no_stretch_of_time_has_more_than_its_rate(rate: int, rounds: list[tuple[float, str, int, bool]]) -> None:
+def test_no_interval_exceeds_the_rate_plus_the_burst(rate: int, rounds: list[tuple[float, str, int, bool]]) -> None:
     buckets, now, used = Buckets(lambda user: {user: rate}, 0), 0.0, []
     for pause_s, user, wanted, gives_back in rounds:
         now += pause_s
@@ -46,12 +46,12 @@ def test_the_whole_rate_is_leased(rate: int) -> None:
     assert sum(sum(buckets.lease([(user, 10**12) for user in "xyz"], n / 16)) for n in range(161)) == 10 * rate
 
 
-def test_more_channels_give_a_user_no_more() -> None:
+def test_more_channels_do_not_increase_the_share_of_a_user() -> None:
     buckets = Buckets(lambda _: {"all": 2400}, 0)
     assert buckets.lease([("x", 999), ("y", 999), ("y", 999), ("y", 20)], 0.25) == [300, 140, 140, 20]
 
 
-def test_what_is_given_back_goes_to_others() -> None:
+def test_returned_bandwidth_is_available_to_other_users() -> None:
     buckets = Buckets(lambda _: {"all": 400}, 0)
     assert buckets.lease([("x", 999)], 0.25) == [100]
     buckets.take_back("x", 60)

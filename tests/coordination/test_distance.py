@@ -51,7 +51,7 @@ def test_a_change_is_measured_soon_and_a_stable_network_needs_no_extra_pings(siz
         assert prober.run(30, round_trip_s) == 0
 
 
-def test_a_short_delay_is_not_distance():
+def test_a_brief_latency_spike_does_not_change_the_measured_round_trip():
     prober = Prober(2)
     prober.run(2, 0.1)
     assert not prober.trips.known_s

@@ -56,12 +56,13 @@ class Observer:
     ((replace(OLD, applied_index=8), WELL, WELL), "behind", "a", "a"),
     ((replace(OLD, disk=Disk.STALLED), WELL, WELL), "stalled", "a", "a"),
 ])
-def test_conditions_and_their_consequences(loads: tuple[Load, ...], condition: str, avoided: str, failed: str) -> None:
+def test_the_condition_of_a_member_decides_whether_it_is_avoided_or_failed(
+        loads: tuple[Load, ...], condition: str, avoided: str, failed: str) -> None:
     found = Observer().watch(10, *loads)
     assert (found.members["a"].condition, found.avoided, found.failed) == (condition, set(avoided), set(failed))
 
 
-def test_an_old_report_or_a_lack_of_acknowledgments_is_not_health() -> None:
+def test_a_stale_report_or_missing_acknowledgments_make_a_member_unhealthy() -> None:
     assert Observer().watch(1, WELL, WELL, WELL, age_s=6).members["a"].condition == "unreachable"
     assert Observer().watch(4, OLD, WELL, WELL, silent_s=3).members["a"].condition == "behind"
 

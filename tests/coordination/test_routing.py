@@ -61,7 +61,7 @@ def test_thirty_connections_spread_evenly_while_reports_come_in_late(seed, gap_s
     assert sorted(Counter(member for _, member in arrivals).values()) in ([10, 10, 10], [9, 10, 11])
 
 
-def test_many_listeners_do_not_herd_onto_one_stale_minimum():
+def test_listeners_with_the_same_load_reports_do_not_all_pick_one_member():
     members = [Member(name) for name in "abcdef"]
     loads = {**all_idle(members), **{m: replace(IDLE, sessions=5) for m in "abc"}}
     picked = Counter(choose(members, loads, {}, door) for door in "abcdef")
@@ -75,7 +75,7 @@ def test_each_listener_prefers_its_own_member_among_equals(members, picks):
     assert len({choose(listed, all_idle(listed), {}, door) for door in members}) == picks
 
 
-def test_home_is_preferred_unless_another_is_clearly_less_loaded():
+def test_the_local_member_is_preferred_unless_another_is_clearly_less_loaded():
     loads = all_idle()
     assert choose(THREE, loads, {}, "b") == "b"
     loads["b"] = replace(IDLE, cpu=0.55)
@@ -84,7 +84,7 @@ def test_home_is_preferred_unless_another_is_clearly_less_loaded():
     assert choose(THREE, loads, {}, "b") == "c"
 
 
-def test_a_busy_member_counts_for_more():
+def test_high_cpu_use_outweighs_a_lower_session_count():
     loads = {"a": replace(IDLE, sessions=4, cpu=1.0), "b": replace(IDLE, sessions=5), "c": replace(IDLE, sessions=9)}
     assert choose(THREE, loads, {}, "c") == "b"
     loads["b"] = replace(IDLE, sessions=5, cpu=1.0)
@@ -104,7 +104,7 @@ def test_sessions_follow_the_weights():
     assert abs(routed["b"] - 30) <= 1
 
 
-def test_a_standby_only_when_no_active_member_can():
+def test_a_standby_is_chosen_only_if_no_active_member_can_serve():
     members = [Member("a"), Member("b", "standby"), Member("c", "standby")]
     loads = all_idle(members)
     loads["a"] = replace(IDLE, sessions=1000)
@@ -126,13 +126,13 @@ def test_a_member_that_may_not_serve_is_never_chosen(mode):
     assert choose([Member("a")], {"a": replace(IDLE, mode=mode)}, {}, "a") is None
 
 
-def test_nobody_alive_nobody_with_a_quorum_nobody_at_all():
+def test_no_member_is_chosen_if_none_is_alive_with_a_quorum():
     assert choose(THREE, {}, {}, "a") is None
     assert choose(THREE, {m.id: replace(IDLE, has_quorum=False) for m in THREE}, {}, "a") is None
     assert choose([], all_idle(), {}, "a") is None
 
 
-def test_a_full_disk_comes_last_among_its_kind():
+def test_a_member_with_a_full_disk_ranks_below_healthy_ones_but_above_stalled_ones():
     full = replace(IDLE, disk_free=LOW_DISK_BYTES - 1)
     assert choose(THREE, {"a": full, "b": replace(IDLE, sessions=50)}, {}, "a") == "b"
     assert choose(THREE, {"a": full, "b": full}, {}, "a") == "a"
@@ -148,7 +148,7 @@ loads_of = st.builds(Load, sessions=st.integers(0, 99), bytes_per_s=st.integers(
 
 @given(st.lists(st.tuples(st.sampled_from(["active", "standby", "witness", "draining"]), st.integers(-1, 300)),
                 max_size=6), st.data())
-def test_only_those_that_can_serve_and_always_somebody_if_one_can(kinds, data):
+def test_a_member_that_can_serve_is_chosen_whenever_one_exists(kinds, data):
     members = [Member(f"m{n}", mode, weight) for n, (mode, weight) in enumerate(kinds)]
     loads = {m.id: data.draw(loads_of) for m in members if data.draw(st.booleans())}
     able = {m.id for m in members if m.id in loads and loads[m.id].has_quorum
@@ -157,7 +157,7 @@ def test_only_those_that_can_serve_and_always_somebody_if_one_can(kinds, data):
     assert (chosen in able) if able else chosen is None
 
 
-def test_what_was_routed_counts_until_reports_show_it_and_never_twice():
+def test_routed_sessions_count_only_until_load_reports_include_them():
     routed, none = Routed(), {"b": replace(IDLE, sessions=4), "c": IDLE}
     routed.note("b", 4, 10.0)
     routed.note("b", 4, 10.5)
@@ -178,7 +178,7 @@ def test_a_report_is_trusted_again_when_routing_has_settled():
     assert routed.counts(load, 9.9 + SETTLE_S + 0.01) == {}
 
 
-def test_sessions_from_other_listeners_raise_the_floor():
+def test_sessions_from_other_listeners_raise_the_estimated_session_count():
     routed = Routed()
     routed.note("b", 0, 1.0)
     routed.note("b", 10, 1.1)
@@ -251,7 +251,7 @@ def test_a_member_of_an_earlier_version_gets_its_share(newer):
     assert 8 <= burst({"a": newer, "b": newer, "c": replace(IDLE, sessions=30)}, "a" * 45).count("c") <= 15
 
 
-def test_one_session_after_the_other_is_not_relayed():
+def test_sequential_sessions_are_not_relayed():
     router, loads = Router("a", lambda: None), dict.fromkeys("abc", measured())
     assert {router.route(THREE, loads, None, tenth / 10) for tenth in range(9)} == {"a"}
 

@@ -7,7 +7,7 @@ from bench.cluster import gossip_simulation, routing_simulation
 pytestmark = pytest.mark.slow
 
 
-def test_through_one_address_the_busiest_member_is_within_five_percent_of_what_is_possible():
+def test_peak_load_is_within_five_percent_of_the_optimum_when_clients_use_one_address():
     case = routing_simulation.CASES["one address, long and short, 5"]
     found = routing_simulation.measure(case, 2, ("raftmft", "round robin"))
     assert found["raftmft"] <= 1.05 < found["round robin"]
@@ -27,7 +27,7 @@ def test_routing_is_stable_and_relays_only_for_a_gain(case, busiest, relayed, to
     assert found.busiest <= busiest and found.relayed <= relayed and to_last[0] <= found.to_last <= to_last[1]
 
 
-def test_ten_times_the_members_know_of_a_death_as_soon_and_say_little_more():
+def test_fifty_members_detect_a_failure_as_promptly_as_five_with_little_more_traffic():
     few, many = (gossip_simulation.measure(count, 0.5, 5) for count in (5, 50))
     assert max(few["longest_s"], many["longest_s"]) <= 3 and few["false_deaths"] == many["false_deaths"] == 0
     assert many["bytes_per_s"] < 1.5 * few["bytes_per_s"]

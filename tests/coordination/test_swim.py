@@ -41,7 +41,7 @@ def test_a_dead_member_is_declared_dead_by_all_within_about_two_seconds(count, s
     assert {e.member for _, _, e in world.events if e.what == "dead"} == {"m1"}
 
 
-def test_half_the_time_that_is_much_less_than_two_seconds():
+def test_the_median_time_to_detect_a_dead_member_is_about_two_seconds():
     times = []
     for seed in range(21):
         world = World(3, seed)
@@ -75,7 +75,7 @@ def test_a_member_restarted_with_its_clock_set_back_is_alive_within_a_second():
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_fifth_of_all_datagrams_lost_kills_nobody(seed):
+def test_no_member_is_declared_dead_at_twenty_percent_packet_loss(seed):
     world = World(5, seed, loss=0.2)
     world.until(lambda: all(world.all_hold(m, "alive") for m in world.names), 5)
     world.events.clear()
@@ -131,7 +131,7 @@ def test_a_paused_member_is_dead_to_others_and_does_not_blame_them_when_it_wakes
     assert [e for e in world.events if e[1] == "m1" and e[2].what in ("suspect", "dead")] == []
 
 
-def test_a_short_pause_is_refuted_before_it_is_death():
+def test_a_briefly_paused_member_is_not_declared_dead():
     world = World(5)
     world.settle()
     world.paused = {"m1"}
@@ -157,7 +157,7 @@ def test_a_member_restarted_at_once_with_its_clock_set_back_is_listened_to():
     assert world.never("dead")
 
 
-def test_our_own_pause_is_not_the_silence_of_others():
+def test_a_local_pause_does_not_make_other_members_suspect():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
     alive = (Rumour("b", State.ALIVE, 7),)
@@ -170,7 +170,7 @@ def test_our_own_pause_is_not_the_silence_of_others():
     assert node.view()["b"].state == "alive"
 
 
-def test_a_member_never_heard_of_is_dead_after_a_grace():
+def test_a_member_that_never_responds_is_declared_dead_after_a_grace_period():
     world = World(3, start=False)
     world.boot("m0")
     world.boot("m1")
@@ -221,7 +221,7 @@ def test_a_newer_load_is_never_replaced_by_an_older_one():
     assert node.view()["b"].load is None, "a late report of the life before"
 
 
-def test_the_load_of_an_earlier_life_is_forgotten_and_never_passed_on():
+def test_a_load_report_from_before_a_restart_is_discarded_everywhere():
     world = World(3)
     world.settle()
     for n in range(40):
@@ -237,7 +237,7 @@ def test_the_load_of_an_earlier_life_is_forgotten_and_never_passed_on():
     assert all(world.nodes[n].view()["m1"].load.sessions == 3 for n in world.names)
 
 
-def test_a_load_stops_ageing_only_when_a_new_one_comes():
+def test_gossip_does_not_reset_the_age_of_an_unchanged_load_report():
     world = World(2)
     world.settle()
     world.nodes["m1"].set_load(Load(sessions=1))
@@ -258,7 +258,7 @@ def test_a_non_member_is_ignored():
     assert set(node.view()) == {"a", "b"}
 
 
-def test_a_removed_member_is_no_longer_probed_nor_spoken_of():
+def test_a_removed_member_is_forgotten_without_being_declared_dead():
     world = World(3)
     world.settle()
     for name in ("m0", "m1"):
@@ -323,7 +323,7 @@ def test_nothing_received_breaks_the_invariants(received):
         assert len(node._relays) <= 256
 
 
-def test_rumours_end_and_the_network_falls_quiet():
+def test_old_rumours_are_not_repeated_indefinitely():
     """Besides probes and answers nothing is sent, and old rumours are not repeated for ever."""
     world = World(6)
     world.settle()
