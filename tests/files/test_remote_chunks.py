@@ -108,7 +108,7 @@ def test_a_file_is_read_ahead_within_limits_and_no_node_is_involved(check, monke
     check(scenario)
 
 
-def test_lacking_and_damaged_owners_are_passed_over_and_the_damage_is_reported(check) -> None:
+def test_missing_and_damaged_copies_are_skipped_and_the_damage_is_reported(check) -> None:
     async def scenario(here: Host, owners: list[Host]) -> None:
         _, damaged, intact = ranked(owners, put([], b"data"))
         chunk_id = put([damaged, intact], b"data")

@@ -172,7 +172,7 @@ def test_the_size_is_hidden_only_once_the_writer_has_gone(run):
     run(test)
 
 
-def test_a_login_never_has_both_the_progress_and_the_content_of_the_old_version(run):
+def test_a_login_sees_either_the_resume_offset_or_the_old_content_but_never_both(run):
     async def test(world):
         await interrupt(world, **SENDER)
         mount, download = [world.sftp_of(await world.connect(**SENDER)) for _ in range(2)]
@@ -200,7 +200,7 @@ def test_a_login_never_has_both_the_progress_and_the_content_of_the_old_version(
 
 
 @pytest.mark.parametrize("quota_bytes, progress", [(3400, 0), (3500, 1499)])
-def test_openssh_resumes_from_any_progress_which_neither_shortens_a_read_nor_cuts_the_file(run, quota_bytes, progress):
+def test_openssh_resumes_from_any_offset_without_truncating_a_read_or_the_old_file(run, quota_bytes, progress):
     async def test(world):
         world.arrange("set user ann", quota_bytes=quota_bytes)
         await interrupt(world, **SENDER)
@@ -216,7 +216,7 @@ def test_openssh_resumes_from_any_progress_which_neither_shortens_a_read_nor_cut
 
 
 @pytest.mark.parametrize("quota_bytes", [3400, 9000], ids=["nothing saved", "saved"])
-def test_scp_replaces_the_file_after_it_was_told_the_progress_but_a_change_in_place_does_not(run, quota_bytes):
+def test_scp_can_replace_a_file_after_seeing_a_resume_offset_but_an_in_place_edit_cannot(run, quota_bytes):
     async def write(world, data):
         await stated(files := await world.connect(**SENDER))
         sftp = world.sftp_of(files)
@@ -317,7 +317,7 @@ def test_anyone_but_the_sender_gets_the_true_size_and_can_append_but_not_resume(
 
 @pytest.mark.parametrize("software, answer", [("OpenSSH", 1499), ("paramiko", None)])
 @pytest.mark.parametrize("end", [discard, expire, upload_by_another_user, upload_by_another_client, rename_over])
-def test_the_view_ends_but_resumes_stay_refused(run, end, software, answer):
+def test_resumes_stay_refused_after_the_sender_view_ends(run, end, software, answer):
     async def test(world):
         share(world)
         await interrupt(world, SHARED, software=software)
@@ -360,7 +360,7 @@ def test_a_sender_does_not_continue_the_bytes_of_a_later_sender(run, old):
 
 
 @pytest.mark.parametrize("rights", ["all", "drop-box"])
-def test_only_the_senders_run_sees_a_file_that_a_rule_has_taken(run, rights):
+def test_only_the_current_sessions_of_the_sender_see_a_file_that_a_rule_has_taken(run, rights):
     async def test(world):
         world.arrange("add folder f")
         world.arrange("grant user ann", folder="f", at="/f", path="/", rights=rights)

@@ -51,7 +51,7 @@ def begin_checkpoint(upload: Upload) -> None:
     upload.checkpoints._late_at = math.inf
 
 
-def test_a_checkpoint_while_the_file_is_cut(tmp_path: Path) -> None:
+def test_a_checkpoint_during_a_truncation_is_consistent(tmp_path: Path) -> None:
     """It sees the file before or after, and never a prefix that has lost its chunks."""
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
@@ -86,7 +86,7 @@ def test_a_checkpoint_while_the_file_is_cut(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_cut_that_fails_poisons(tmp_path: Path) -> None:
+def test_a_failed_truncation_fails_later_writes_and_the_close(tmp_path: Path) -> None:
     """Half of it may be done: such a file is never published."""
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
@@ -104,7 +104,7 @@ def test_a_cut_that_fails_poisons(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_checkpoint_while_the_next_chunk_is_begun(tmp_path: Path) -> None:
+def test_a_write_into_the_next_chunk_during_a_checkpoint_is_kept(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             handle = await w.open_file("f", PUT)
@@ -145,7 +145,7 @@ def test_a_checkpoint_that_is_canceled_before_it_begins_does_not_block_the_next(
     asyncio.run(main())
 
 
-def test_bytes_that_cannot_be_stored_for_whatever_reason_are_no_hole(tmp_path: Path) -> None:
+def test_an_unexpected_storage_error_fails_the_upload_instead_of_leaving_a_hole(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             handle, append = await w.open_file("f", PUT), w.node.writer.append
@@ -175,7 +175,7 @@ def test_a_requested_checkpoint_commits_a_prefix_that_has_not_grown(tmp_path: Pa
     asyncio.run(main())
 
 
-def test_attributes_of_an_unchanged_file_that_its_session_removed(tmp_path: Path) -> None:
+def test_fsetstat_works_on_an_open_file_that_its_session_has_removed(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, _o):
             await w.put("f", b"data")
@@ -189,7 +189,7 @@ def test_attributes_of_an_unchanged_file_that_its_session_removed(tmp_path: Path
 
 
 @pytest.mark.parametrize("chunks", [INLINE_IDS - 1, INLINE_IDS, INLINE_IDS + 1])
-def test_small_changes_of_files_around_the_second_level(tmp_path: Path, chunks: int) -> None:
+def test_small_edits_are_correct_around_the_size_that_needs_index_chunks(tmp_path: Path, chunks: int) -> None:
     """64 ids stand in the manifest itself; with one chunk more it holds the ids of index chunks."""
     async def main() -> None:
         async with two_nodes(tmp_path) as (cluster, w, o):
@@ -229,7 +229,7 @@ def test_small_changes_of_files_around_the_second_level(tmp_path: Path, chunks: 
     asyncio.run(main())
 
 
-def test_nobody_else_may_write_to_what_is_new_unless_that_is_said_afterwards(tmp_path: Path) -> None:
+def test_new_entries_lose_group_and_world_write_permission_until_a_setstat(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, ann, there):
             await ann.call(p.MKDIR, s("dir"), encode_attrs(FileAttrs(mode=0o777)))

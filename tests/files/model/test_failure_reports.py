@@ -131,7 +131,7 @@ async def test_other_operations_are_reported_but_probing_is_not(_: TwoNodes, sft
 
 
 @inline_or_not
-async def test_failures_without_a_request_wait_for_the_node_now_and_then(_: TwoNodes, sftp: Client) -> None:
+async def test_a_flood_of_local_failures_periodically_waits_for_the_node(_: TwoNodes, sftp: Client) -> None:
     await fails(*(sftp.remove("\0") for _ in range(2 * failures.MAX_UNCONFIRMED)))
     assert sftp.node.confirmations == 2
 

@@ -93,7 +93,7 @@ def test_sixteen_puts_share_their_barriers_and_commits(tmp_path, blocks, is_inli
     run(tmp_path, test, is_inline=is_inline)
 
 
-def test_sixteen_requests_on_names_take_one_round(tmp_path):
+def test_sixteen_pipelined_metadata_requests_take_one_round_trip(tmp_path):
     async def test(cluster, sftp):
         for name in NAMES:
             await sftp.put(name, b"")
@@ -120,7 +120,7 @@ def test_two_hundred_open_files_cost_one_entry_each(tmp_path):
     run(tmp_path, test)
 
 
-def test_an_open_sees_an_earlier_close_under_another_spelling(tmp_path):
+def test_an_open_sees_an_earlier_close_of_the_same_file_through_another_path(tmp_path):
     async def test(cluster, sftp):
         await sftp.call(p.SYMLINK, s("."), s("here"))
         first = await sftp.open_file("file", p.FXF_WRITE | p.FXF_CREAT | p.FXF_TRUNC, FileAttrs(mode=0o600))

@@ -36,7 +36,7 @@ STORMS, STORM_STEPS = tiers.scaled(1, 4), 40
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_every_answer_is_the_models(seed: int) -> None:
+def test_every_reply_matches_the_model(seed: int) -> None:
     report = run_seed(seed, STEPS)
     assert not report.failure, "\n".join(
         [*report.trace[-40:], f"replay it: ./scripts/table --seed {seed} --steps {STEPS} --chunk 1048576"])
@@ -141,7 +141,8 @@ def test_concurrent_sessions_detect_a_broken_rule(
 
 
 @pytest.mark.parametrize("break_it", [pytest.param(b, id=b.__name__) for b in BREAKS])
-def test_a_broken_rule_is_seen(break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_model_detects_a_deliberate_defect(
+        break_it: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     break_it(monkeypatch)
     for seed in range(FIRST_SEEDS.get(break_it, 0), MAX_SEEDS):
         failure = run_seed(seed, STEPS).failure

@@ -145,7 +145,7 @@ def test_an_overwrite_is_committed_before_its_open_returns(run, new_files):
     run(scenario)
 
 
-def test_a_cut_put_is_recorded_as_an_overwrite_until_the_next_one(run):
+def test_an_interrupted_put_is_recorded_as_an_unfinished_overwrite_until_the_next_put(run):
     async def scenario(follower):
         await follower.put(b"old")
         async with WholeUpload(follower.files, b"a", 9, how=BY_HTTPS) as upload:
