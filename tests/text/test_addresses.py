@@ -20,13 +20,13 @@ def test_an_address_is_read_and_written(text: str, host: str, port: int) -> None
 @pytest.mark.parametrize("text", ["", "host", "host:", ":1", "::1:7400", "host:0", "host:65536", "host:+1", "host: 1",
                                   "[::1]", "a b:1", "host:1:1", "-x:1", "[host]:1", "0.0.0.0:1", "[::]:1",
                                   "host:\u0661", "256.1.1.1:5", "a\n:1", "x" * 254 + ":1"])
-def test_what_is_no_address_gets_one_line(text: str) -> None:
+def test_an_invalid_address_is_refused_in_one_line(text: str) -> None:
     with pytest.raises(ConfigError) as caught:
         address_of(text)
     assert "give" in str(caught.value) and "\n" not in str(caught.value)
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "224.0.0.1", "[]", "a..b", "1.2.3", "host:1", "ä.example"])
-def test_nobody_could_dial_it(host: str) -> None:
+def test_a_host_that_cannot_be_dialled_is_refused(host: str) -> None:
     with pytest.raises(ConfigError, match="give"):
         host_of(host)

@@ -36,7 +36,7 @@ def test_durations(text: str, seconds: int) -> None:
     assert duration_of(text) == seconds
 
 
-def test_months_are_never_shorter_than_in_the_calendar_and_at_most_a_day_longer_than_they_can_be() -> None:
+def test_a_duration_in_months_covers_the_longest_calendar_span_with_at_most_one_extra_day() -> None:
     firsts = [datetime(2024 + month // 12, month % 12 + 1, 1) for month in range(48 + 120)]
     for months in range(1, 121):
         longest_s = max(firsts[start + months] - firsts[start] for start in range(48)).total_seconds()
@@ -60,12 +60,12 @@ def test_durations_in_words(text: str, words: str) -> None:
     ("13/04/2027", "2027-04-13T23:59:59+00:00"), ("04/13/2027", "2027-04-13T23:59:59+00:00"),
     ("3/3/2027", "2027-03-03T23:59:59+00:00"),
 ])
-def test_until_when(text: str, expected: str) -> None:
+def test_an_end_time_is_parsed_and_a_date_includes_its_whole_day(text: str, expected: str) -> None:
     """A day without an hour counts to its end."""
     assert moment_of(text, NOW, day=timedelta(days=1, seconds=-1)).isoformat() == expected
 
 
-def test_since_when() -> None:
+def test_a_start_time_is_a_date_or_a_duration_before_now() -> None:
     assert moment_of("2h", NOW, back=True) == NOW - timedelta(hours=2)
     assert moment_of("2026-12-01", NOW, back=True) == datetime(2026, 12, 1, tzinfo=UTC)
 
@@ -76,21 +76,21 @@ def test_since_when() -> None:
     (lambda text: moment_of(text, NOW), "03/04/2027", "2027-04-03", "2027-03-04"),
     (lambda text: moment_of(text, NOW), "3-4-2027", "2027-04-03", "2027-03-04"),
 ])
-def test_what_has_two_readings_is_refused_by_both(read: Any, text: str, one: str, other: str) -> None:
+def test_an_ambiguous_value_is_refused_with_both_interpretations(read: Any, text: str, one: str, other: str) -> None:
     with pytest.raises(ValueError) as refusal:
         read(text)
     assert f"'{text}' can be {one} or {other}" in str(refusal.value)
 
 
 @pytest.mark.parametrize("text", ["", " ", "many", "-5GiB", "5 XiB", "NaN", "1.", "5..5", "1.5.2", "12%", "9" * 400])
-def test_no_sizes(text: str) -> None:
+def test_invalid_sizes_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not a size; write"):
         size_of(text)
 
 
 @pytest.mark.parametrize("text", ["", "90", "1h30", "soon", "2 moons", "-5d", "1.3.27", "31.02.2027", "2027-13-01",
                                   "2027", "99999999w", "9" * 400 + "d", "2027-03-01 6pm"])
-def test_no_times(text: str) -> None:
+def test_invalid_times_and_durations_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not a time; write"):
         moment_of(text, NOW)
     with pytest.raises(ValueError):
@@ -102,7 +102,7 @@ def test_no_times(text: str) -> None:
     ("[2001:db8::/32]", "2001:db8::/32"), ("192.0.2.7:50122", "192.0.2.7"), (" '192.0.2.0 / 24' ", "192.0.2.0/24"),
     ("2001:db8::1", "2001:db8::1"), ("gate:22", "gate:22"), ("", ""),
 ])
-def test_addresses_as_they_are_copied(text: str, network: str) -> None:
+def test_pasted_addresses_are_normalized(text: str, network: str) -> None:
     assert network_text(text) == network
 
 
