@@ -41,7 +41,7 @@ def test_a_name_cannot_forge_a_line_and_lines_are_bounded():
 
 
 @given(st.text(st.characters(), max_size=30), st.text(st.characters(), max_size=30))
-def test_fields_are_members_of_the_object_and_never_take_the_place_of_its_own(text, other):
+def test_extra_fields_become_json_keys_and_never_replace_the_standard_ones(text, other):
     fields = {"path": text, "time": other, "index": 12}
     entry = record("x")
     entry.fields = fields
@@ -60,7 +60,7 @@ def test_a_name_cannot_forge_a_field():
     assert line.endswith(r'path="/a outcome=ok \"" empty="" ms=0.5')
 
 
-def test_what_nobody_catches_is_a_line_too() -> None:
+def test_uncaught_exceptions_and_warnings_are_logged_as_single_lines() -> None:
     program = """
 import logging, sys, threading, warnings
 from raftmft.logs.lines import LineFormatter, log_what_nobody_catches
