@@ -99,7 +99,7 @@ def test_a_reply_leaves_in_pieces_with_no_other_between_them(node: FakeNode) -> 
     asyncio.run(asyncio.wait_for(test(), 60))
 
 
-def test_leases_run_out_and_an_idle_worker_falls_silent() -> None:
+def test_leases_expire_and_an_idle_worker_stops_its_timer() -> None:
     async def test() -> None:
         now, notes = 0.0, list[Note]()
         pacer = Pacer(lambda want: notes.append(want.note), lambda: now)

@@ -67,7 +67,7 @@ async def run(folder: Path) -> None:
     await kept
 
 
-def test_what_is_being_copied_is_not_in_memory(tmp_path: Path) -> None:
+def test_a_chunk_is_freed_from_memory_while_it_is_being_replicated(tmp_path: Path) -> None:
     asyncio.run(asyncio.wait_for(run(tmp_path), 60))
 
 

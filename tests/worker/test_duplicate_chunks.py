@@ -17,7 +17,7 @@ from tests.support.worker.raw_client import RawSftp
 pytestmark = pytest.mark.slow
 
 
-def test_offers_go_on_while_they_are_not_in_vain_and_become_rare_when_they_are() -> None:
+def test_deduplication_offers_continue_on_hits_and_back_off_on_misses() -> None:
     repeats = DuplicateChunks()
     assert not repeats.is_offered(LEAST_OFFERED - 1)
     for _ in range(100):
@@ -36,7 +36,7 @@ def test_offers_go_on_while_they_are_not_in_vain_and_become_rare_when_they_are()
     assert repeats.is_offered(CHUNK_SIZE)
 
 
-def test_only_the_latest_repeats_are_remembered() -> None:
+def test_only_the_latest_chunk_ids_are_remembered() -> None:
     repeats = DuplicateChunks()
     ids = [number.to_bytes(32, "big") for number in range(MAX_REPEATS + 1)]
     for chunk_id in ids:
@@ -44,7 +44,7 @@ def test_only_the_latest_repeats_are_remembered() -> None:
     assert ids[0] not in repeats and all(chunk_id in repeats for chunk_id in ids[1:])
 
 
-def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(own_node: FakeNode) -> None:
+def test_a_duplicate_chunk_is_not_stored_again_but_counts_in_the_digest(own_node: FakeNode) -> None:
     node, data = own_node, os.urandom(5 * CHUNK_SIZE + 70_000)
 
     async def test(sftp: RawSftp) -> None:
@@ -68,7 +68,7 @@ def test_a_hit_is_neither_appended_nor_put_and_its_bytes_count_in_the_digest(own
     run(node, test)
 
 
-def test_a_hit_says_nothing_of_the_chunks_beside_it(own_node: FakeNode) -> None:
+def test_a_changed_chunk_between_duplicates_is_stored(own_node: FakeNode) -> None:
     node, data = own_node, os.urandom(6 * CHUNK_SIZE)
 
     async def test(sftp: RawSftp) -> None:

@@ -25,7 +25,7 @@ MIB = CHUNK_SIZE
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_nothing_is_committed_before_it_is_durable_and_held(tmp_path: Path, seed: int) -> None:
+def test_nothing_is_committed_before_it_is_durable_and_replicated(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
 
     async def main() -> None:
@@ -59,7 +59,7 @@ def test_nothing_is_committed_before_it_is_durable_and_held(tmp_path: Path, seed
     asyncio.run(main())
 
 
-def test_index_chunks_count_too(tmp_path: Path) -> None:
+def test_index_chunks_are_also_durable_before_the_commit(tmp_path: Path) -> None:
     async def main() -> None:
         account = Account(tmp_path, random.Random(1))
         upload = make(account, tmp_path, [], window=8)
@@ -75,7 +75,7 @@ def test_index_chunks_count_too(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_what_a_full_disk_does_not_take_is_kept_by_others(tmp_path: Path) -> None:
+def test_other_members_store_the_chunks_when_the_local_disk_is_full(tmp_path: Path) -> None:
     async def main() -> None:
         account, model = Account(tmp_path, random.Random(1)), bytearray()
         account.full_after = 3
@@ -126,7 +126,7 @@ def test_after_a_failed_sync_nothing_is_acknowledged_and_the_process_is_notified
     asyncio.run(main())
 
 
-def test_syncs_that_wait_are_one(tmp_path: Path) -> None:
+def test_waiting_syncs_are_coalesced(tmp_path: Path) -> None:
     async def main() -> None:
         link: Any = None
         writer = ChunkWriter(link, str(tmp_path), "w", 64 << 20, lambda text: None)

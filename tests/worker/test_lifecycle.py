@@ -38,7 +38,7 @@ def clocked_node(tmp_path: Path) -> Iterator[FakeNode]:
 
 
 @pytest.mark.timed
-def test_it_ends_within_a_second_of_the_links_end(own_node: FakeNode) -> None:
+def test_a_worker_exits_within_a_second_after_its_link_closes(own_node: FakeNode) -> None:
     begun = time.monotonic()
     own_node.link.shutdown(socket.SHUT_RDWR)
     own_node.process.wait(60)
@@ -46,7 +46,7 @@ def test_it_ends_within_a_second_of_the_links_end(own_node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
+def test_a_worker_exits_with_its_parent_even_if_the_link_stays_open(tmp_path: Path) -> None:
     """The middle process starts a worker and is killed; the link's other end is held here."""
     here, there = socket.socketpair(socket.AF_UNIX, socket.SOCK_STREAM)
     script = (
@@ -70,7 +70,7 @@ def test_it_ends_with_its_parent_even_if_the_link_lives(tmp_path: Path) -> None:
     link.close()
 
 
-def test_it_ignores_what_is_meant_for_the_node(node: FakeNode) -> None:
+def test_a_worker_ignores_sigterm_and_sigint(node: FakeNode) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         os.kill(node.process.pid, number)
     node.sftp("pwd\n")

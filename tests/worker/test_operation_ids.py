@@ -11,7 +11,7 @@ from tests.support.worker.fake_node import FakeNode, wait_for
 pytestmark = pytest.mark.slow
 
 
-def test_an_operation_has_one_id_and_each_its_own(own_node: FakeNode, tmp_path) -> None:
+def test_each_operation_has_a_unique_id(own_node: FakeNode, tmp_path) -> None:
     (tmp_path / "x").write_bytes(b"y" * 10)
     own_node.sftp(f"mkdir a\nput {tmp_path / 'x'} a/x\nrename a/x a/z\n")
     own_node.sftp("mkdir b\n")
@@ -22,7 +22,7 @@ def test_an_operation_has_one_id_and_each_its_own(own_node: FakeNode, tmp_path) 
     assert made[1].split(".")[0] != tag, "another channel has another tag"
 
 
-def test_what_an_upload_does_by_itself_goes_under_the_open_that_began_it(timed_node: FakeNode) -> None:
+def test_background_requests_of_an_upload_use_the_id_of_its_open(timed_node: FakeNode) -> None:
     async def run() -> None:
         connection = await timed_node.connect()
         client = await connection.start_sftp_client()

@@ -79,7 +79,7 @@ def test_a_damaged_or_missing_chunk_is_fetched_from_elsewhere(own_node: FakeNode
     copies.close()
 
 
-def test_a_key_of_which_only_others_have_heard_is_waited_for(own_node: FakeNode) -> None:
+def test_a_read_waits_for_a_content_key_that_the_worker_has_not_received_yet(own_node: FakeNode) -> None:
     data, settings = os.urandom(3000), own_node.ssh_settings()
     without = replace(settings, content_keys=[b"o" * 32])
 

@@ -81,7 +81,7 @@ def test_an_index_chunk_of_holes_is_stored_once() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_manifests_are_those_of_pack_ids(seed: int) -> None:
+def test_manifests_match_the_reference_implementation(seed: int) -> None:
     rng = random.Random(seed)
 
     async def main() -> None:
@@ -122,7 +122,7 @@ def test_manifests_are_those_of_pack_ids(seed: int) -> None:
     asyncio.run(main())
 
 
-def test_a_table_that_begins_again_has_the_new_base_alone() -> None:
+def test_rebasing_a_table_discards_its_earlier_changes() -> None:
     async def main() -> None:
         store = IndexStore()
         table = SlotTable(Content(store, Manifest(0)))  # type: ignore[arg-type]
@@ -134,7 +134,7 @@ def test_a_table_that_begins_again_has_the_new_base_alone() -> None:
     asyncio.run(main())
 
 
-def test_checkpoints_write_little_of_the_index_again_and_hold_few_ids() -> None:
+def test_checkpoints_rewrite_little_of_the_index_and_keep_few_inline_ids() -> None:
     """At each chunk and twice, as of a slow upload: 16 times as often as a fast one is checkpointed."""
     async def main() -> None:
         written, chunks, most = 0, 2 * IDS_PER_INDEX + 100, 0
@@ -160,7 +160,7 @@ def test_checkpoints_write_little_of_the_index_again_and_hold_few_ids() -> None:
     asyncio.run(main())
 
 
-def test_what_is_overwritten_changes_an_index_chunk_that_was_made() -> None:
+def test_overwriting_a_slot_updates_its_existing_index_chunk() -> None:
     async def main() -> None:
         store = IndexStore()
         table = SlotTable(Content(store, Manifest(0)))  # type: ignore[arg-type]
@@ -188,14 +188,14 @@ def test_what_is_overwritten_changes_an_index_chunk_that_was_made() -> None:
     asyncio.run(main())
 
 
-def test_distinct_ids_come_once_in_small_lists() -> None:
+def test_distinct_ids_are_yielded_once_in_bounded_batches() -> None:
     ids = [id_of(str(i % 300)) for i in range(1000)] + [ZERO] * 5000 + [id_of("last")]
     lists = list(distinct_ids(b"".join(ids), 128))
     assert [i for some in lists for i in some] == list(dict.fromkeys(ids))
     assert all(0 < len(some) <= 128 for some in lists) and list(distinct_ids(b"", 128)) == []
 
 
-def test_manifests_of_depth_2_that_do_not_fit_are_refused() -> None:
+def test_a_depth_2_manifest_with_the_wrong_number_of_ids_is_refused() -> None:
     assert Manifest(MAX_FILE_SIZE, 2, bytes((64 + TAIL_IDS) * ID_SIZE)).problem() is None
     assert Manifest(65 * CHUNK_SIZE, 2, bytes(2 * ID_SIZE)).problem() is None
     assert Manifest(128 * CHUNK_SIZE, 2, bytes(65 * ID_SIZE)).problem() is None
@@ -218,7 +218,7 @@ def test_index_chunks_are_made_once() -> None:
     asyncio.run(main())
 
 
-def test_the_prefix_grows_over_islands_in_any_order() -> None:
+def test_the_contiguous_prefix_grows_with_writes_in_any_order() -> None:
     for seed in range(50):
         rng = random.Random(seed)
         pieces = [(i * 10, i * 10 + 10) for i in range(30)]
@@ -232,7 +232,7 @@ def test_the_prefix_grows_over_islands_in_any_order() -> None:
         assert prefix.end == 55
 
 
-def test_a_slot_knows_what_of_it_is_stored() -> None:
+def test_a_slot_tracks_how_many_stored_bytes_are_unchanged() -> None:
     slot = Slot(bytearray(b"stored"), is_dirty=False)
     slot.write(6, memoryview(b" more"))
     assert slot.stable == 6 and slot.is_dirty
