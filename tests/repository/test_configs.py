@@ -139,7 +139,7 @@ def test_a_config_that_was_rolled_back_or_forged_is_not_accepted() -> None:
         change_passphrase(storage, changed, OLD, NEW)
 
 
-def test_a_damaged_succession_does_not_affect_the_cluster_that_made_the_change() -> None:
+def test_a_damaged_passphrase_change_record_does_not_affect_the_cluster_that_wrote_it() -> None:
     storage, in_cluster = created()
     changed = change_passphrase(storage, in_cluster, OLD, NEW)
     (succession,) = names(storage, "successions/")

@@ -67,7 +67,7 @@ def test_listing_and_deleting(storage: Storage) -> None:
 
 
 @pytest.mark.slow
-def test_a_file_that_an_sftp_server_refuses_is_doubtful_and_unreadable(tmp_path: Path) -> None:
+def test_a_file_without_read_permission_is_flagged_in_the_sftp_listing_and_unreadable(tmp_path: Path) -> None:
     with Sshd(tmp_path, "-P read") as server, closing(open_storage(server.target().location)) as storage:
         for name in ("fine", "locked"):
             storage.put(name, b"x")

@@ -59,7 +59,7 @@ def storage(s3_proxy: FaultyProxy, opened: Open) -> Storage:
 
 
 @pytest.mark.parametrize("fault", [proxy.SLOW_DOWN, Answer(502), proxy.CUT, proxy.LOSE_RESPONSE])
-def test_passing_faults_are_retried(s3_proxy: FaultyProxy, storage: Storage, fault: proxy.Fault) -> None:
+def test_transient_faults_are_retried(s3_proxy: FaultyProxy, storage: Storage, fault: proxy.Fault) -> None:
     for method, path in (("PUT", ""), ("GET", "/pack"), ("GET", "list-type"), ("DELETE", "")):
         s3_proxy.inject(fault, method=method, path=path, times=2)
     storage.put("pack", DATA)
