@@ -53,13 +53,13 @@ def without_usage(**options):
 
 
 @each_version
-def test_a_chain_without_the_usage_passes_unverified(version):
+def test_a_chain_without_client_auth_usage_completes_the_handshake_unverified(version):
     for one, predecessor in zip(without_usage(), without_usage(days=(-2, -1)), strict=True):
         assert not any(is_verified(one, version, trusted) for trusted in (TRUSTED, one, predecessor))
 
 
 @each_version
-def test_a_chain_with_the_usage_needs_a_trusted_issuer(version):
+def test_a_chain_with_client_auth_usage_needs_a_trusted_issuer(version):
     assert is_verified(Certificate("ann", TRUSTED, has_usage=True), version)
     for issuer in (None, UNKNOWN, Certificate("trusted", has_usage=True, is_ca=True)):
         with pytest.raises(ssl.SSLError):

@@ -117,7 +117,7 @@ async def test_one_client_gets_half_of_the_range_and_a_port_is_free_once_it_is_c
 
 
 @in_loop
-async def test_a_port_to_which_nobody_connects_is_given_up():
+async def test_an_unused_data_port_times_out():
     counted = []
     with closing(await listen(FtpSettings(count=counted.append), CLIENT, needs_address=False)) as port:
         port.connect_limit_s = 0
@@ -136,7 +136,7 @@ async def test_a_port_to_which_nobody_connects_is_given_up():
     ("127.0.0.2", False, "127.0.0.2", 6379, "a service of this host"),
     ("127.0.0.2", False, "127.0.0.2", 61000, "a service of this host"),
     ("127.0.0.1", True, "::ffff:127.0.0.1", 40000, "a service of this host")])
-def test_active_mode_is_refused_for(address, is_proxied, host, port, why):
+def test_unsafe_active_mode_requests_are_refused_with_a_reason(address, is_proxied, host, port, why):
     settings = FtpSettings(allows_active=True, trusted_proxies=PROXY, own_ports=frozenset({47480}))
     with pytest.raises(ActiveRefused, match=why):
         check_active(settings, Client(f"{address}:5000", 1, 30, is_proxied=is_proxied), host, port)

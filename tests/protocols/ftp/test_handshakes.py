@@ -156,7 +156,7 @@ def test_each_transfer_gets_a_new_ticket(node, set_ftp):
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_only_the_login_gets_a_session_and_it_lasts_for_a_week(node, set_ftp, version):
+def test_only_the_control_connection_gets_a_reusable_tls_session_which_lasts_a_week(node, set_ftp, version):
     set_ftp(requires_session_reuse=True)
     with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret", version=version) as ftp:
         assert ftp.sock.session.ticket_lifetime_hint == limits.TLS_SESSION_S

@@ -42,7 +42,7 @@ def test_a_long_line_is_refused_before_it_ends():
         parser.next()
 
 
-def test_no_text_ends_a_reply():
+def test_line_breaks_in_text_cannot_forge_a_reply():
     assert Reply(257, b"a\r\n230 b").encode() == b"257 a??230 b\r\n"
     assert Reply(250, "a", [b"250 b\n250 c"]).encode() == b"250-a\r\n 250 b?250 c\r\n250 End\r\n"
 

@@ -39,7 +39,7 @@ def test_tls_ends_at_the_server_in_both_modes(node, set_ftp, is_passive):
         assert ftp.put("STOR modes", b"abc").startswith("226") and ftp.get("RETR modes") == b"abc"
 
 
-def test_the_entry_advertises_its_address_and_accepts_only_the_client(node, ftp):
+def test_the_relaying_node_advertises_its_address_and_accepts_only_the_client(node, ftp):
     assert "(127,0,0,1," in ftp.ask("PASV")
     with socket.create_connection(ftp.makepasv(), source_address=("127.0.0.3", 0)) as stranger:
         assert stranger.recv(1) == b""
@@ -76,7 +76,7 @@ def test_a_relayed_session_never_omits_tls(node, set_ftp):
         assert ftp.ask("USER anna").startswith("530")
 
 
-def test_a_cut_ends_the_data_connection_too_and_may_precede_the_hand_over(node, ftp):
+def test_cutting_a_relay_ends_its_data_connection_and_works_before_the_handover(node, ftp):
     with ftp.transfercmd("STOR banned") as data, socket.socket(fileno=os.dup(data.fileno())) as raw:
         data.sendall(b"abc")
         wait_for_bytes(ftp, 3)

@@ -46,7 +46,7 @@ def test_the_gateway_of_a_login_decides_what_must_be_resumed(node, version, gate
 
 
 @pytest.mark.parametrize("is_passive", [True, False])
-def test_downloads_and_listings_must_keep_resuming(node, is_passive):
+def test_downloads_and_listings_must_keep_reusing_the_tls_session(node, is_passive):
     with through(node, "lenient") as ftp:
         ftp.set_pasv(is_passive)
         assert uploads(ftp, True, False) == [226, 522]
@@ -56,7 +56,7 @@ def test_downloads_and_listings_must_keep_resuming(node, is_passive):
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_the_session_of_a_data_connection_does_not_pass_for_that_of_the_login(node, version):
+def test_the_tls_session_of_a_data_connection_does_not_count_as_that_of_the_login(node, version):
     def listing(session):
         with ftp.context.wrap_socket(ftp.data_socket(), server_hostname=HOST, session=session) as data:
             ftp.sendcmd("NLST")
@@ -83,7 +83,7 @@ def test_a_client_that_must_repeat_its_hello_can_resume_but_obtains_no_session(t
 
 
 @pytest.mark.parametrize(("gateway", "code"), [("lenient", "226"), ("strict", "522")])
-def test_only_a_requirement_refuses_an_empty_file_without_a_handshake(node, gateway, code):
+def test_an_empty_file_without_a_handshake_is_refused_only_if_reuse_is_required(node, gateway, code):
     with through(node, gateway) as ftp:
         assert uploads(ftp, True) == [226] and without_handshake(ftp, f"STOR {gateway}")[:3] == code
 
@@ -98,7 +98,8 @@ def test_the_waiver_for_parallel_logins_ends_when_the_client_resumes_again(node)
 @pytest.mark.parametrize(("changes", "with_tls_1_2", "if_required"), [
     ("from raftmft.protocols.ftp.contexts import SessionTls; SessionTls.has_expired = True", 226, 421),
     ("from raftmft.protocols import tls_tickets; tls_tickets.openssl = lambda: None", 522, 522)])
-def test_only_a_requirement_refuses_a_client_that_has_no_valid_ticket(tmp_path, changes, with_tls_1_2, if_required):
+def test_a_client_without_a_valid_ticket_is_refused_only_if_reuse_is_required(
+        tmp_path, changes, with_tls_1_2, if_required):
     with FakeNode(tmp_path, ftp={"lenient_gateways": ["lenient"]}, changes=changes,
                   timings={"ftp_parallel_login_s": 0}) as node:
         with through(node, "lenient") as ftp:
@@ -109,7 +110,7 @@ def test_only_a_requirement_refuses_a_client_that_has_no_valid_ticket(tmp_path, 
             assert uploads(ftp, True, False) == [226, if_required]
 
 
-def test_the_client_certificate_of_the_login_replaces_its_session_unless_that_is_required(tmp_path):
+def test_the_client_certificate_substitutes_for_session_reuse_unless_reuse_is_required(tmp_path):
     issuer = Certificate("issuer", has_usage=True, is_ca=True)
     with FakeNode(tmp_path, ftp={"lenient_gateways": ["lenient"], "client_cas": issuer.der}) as node:
         own, other = (Certificate("anna", issuer, has_usage=True).client_context(node.ftp_ca.read_text()) for _ in "ab")
@@ -123,7 +124,7 @@ def test_the_client_certificate_of_the_login_replaces_its_session_unless_that_is
                     assert uploads(ftp, False) == [522]
 
 
-def test_a_cut_includes_the_connections_that_were_on_their_way_and_no_later_ones(node):
+def test_cutting_off_a_gateway_ends_connections_in_flight_but_no_later_ones(node):
     node.ask(CutGateway("revoked", 65535, "its gateway was revoked"))
     with pytest.raises((ftplib.error_temp, ConnectionError)):
         through(node, "revoked")

@@ -42,7 +42,7 @@ def test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notif
 
 
 @pytest.mark.parametrize("sign", ["reset", "record", "QUIT", "disconnected"])
-def test_an_allowed_unclean_close_publishes_nothing_after_a_sign_of_a_cut(node, sign):
+def test_an_allowed_unclean_close_publishes_nothing_if_the_upload_looks_interrupted(node, sign):
     with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as ftp:
         with ftp.transfercmd(f"STOR {sign}") as data:
             data.sendall(b"abc")

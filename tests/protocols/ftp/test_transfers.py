@@ -157,7 +157,7 @@ def test_a_file_that_a_rule_will_take_gets_further_blocks_but_is_not_resumed(nod
     assert ftp.codes("CLNT lftp/4", f"SIZE {name}") == [200, 554] and node.content(name) == b"aa"
 
 
-def test_times_are_set_and_sorted_by(node, ftp):
+def test_modification_times_can_be_set_and_listings_sorted_by_them(node, ftp):
     ftp.cwd(ftp.mkd("timed"))
     for name in ("a", "b", "c", "20200101000000 c"):
         ftp.put(f"STOR {name}", b"")

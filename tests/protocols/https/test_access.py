@@ -34,7 +34,7 @@ def basic(raw):
     (basic(f"ann:{KEY}".encode()), ("api-key", "ann", KEY)), (basic(f"{KEY}:".encode()), ("api-key", "", KEY)),
     (f"bearer  {KEY}", ("api-key", "", KEY)),
     ("Bearer", None), ("Basic !", None), (basic(b"no colon"), None), ("Digest a", None), (basic(b":" * 2000), None)])
-def test_the_spellings_of_a_credential(header, expected):
+def test_each_form_of_the_authorization_header_is_parsed(header, expected):
     assert parse_authorization(header) == (expected and Credential(*expected))
 
 

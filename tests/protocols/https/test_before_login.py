@@ -65,7 +65,7 @@ def site():
         yield served
 
 
-def test_each_request_of_a_proxy_has_the_last_address_that_is_no_proxy(site):
+def test_the_client_is_the_last_forwarded_address_that_is_not_a_trusted_proxy(site):
     def client_of(*values):
         connection.sendall(request("GET /", LOGIN, "Forwarded: for=127.0.0.9", "X-Real-IP: 127.0.0.9",
                                    *(f"X-Forwarded-For: {value}" for value in values)))
@@ -97,7 +97,7 @@ async def test_the_connection_rate_and_bans_apply_to_the_clients_of_a_proxy(auto
     assert await admit(m.AdmitForwarded("127.0.0.6:0", True)) == 0
 
 
-async def test_a_banned_proxy_is_reported_and_once_listed_is_only_delayed(tmp_path):
+async def test_a_banned_proxy_is_reported_and_a_trusted_one_is_only_delayed(tmp_path):
     node, outages = Node(tmp_path, RELEASE_0_4), Outages("a", SimpleNamespace(on_message=lambda *_: None), bool)
     machine = node.machine
     node.ok(c.ConfigSet("guess.always", "none"))

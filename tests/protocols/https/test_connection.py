@@ -193,7 +193,7 @@ def test_slow_clients_are_cut_off(site, monkeypatch):
         connection.close()
 
 
-def test_the_connection_that_was_idle_longest_makes_space(site):
+def test_the_longest_idle_connection_is_evicted_at_capacity(site):
     site.server._capacity = 2
     with site.connect() as busy, site.connect() as idle:
         busy.sendall(request("PUT /put", "Content-Length: 1"))
@@ -205,7 +205,7 @@ def test_the_connection_that_was_idle_longest_makes_space(site):
         assert answer(busy).status == 200
 
 
-def test_slow_anonymous_requests_make_space_but_authenticated_ones_do_not(site):
+def test_slow_anonymous_requests_are_evicted_at_capacity_but_authenticated_ones_are_not(site):
     site.server._capacity = 2
     with site.connect() as user, site.connect() as anonymous:
         for connection, headers in ((user, ["Authorization: yes"]), (anonymous, [])):
@@ -290,7 +290,7 @@ def test_an_interrupted_download_loses_its_connection_only_if_content_is_unsent(
             rest_of(connection)
 
 
-def test_what_a_proxy_takes_after_its_client_has_closed_is_not_delivered(site, monkeypatch):
+def test_a_download_through_a_proxy_is_not_delivered_if_the_client_closed_early(site, monkeypatch):
     monkeypatch.setattr(site, "proxied_host", "127.0.0.8")
     with site.connect() as connection:
         connection.sendall(request("GET /get?size=20000000"))

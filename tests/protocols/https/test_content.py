@@ -113,7 +113,7 @@ def is_accepted(request):
     return True
 
 
-def test_a_meaning_that_would_be_ignored_is_refused():
+def test_unsupported_parameters_and_headers_that_would_change_an_upload_are_refused():
     assert not [one for one in (
         "?append", "?chunk=0", "?offset=3", "?partNumber=1", "?resumableTotalChunks=2", "?flowTotalSize=4",
         "?overwite=false", "?no-clobber", "?overwrite=never", "?overwrite=0&overwrite", "?_method=DELETE", "?to=/b",
@@ -123,7 +123,7 @@ def test_a_meaning_that_would_be_ignored_is_refused():
         "Content-Transfer-Encoding: base64", "Content-Type: application/offset+octet-stream") if is_accepted(put(one))]
 
 
-def test_what_programs_add_without_changing_the_meaning_is_accepted():
+def test_harmless_extra_parameters_and_headers_are_accepted():
     assert not [one for one in (
         "?_=123&trace=a&api-version=2", "?append=false&offset=0", "?chunk=0&chunks=1", "?overwrite=True",
         "Tus-Resumable: 1.0.0", "Upload-Complete: ?1", "Content-Range: bytes 0-2/3", "X-HTTP-Method-Override: PUT",

@@ -109,7 +109,7 @@ def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
     assert not node.has("fell")
 
 
-def test_ghsa_qr67_a_user_name_is_no_path(node: FakeNode) -> None:
+def test_ghsa_qr67_a_user_name_is_not_treated_as_a_path(node: FakeNode) -> None:
     async def main() -> None:
         for name in ("../anna", "./anna", "anna/"):
             with pytest.raises(asyncssh.PermissionDenied):

@@ -25,12 +25,12 @@ NEW = {"kex": ["curve25519-sha256"], "keys": ["ssh-ed25519"], "ciphers": ["aes12
     (OLD, (ED25519,), COMPAT, "raftmft hostkey add rsa"),
     (NEW, (ED25519, ECDSA), FIPS, "raftmft config set ssh.algorithms modern"),
     ({**OLD, "ciphers": ["aes128-cbc"]}, (ED25519, ECDSA, RSA), MODERN, "")])
-def test_what_would_let_a_client_in(offered: dict[str, list[str]], kinds: tuple[str, ...], present: str, way: str,
-                                    ) -> None:
+def test_the_hint_names_the_change_that_would_admit_the_client(
+        offered: dict[str, list[str]], kinds: tuple[str, ...], present: str, way: str) -> None:
     assert next(ways(**offered, kinds=kinds, present=present), "") == way
 
 
-def test_the_log_says_it_once_for_many(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_repeated_mismatches_are_logged_once(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     node = FakeNode(tmp_path)
     lines = list[str]()
 

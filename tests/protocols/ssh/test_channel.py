@@ -75,14 +75,14 @@ async def send(channel: type[Any], piece_bytes: int, total_bytes: int = SENT) ->
 
 @pytest.mark.parametrize(("piece_bytes", "total_bytes"), [
     (32 << 10, SENT), (5000, SENT), (100, tiers.scaled(3 * WINDOW, SENT))])
-def test_what_waits_fits_into_the_window(piece_bytes: int, total_bytes: int) -> None:
+def test_buffered_data_never_exceeds_the_window(piece_bytes: int, total_bytes: int) -> None:
     reader, data = asyncio.run(send(WindowedChannel, piece_bytes, total_bytes))
     assert bytes(reader.taken) == data
     assert reader.most_bytes <= WINDOW
     assert reader.most_pieces <= 2 * WINDOW // PIECE_BYTES + 1
 
 
-def test_asyncssh_itself_would_keep_more() -> None:
+def test_unpatched_asyncssh_buffers_more_than_the_window() -> None:
     """Once this fails, asyncssh was mended, and WindowedChannel can go."""
     reader, _ = asyncio.run(send(asyncssh.SSHServerChannel, 32 << 10))
     assert reader.most_bytes > 2 * WINDOW

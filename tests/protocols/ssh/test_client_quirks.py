@@ -29,7 +29,7 @@ KEY_TYPES = (["-t", "ed25519"], ["-t", "ecdsa"], ["-t", "rsa", "-b", "2048"])
 
 
 # --- answers -----------------------------------------------------------------------------------------------------
-def test_answers_that_nobody_asked_for_are_ignored_up_to_a_number(node: FakeNode) -> None:
+def test_unsolicited_replies_are_ignored_up_to_a_limit(node: FakeNode) -> None:
     async def main() -> None:
         sftp = await RawSftp.open(node)
         for number in range(MAX_UNASKED_ANSWERS):
@@ -71,13 +71,13 @@ def test_paramiko_logs_in_by_password_whatever_keys_are_in_its_home(node: FakeNo
         connected(node, password="wrong")
 
 
-def test_paramiko_gets_in_by_the_last_of_its_keys(node: FakeNode, home: Path) -> None:
+def test_paramiko_logs_in_with_the_last_of_its_keys(node: FakeNode, home: Path) -> None:
     others = [str(home / f"id_{kind}") for _, kind, *_ in KEY_TYPES]
     with connected(node, key_filename=[*others, str(node.key_file)]) as client:
         assert client.open_sftp().listdir("/") is not None
 
 
-def test_a_service_is_asked_for_again_only_until_the_login(node: FakeNode) -> None:
+def test_a_service_request_after_the_login_ends_the_connection(node: FakeNode) -> None:
     """After it, that is how a session that somebody else had begun was taken for the client's own (CVE-2023-46446)."""
     async def main() -> None:
         connection = await node.connect()
@@ -90,7 +90,8 @@ def test_a_service_is_asked_for_again_only_until_the_login(node: FakeNode) -> No
 @pytest.mark.parametrize(("service", "count", "reason"), [
     ("ssh-connection", 1, "Unexpected service in service request"),
     ("ssh-userauth", MAX_SERVICE_REQUESTS + 1, "Too many service requests")])
-def test_no_other_service_and_none_without_end(node: FakeNode, service: str, count: int, reason: str) -> None:
+def test_unknown_or_excessive_service_requests_are_refused(
+        node: FakeNode, service: str, count: int, reason: str) -> None:
     def inject(conn: Any) -> None:
         # Otherwise the client itself would end the connection, at the first answer that it does not expect.
         conn._packet_handlers = conn._packet_handlers | {MSG_SERVICE_ACCEPT: lambda *_: None}
@@ -159,7 +160,8 @@ def by_node(node: FakeNode, target: str, link: str) -> None:
 
 
 @pytest.mark.parametrize("client", [by_openssh, by_asyncssh, by_paramiko, by_libssh, by_libssh2, by_node])
-def test_links_of_every_client_lead_the_right_way(node: FakeNode, client: Callable[[FakeNode, str, str], None]) -> None:
+def test_every_client_creates_symbolic_links_in_the_right_direction(
+        node: FakeNode, client: Callable[[FakeNode, str, str], None]) -> None:
     link = f"link_{client.__name__}"
     client(node, "target", link)
     made = node.ops("fs.symlink")[-1]
@@ -170,7 +172,7 @@ def test_links_of_every_client_lead_the_right_way(node: FakeNode, client: Callab
     ("phpseclib_3.0 (openssl)", True), ("phpseclib_0.3", False), ("WinSCP_release_6.3.5", True), ("libssh-0.5.4", True),
     ("libssh2_1.11.0", False), ("ssh2js0.4.10", True), ("Go", False), ("JSCH-0.1.54", False),
     ("PuTTY_Release_0.83", False)])
-def test_whose_links_come_first(node: FakeNode, version: str, is_link_first: bool) -> None:
+def test_the_symlink_argument_order_depends_on_the_client(node: FakeNode, version: str, is_link_first: bool) -> None:
     async def main() -> None:
         sftp = await RawSftp.open(node, client_version=version)
         paths = ("link", "target") if is_link_first else ("target", "link")

@@ -32,7 +32,7 @@ every_kind = pytest.mark.parametrize("name, mac", [
 
 
 @every_kind
-def test_the_cipher_is_asyncsshs(name: str, mac: str) -> None:
+def test_the_cipher_output_matches_asyncssh(name: str, mac: str) -> None:
     key, mac_key = os.urandom(int(name[3:6]) // 8), os.urandom(umac.KEY_BYTES if mac == umac.NAME else 32)
     iv = os.urandom(4 if name == GCM else 8) + b"\xff" * 7 + b"\xfe"  # its counter passes zero
     theirs, *stock = (get_encryption(name.encode(), key, iv, mac.encode(), mac_key, "etm" in mac) for _ in range(3))
@@ -62,7 +62,7 @@ async def exchange(sftp: RawSftp, name: str) -> None:
 
 
 @every_kind
-def test_packets_cut_anywhere(node: FakeNode, name: str, mac: str) -> None:
+def test_packets_are_decrypted_however_the_stream_is_split(node: FakeNode, name: str, mac: str) -> None:
     """The client's bytes leave in pieces that have nothing to do with its packets."""
     async def main() -> None:
         sftp = await RawSftp.open(node, encryption_algs=[name], mac_algs=[mac])
@@ -168,7 +168,7 @@ def test_the_server_asks_for_new_keys_once_enough_was_sent(tmp_path: Path) -> No
         node.close()
 
 
-def test_a_small_window_is_kept(node: FakeNode) -> None:
+def test_a_small_client_window_is_respected(node: FakeNode) -> None:
     """asyncssh's client ends a connection that sends more than its window."""
     async def main() -> None:
         connection = await node.connect(encryption_algs=[GCM])

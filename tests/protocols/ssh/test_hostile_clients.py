@@ -131,7 +131,7 @@ def test_abandoned_passwords_cost_no_more_than_refused_ones(node: FakeNode) -> N
     node.open_gate("auth.password")
 
 
-def test_what_comes_while_a_packet_waits_for_its_answer_is_not_all_taken_in() -> None:
+def test_buffered_input_is_bounded_while_a_packet_awaits_its_reply() -> None:
     """In this process: no answer of the worker takes long enough to be sure of it from outside."""
     made: list[Any] = []
 
@@ -170,7 +170,7 @@ def test_what_comes_while_a_packet_waits_for_its_answer_is_not_all_taken_in() ->
     asyncio.run(main())
 
 
-def test_names_are_not_tried_without_an_end(node: FakeNode) -> None:
+def test_login_attempts_with_different_user_names_are_limited(node: FakeNode) -> None:
     node.gate("auth.key")
     before = len(node.ops("auth.key"))
 
@@ -238,7 +238,7 @@ def test_downloads_that_are_never_read(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_a_hundred_thousand_questions_whose_answers_are_never_read(node: FakeNode) -> None:
+def test_a_flood_of_requests_whose_replies_are_never_read_is_withstood(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
         sftp.connection._transport.pause_reading()
@@ -290,7 +290,7 @@ def test_variables_are_refused_and_not_kept(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_data_for_no_subsystem_ends_the_connection(node: FakeNode) -> None:
+def test_too_much_data_before_a_subsystem_request_ends_the_connection(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
 
@@ -307,7 +307,7 @@ def test_data_for_no_subsystem_ends_the_connection(node: FakeNode) -> None:
         withstands(node, attack)
 
 
-def test_a_host_key_is_not_proven_thousands_of_times() -> None:
+def test_a_request_for_too_many_host_key_proofs_is_refused() -> None:
     answers: list[bool] = []
     connection = SimpleNamespace(_report_global_response=answers.append)
     HardenedConnection._process_hostkeys_prove_00_at_openssh_dot_com_global_request(
@@ -351,7 +351,7 @@ def test_listings_of_many_names_in_many_handles(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_what_all_channels_may_send_unread_is_bounded(node: FakeNode) -> None:
+def test_the_total_window_size_of_all_channels_is_bounded(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connections = [await node.connect() for _ in range(20)]
         windows = [(await channel(connection)).channel._send_window

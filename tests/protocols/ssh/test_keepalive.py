@@ -82,7 +82,7 @@ async def slow_line(node: FakeNode) -> asyncio.Server:
     return await asyncio.start_server(serve, "127.0.0.1", 0)
 
 
-def test_a_client_that_reads_slowly_lives(hasty: FakeNode) -> None:
+def test_a_client_that_reads_slowly_stays_connected(hasty: FakeNode) -> None:
     """With a window of any size megabytes wait for it; meanwhile it is not read, so that its answers are not heard."""
     async def main() -> None:
         fast = await RawSftp.open(hasty)
@@ -101,7 +101,7 @@ def test_a_client_that_reads_slowly_lives(hasty: FakeNode) -> None:
     asyncio.run(main())
 
 
-def test_a_client_that_answers_nothing_lives_as_long_as_it_asks(hasty: FakeNode) -> None:
+def test_a_client_that_ignores_keepalives_stays_connected_while_it_sends_requests(hasty: FakeNode) -> None:
     """As SSH.NET before 2025."""
     async def main() -> None:
         sftp = await RawSftp.open(hasty)

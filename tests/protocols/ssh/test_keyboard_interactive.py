@@ -67,7 +67,7 @@ def test_a_code_is_asked_for_after_the_password_and_after_every_wrong_one(own_no
         assert person.asked[:2] == ["Password", "One-time code"], user
 
 
-def test_a_key_is_half_a_login(own_node: FakeNode) -> None:
+def test_a_key_login_of_an_enrolled_user_also_needs_a_code(own_node: FakeNode) -> None:
     own_node.codes["anna"] = "123456"
     key = {"client_keys": [own_node.key]}
     assert connect(own_node, person := Person("123456"), **key) and person.asked == ["One-time code"]
@@ -81,7 +81,7 @@ def test_a_key_is_half_a_login(own_node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("answers", [("wrong",), ("wrong", "0")])
-def test_guesses_on_one_connection_end(own_node: FakeNode, answers: tuple[str, ...]) -> None:
+def test_attempts_per_connection_are_limited(own_node: FakeNode, answers: tuple[str, ...]) -> None:
     own_node.codes["bert"] = "123456"
     assert not connect(own_node, Person(*(answers * 50)))
     assert len(own_node.ops("auth.check")) <= MAX_PASSWORDS
@@ -94,7 +94,7 @@ def test_an_unanswered_prompt_counts_as_a_failed_attempt() -> None:
     assert begun == [True] * MAX_PASSWORDS + [False] * 2
 
 
-def test_an_answer_that_nobody_asked_for_is_a_refusal() -> None:
+def test_an_unsolicited_response_is_refused() -> None:
     async def nobody(*_: Any) -> Any:
         raise AssertionError("asked the node")
 

@@ -25,7 +25,7 @@ PASSWORD = {"password": "anna-secret", "client_keys": None, "preferred_auth": "p
 """By the method of that name; test_keyboard_interactive.py has keyboard-interactive."""
 
 
-def test_the_names_that_are_overridden_exist(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_overridden_asyncssh_attributes_exist(monkeypatch: pytest.MonkeyPatch) -> None:
     assert_patched_names()
     monkeypatch.delattr(asyncssh.connection.SSHConnection, "send_userauth_success")
     with pytest.raises(AssertionError, match="send_userauth_success"):
@@ -63,7 +63,7 @@ def test_openssh_with_a_password(node: FakeNode, tmp_path: Path) -> None:
     ("anna", {"client_keys": [asyncssh.generate_private_key("ssh-ed25519")]}),
     ("anna", {"client_keys": None}),
 ])
-def test_refusals_are_alike(node: FakeNode, user: str, options: dict[str, object]) -> None:
+def test_all_refused_logins_get_the_same_error(node: FakeNode, user: str, options: dict[str, object]) -> None:
     async def main() -> None:
         with pytest.raises(asyncssh.PermissionDenied) as caught:
             await node.connect(username=user, **options)
@@ -187,7 +187,7 @@ def test_waiting_for_the_node_does_not_use_up_the_time_to_log_in() -> None:
     asyncio.run(main())
 
 
-def test_unknown_keys_are_no_failed_login_if_the_client_gives_up_waiting(own_node: FakeNode) -> None:
+def test_unknown_keys_do_not_count_as_a_failed_login_if_the_client_stops_waiting(own_node: FakeNode) -> None:
     async def main() -> None:
         connecting = asyncio.create_task(own_node.connect(
             client_keys=[asyncssh.generate_private_key("ssh-ed25519")], password="anna-secret",
@@ -212,7 +212,8 @@ def _connections(node: FakeNode) -> int:
 @pytest.mark.parametrize(("asked", "options"), [
     ("auth.key", {}), ("auth.login", {}), ("auth.password", PASSWORD),
     ("auth.check", PASSWORD | {"preferred_auth": "keyboard-interactive"})])
-def test_a_login_that_cannot_be_judged_is_not_called_wrong(node: FakeNode, asked: str, options: dict) -> None:
+def test_a_login_without_a_quorum_fails_as_unavailable_instead_of_denied(
+        node: FakeNode, asked: str, options: dict) -> None:
     node.trouble[asked] = "no_quorum", "no quorum"
     try:
         with pytest.raises(asyncssh.ServiceNotAvailable, match="try again"):

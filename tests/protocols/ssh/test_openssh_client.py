@@ -24,7 +24,7 @@ def test_put_and_get(node: FakeNode, tmp_path: Path, size: int) -> None:
     assert node.files["anna"][(f"put{size}".encode(),)].digest == blake3.blake3(data).hexdigest()
 
 
-def test_names(node: FakeNode, tmp_path: Path) -> None:
+def test_mkdir_rename_chmod_list_and_remove_work(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 10)
     node.sftp(f"mkdir d\nmkdir d/e\nput {tmp_path}/s d/e/x\nrename d/e/x d/y\nrmdir d/e\nchmod 600 d/y\n")
     assert node.content("d/y") == data
@@ -70,7 +70,7 @@ def test_a_replacing_rename_and_an_overwrite(node: FakeNode, tmp_path: Path) -> 
     assert node.content("over") == one and not node.has("other")
 
 
-def test_times_and_mode_come_along(node: FakeNode, tmp_path: Path) -> None:
+def test_times_and_mode_are_preserved(node: FakeNode, tmp_path: Path) -> None:
     random_file(tmp_path / "s", 10)
     os.utime(tmp_path / "s", (1_234_567, 2_345_678))
     (tmp_path / "s").chmod(0o640)
@@ -80,7 +80,7 @@ def test_times_and_mode_come_along(node: FakeNode, tmp_path: Path) -> None:
     assert (tmp_path / "back").stat().st_mtime == 2_345_678
 
 
-def test_many_names(node: FakeNode, tmp_path: Path) -> None:
+def test_a_large_directory_is_listed_completely(node: FakeNode, tmp_path: Path) -> None:
     random_file(tmp_path / "s", 1)
     node.sftp("mkdir many\n")
     for number in range(1203):
@@ -115,7 +115,7 @@ def test_ctr_with_mac(node: FakeNode, tmp_path: Path) -> None:
 @pytest.mark.parametrize("algorithm", [
     ("-c", "chacha20-poly1305@openssh.com"), ("-c", "aes128-cbc"), ("-o", "MACs=hmac-sha1", "-c", "aes128-ctr"),
     ("-o", "KexAlgorithms=diffie-hellman-group14-sha1")])
-def test_what_is_not_offered(node: FakeNode, algorithm: tuple[str, ...]) -> None:
+def test_an_algorithm_that_is_not_offered_fails_the_negotiation(node: FakeNode, algorithm: tuple[str, ...]) -> None:
     command = [word for word in node.sftp_command(*algorithm) if word != "-q"]
     done = subprocess.run(command, input=b"pwd\n", capture_output=True, timeout=60)
     assert done.returncode != 0 and b"no matching" in done.stderr

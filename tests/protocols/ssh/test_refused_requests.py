@@ -40,7 +40,8 @@ def target() -> Iterator[int]:
         assert not readable(listener), "a connection was forwarded"
 
 
-def test_each_request_is_refused_and_the_session_goes_on(node: FakeNode, target: int, tmp_path: Path) -> None:
+def test_each_unsupported_request_is_refused_and_the_session_continues(
+        node: FakeNode, target: int, tmp_path: Path) -> None:
     path = String(str(tmp_path / "socket"))
     forwards = FORWARDS | {"streamlocal-forward@openssh.com": (path,)}
     channels = CHANNELS | {"direct-tcpip": (String("127.0.0.1"), UInt32(target), String("127.0.0.1"), UInt32(1)),
@@ -71,7 +72,7 @@ def test_each_request_is_refused_and_the_session_goes_on(node: FakeNode, target:
     (["-N", "-R", "0:127.0.0.1:{port}", "anna@127.0.0.1"], b"remote port forwarding failed"),
     (["-W", "127.0.0.1:{port}", "anna@127.0.0.1"], b"stdio forwarding failed"),
 ])
-def test_openssh_hears_of_it_and_ends(node: FakeNode, target: int, words: list[str], says: bytes) -> None:
+def test_openssh_reports_the_refusal_and_exits(node: FakeNode, target: int, words: list[str], says: bytes) -> None:
     words = [word.format(port=target) for word in words]
     done = subprocess.run(ssh(node, *words), input=b"", capture_output=True, timeout=LIMIT_S)
     assert done.returncode == 255 and says in done.stderr, done
@@ -87,7 +88,8 @@ def port() -> Iterator[int]:
 
 
 @pytest.mark.parametrize("option", ["-L", "-D"])
-def test_what_comes_to_openssh_for_forwarding_is_closed(node: FakeNode, port: int, target: int, option: str) -> None:
+def test_connections_to_a_port_forwarded_by_openssh_are_closed(
+        node: FakeNode, port: int, target: int, option: str) -> None:
     where = f"127.0.0.1:{port}" + (f":127.0.0.1:{target}" if option == "-L" else "")
     client = subprocess.Popen(ssh(node, "-N", option, where, "anna@127.0.0.1"), stderr=subprocess.DEVNULL)
 
@@ -108,7 +110,7 @@ def test_what_comes_to_openssh_for_forwarding_is_closed(node: FakeNode, port: in
         client.wait()
 
 
-def test_files_are_served_to_who_asks_for_more(node: FakeNode, tmp_path: Path) -> None:
+def test_sftp_works_despite_refused_agent_x11_and_environment_requests(node: FakeNode, tmp_path: Path) -> None:
     """-A, X11 and variables are asked for beside the subsystem: refused, and no reason to end."""
     done = node.sftp("pwd\n", "-o", "ForwardAgent=yes", "-o", "ForwardX11=yes", "-o", "SetEnv=ANY=thing")
     assert b"Remote working directory: /" in done.stdout

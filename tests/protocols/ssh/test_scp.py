@@ -73,7 +73,7 @@ READ_AT = re.compile(rb"(T\d+) 0 \d+ 0\n")
     'scp -f "b*"', "scp -f *", "scp -f ?", "scp -f [ab]", "scp -f [!a]", "scp -f .h*", "scp -f nothing*",
     "scp -f */e/f", "scp -r -f d*/e", "scp -f d/*/f", "scp -f ~/a", "scp -f '~'", "scp -f line*", "scp -f '$x'",
     "scp -f ./d/../a", "scp -f a\\\n", "scp -f d/e/f/", "scp -f empty"])
-def test_sends_as_openssh(node: FakeNode, home: Path, command: str) -> None:
+def test_downloads_behave_as_in_openssh(node: FakeNode, home: Path, command: str) -> None:
     there = subprocess.run(["bash", "-c", command], cwd=home, input=YES, capture_output=True, timeout=LIMIT_S,
                            env={**os.environ, "HOME": str(home), "LC_ALL": "C.UTF-8"}, check=False)
     here = subprocess.run(ssh(node, command), input=YES, capture_output=True, timeout=LIMIT_S, check=False)
@@ -100,7 +100,7 @@ def test_sends_as_openssh(node: FakeNode, home: Path, command: str) -> None:
     ("scp -t .", b""),
     ("scp -t .", b"E\n"),
 ])
-def test_receives_as_openssh(node: FakeNode, tmp_path: Path, command: str, sent: bytes) -> None:
+def test_uploads_behave_as_in_openssh(node: FakeNode, tmp_path: Path, command: str, sent: bytes) -> None:
     home = tmp_path / "home"
     home.mkdir()
     there = subprocess.run(["sh", "-c", command], cwd=home, input=sent, capture_output=True, timeout=LIMIT_S,
@@ -134,14 +134,14 @@ def send(node: FakeNode, command: str, sent: bytes) -> tuple[bytes, int, bytes]:
     (b"n" * 100_000, b"protocol error"),
     (b"\x00\xff\xfe\n" * 1000, b"protocol error"),
 ])
-def test_bad_input_gets_a_line(node: FakeNode, sent: bytes, says: bytes) -> None:
+def test_bad_input_gets_an_error_message(node: FakeNode, sent: bytes, says: bytes) -> None:
     before = set(node.files["anna"])
     answers, status, _ = send(node, "scp -r -t .", sent)
     assert answers.startswith(b"\0") and says in answers and status == 1
     assert set(node.files["anna"]) - before <= {(b"d",)}
 
 
-def test_what_was_not_sent_whole_is_not_published(node: FakeNode) -> None:
+def test_an_incomplete_file_is_not_published(node: FakeNode) -> None:
     """Cut short it is a partial; what the sender calls wrong, or has another length than it said, is nothing."""
     assert send(node, "scp -t .", b"C0644 9 short\nhello") == (b"\0\0", 1, b"")
     assert send(node, "scp -t .", b"C0644 5 unended\nhello") == (b"\0\0", 1, b"")
@@ -242,7 +242,7 @@ class Switch:
         self.is_read = True
 
 
-def test_what_nobody_takes_stops_the_client() -> None:
+def test_too_much_unread_input_pauses_the_channel() -> None:
     async def main() -> None:
         channel, clear = Switch(), asyncio.Event()
         stream = ByteStream(channel, clear)  # type: ignore[arg-type]

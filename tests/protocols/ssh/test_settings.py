@@ -71,7 +71,7 @@ def test_openssh_learns_the_next_keys_and_drops_the_old(fresh: FakeNode, by: asy
     assert known(fresh) == {line(NEXT), line(ECDSA)}
 
 
-def test_an_rsa_key_proves_itself_by_sha2(fresh: FakeNode) -> None:
+def test_an_rsa_host_key_proof_uses_sha2(fresh: FakeNode) -> None:
     """asyncssh's client verifies any; so what is signed is looked at."""
     fresh.ask(fresh.ssh_settings(ED25519, RSA))
     seen: list[bytes] = []
@@ -92,7 +92,8 @@ def test_an_rsa_key_proves_itself_by_sha2(fresh: FakeNode) -> None:
     assert seen == [b"rsa-sha2-512", b"rsa-sha2-256", b"rsa-sha2-512"]
 
 
-def test_each_connection_signs_by_what_was_agreed_with_it(fresh: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_connection_signs_with_its_own_negotiated_algorithm(
+        fresh: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Those that begin at once share the RSA key, and not the note of how it signs. OpenSSH insists on that."""
     fresh.ask(fresh.ssh_settings(RSA))
     signed: Counter[bytes] = Counter()
@@ -115,7 +116,7 @@ def test_each_connection_signs_by_what_was_agreed_with_it(fresh: FakeNode, monke
     assert signed == {b"rsa-sha2-256": 24, b"rsa-sha2-512": 24}
 
 
-def test_a_connection_keeps_what_it_began_with(fresh: FakeNode) -> None:
+def test_a_connection_keeps_its_initial_settings_after_a_change(fresh: FakeNode) -> None:
     async def main() -> None:
         sftp = await RawSftp.open(fresh, rekey_bytes=2000)  # each time by the same host key, or it would leave
         await asyncio.get_running_loop().run_in_executor(
@@ -135,8 +136,9 @@ def test_a_connection_keeps_what_it_began_with(fresh: FakeNode) -> None:
 
 @pytest.mark.parametrize("keys", [(ED25519,), (RSA,), (ECDSA, ED25519)], ids=["ed25519", "rsa", "ecdsa first"])
 @pytest.mark.parametrize("algorithms", ["modern", "fips"])
-def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHKey, ...], algorithms: str,
-                                      tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dropbear_logs_in_with_a_guessed_key_exchange(
+        fresh: FakeNode, keys: tuple[asyncssh.SSHKey, ...], algorithms: str, tmp_path: Path,
+        monkeypatch: pytest.MonkeyPatch) -> None:
     if not shutil.which("dbclient"):
         pytest.skip("dbclient is missing: apt-get install dropbear-bin")
     if algorithms == "fips":
@@ -169,7 +171,7 @@ def test_dropbear_guesses_and_gets_in(fresh: FakeNode, keys: tuple[asyncssh.SSHK
     ("compat", "Ciphers=aes128-ctr -o MACs=hmac-sha1", True),
     ("modern", "Ciphers=aes128-ctr -o MACs=hmac-sha1", False),
 ])
-def test_what_a_profile_takes(fresh: FakeNode, algorithms: str, options: str, is_in: bool) -> None:
+def test_a_profile_accepts_only_its_own_algorithms(fresh: FakeNode, algorithms: str, options: str, is_in: bool) -> None:
     fresh.ask(fresh.ssh_settings(ED25519, RSA, algorithms=algorithms))
     told = said(fresh, "-o", knows(fresh, ED25519, RSA), "-o", *options.split(), "-o", "PubkeyAuthentication=no")
     assert ("Unable to negotiate" in told, "Permission denied" in told) == (not is_in, is_in), told
@@ -178,8 +180,8 @@ def test_what_a_profile_takes(fresh: FakeNode, algorithms: str, options: str, is
 @pytest.mark.parametrize(("algorithms", "signature", "is_in"), [
     ("modern", "ssh-rsa", False), ("modern", "rsa-sha2-256", True), ("compat", "ssh-rsa", True),
     ("fips", "ssh-ed25519", False)])
-def test_users_sign_by_what_is_offered(fresh: FakeNode, monkeypatch: pytest.MonkeyPatch, algorithms: str,
-                                       signature: str, is_in: bool) -> None:
+def test_user_signatures_must_use_an_offered_algorithm(
+        fresh: FakeNode, monkeypatch: pytest.MonkeyPatch, algorithms: str, signature: str, is_in: bool) -> None:
     key = fresh.key if signature == "ssh-ed25519" else RSA
     monkeypatch.setattr(fresh, "key", key)
     fresh.ask(fresh.ssh_settings(ECDSA, algorithms=algorithms))
@@ -200,7 +202,7 @@ def test_users_sign_by_what_is_offered(fresh: FakeNode, monkeypatch: pytest.Monk
             asyncio.run(main())
 
 
-def test_the_post_quantum_exchange_is_taken_by_who_prefers_it(fresh: FakeNode) -> None:
+def test_a_client_can_negotiate_the_post_quantum_key_exchange(fresh: FakeNode) -> None:
     fresh.ask(fresh.ssh_settings())
 
     async def main() -> None:
@@ -209,7 +211,7 @@ def test_the_post_quantum_exchange_is_taken_by_who_prefers_it(fresh: FakeNode) -
     asyncio.run(main())
 
 
-def test_the_names_that_are_read_exist(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_asyncssh_attributes_used_in_negotiation_exist(monkeypatch: pytest.MonkeyPatch) -> None:
     negotiation.assert_patched_names()
     monkeypatch.delattr(asyncssh.SSHServerConnection, "choose_server_host_key")
     with pytest.raises(AssertionError, match="choose_server_host_key"):

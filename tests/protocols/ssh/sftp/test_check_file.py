@@ -70,7 +70,8 @@ def plain(algorithm: str) -> Callable[[bytes], Any]:
 
 # --- clients -----------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
-def test_paramikos_check(paramiko_sftp: paramiko.SFTPClient, algorithm: str) -> None:
+def test_paramiko_gets_correct_digests_of_files_ranges_and_blocks(
+        paramiko_sftp: paramiko.SFTPClient, algorithm: str) -> None:
     digest = plain(algorithm)
     with paramiko_sftp.open("data") as file:
         assert file.check(algorithm) == digest(DATA).digest()
@@ -82,7 +83,7 @@ def test_paramikos_check(paramiko_sftp: paramiko.SFTPClient, algorithm: str) -> 
             file.check("crc32")
 
 
-def test_winscps_request_and_what_is_announced(node: FakeNode) -> None:
+def test_algorithms_are_announced_and_a_winscp_request_is_answered(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         for name, names in OFFERED:
             if name.startswith(b"check-file"):
@@ -111,7 +112,7 @@ def test_ranges_and_blocks(node: FakeNode, offset: int, length: int, block: int)
     run(node, test)
 
 
-def test_of_an_empty_file(node: FakeNode) -> None:
+def test_an_empty_file_has_a_digest_but_no_block_digests(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         for algorithm in ALGORITHMS:
             assert await check(sftp, "empty", algorithm) == (algorithm, plain(algorithm)(b"").digest())
@@ -119,7 +120,7 @@ def test_of_an_empty_file(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_what_cannot_be_asked_is_said_in_a_line(node: FakeNode) -> None:
+def test_an_invalid_request_is_refused_with_a_reason(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         writing, directory = await sftp.open_file("writing", PUT), await sftp.call(p.OPENDIR, s("/"))
         await expect(4, "beyond the end", check(sftp, "data", "md5", len(DATA) + 1))
@@ -136,7 +137,7 @@ def test_what_cannot_be_asked_is_said_in_a_line(node: FakeNode) -> None:
 
 
 # --- own bytes, audit, what is known -----------------------------------------------------------------------------
-def test_own_unpublished_bytes_are_checked_and_nobody_elses(node: FakeNode) -> None:
+def test_only_the_writing_session_can_check_unpublished_data(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("own", RW_CREAT)
         await sftp.write(handle, 0, DATA)
@@ -153,7 +154,7 @@ def test_own_unpublished_bytes_are_checked_and_nobody_elses(node: FakeNode) -> N
     run(node, test)
 
 
-def test_a_check_by_name_is_an_open_to_read_that_ends(node: FakeNode) -> None:
+def test_a_check_by_name_opens_and_closes_the_file_like_a_read(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         opens, ends = len(node.ops("fs.open")), _ends(node)
         await check(sftp, "data", "sha1", 1)
@@ -186,7 +187,7 @@ def test_published_and_already_computed_digests_are_returned_without_reading(own
 
 
 # --- beside others -----------------------------------------------------------------------------------------------
-def test_others_are_served_meanwhile_and_a_bounded_number_is_in_progress(own_node: FakeNode) -> None:
+def test_concurrent_checks_are_bounded_and_do_not_block_other_requests_below_the_limit(own_node: FakeNode) -> None:
     node = own_node
 
     async def test(sftp: RawSftp) -> None:

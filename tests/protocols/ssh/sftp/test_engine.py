@@ -54,7 +54,7 @@ def test_malformed_requests_are_answered_in_turn(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("junk", [b"\0\0\0\0", b"\xff\xff\xff\xff", b"\0\0\0\x02xx"])
-def test_a_stream_that_cannot_be_cut_ends_the_session(node: FakeNode, junk: bytes) -> None:
+def test_a_framing_error_ends_the_session(node: FakeNode, junk: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
         sftp.stdin.write(junk)
         await sftp.channel.wait_closed()
@@ -62,7 +62,7 @@ def test_a_stream_that_cannot_be_cut_ends_the_session(node: FakeNode, junk: byte
     run(node, test)
 
 
-def test_the_dots_come_first_and_say_what_stat_says(node: FakeNode) -> None:
+def test_dot_entries_are_listed_first_and_match_stat(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.call(p.MKDIR, s("deep"), encode_attrs(FileAttrs(mode=0o700)))
         await sftp.call(p.MKDIR, s("deep/er"), encode_attrs(FileAttrs(mode=0o750)))
@@ -136,7 +136,7 @@ def test_ten_channels_of_a_connection(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_an_owner_with_a_blank_shifts_no_column(node: FakeNode) -> None:
+def test_a_space_in_the_owner_name_shifts_no_column(node: FakeNode) -> None:
     node.files["anna maria"] = {(): File(3, None, 0o755), (b"file",): File(4, EMPTY, 0o644)}
     for how in ("ls -l", "ls -ln"):  # by the names that the client asks for, and by the server's own line
         done = node.sftp(f"{how}\n", user="anna maria")
@@ -201,7 +201,7 @@ def test_pipelined_requests_are_done_in_order(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_writes_at_any_offset_make_the_file_they_should(node: FakeNode) -> None:
+def test_random_writes_at_any_offset_match_a_model(node: FakeNode) -> None:
     """Random writes, reads, sizes and reopenings of three files at once against a model in memory."""
     async def test(sftp: RawSftp) -> None:
         rng = random.Random(7)
@@ -294,7 +294,7 @@ def test_a_client_that_does_not_read_stops_being_served(tmp_path: Path) -> None:
 @settings(max_examples=25, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(st.sampled_from([3, 4, 5, 6, 8, 9, 10, 12, 17, 200, 99]), st.binary(max_size=60)),
                 max_size=30))
-def test_no_bytes_break_a_worker(node: FakeNode, packets: list[tuple[int, bytes]]) -> None:
+def test_random_requests_do_not_crash_a_worker(node: FakeNode, packets: list[tuple[int, bytes]]) -> None:
     async def test(sftp: RawSftp) -> None:
         numbers = [sftp.send(kind, body) for kind, body in packets]
         for number in numbers:

@@ -64,7 +64,7 @@ def test_expand_path(node: FakeNode, path: str, expected: bytes) -> None:
 
 
 # --- links -------------------------------------------------------------------------------------------------------
-def test_symbolic_and_other_links(node: FakeNode) -> None:
+def test_symbolic_and_hard_links_can_be_created_and_followed(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("real", b"12345")
         await sftp.symlink("real", "link")
@@ -131,7 +131,7 @@ def copied(node: FakeNode, before: bytes, offset: int, length: int, to: int, fla
     return int(puts)
 
 
-def test_a_whole_file_moves_no_bytes_and_keeps_its_digest(node: FakeNode, source: bytes) -> None:
+def test_copying_a_whole_file_stores_no_new_chunks_and_keeps_its_digest(node: FakeNode, source: bytes) -> None:
     assert copied(node, b"", 0, 0, 0) == 0
     assert node.files["anna"][b"copy",].digest == blake3.blake3(DATA).hexdigest()
     asked = node.ops("fs.copy")[-1]
@@ -147,8 +147,8 @@ def test_a_whole_file_moves_no_bytes_and_keeps_its_digest(node: FakeNode, source
     (0, 100, 2 * MIB, 100, 2), (0, 100, 2 * MIB + 50, MIB + 100, 4),  # only the edges move
     (0, 1, 0, 0, 4), (0, 0, MIB, 5, 2),  # nothing fits: everything moves
     (10, 3 * MIB + 700, 77, 10, 1), (10, 5, 1, 3, 1)])
-def test_a_range_shares_all_chunks_that_fit(node: FakeNode, source: bytes, before: int, offset: int, length: int,
-                                            to: int, most_puts: int) -> None:
+def test_copying_a_range_shares_all_aligned_chunks(
+        node: FakeNode, source: bytes, before: int, offset: int, length: int, to: int, most_puts: int) -> None:
     # What was not written before the copy is zeros; one put is the tail that CLOSE stores.
     assert copied(node, os.urandom(before), offset, length, to) <= most_puts
 
@@ -176,7 +176,7 @@ def test_large_files_are_shared_with_their_index(node: FakeNode) -> None:
     assert node.content("large-but-one") == data[MIB:size]
 
 
-def test_within_a_file_what_is_copied_is_what_was_published(node: FakeNode, source: bytes) -> None:
+def test_a_copy_within_one_file_reads_the_published_version(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> int:
         await sftp.put("within", DATA)
         read = await sftp.open_file("within", p.FXF_READ)
@@ -236,7 +236,7 @@ def test_a_copy_ends_with_its_session(own_node: FakeNode) -> None:
     assert not own_node.has("copy")
 
 
-def test_a_copy_is_overwritten_and_cut_like_any_content(node: FakeNode, source: bytes) -> None:
+def test_a_copy_can_be_overwritten_and_truncated(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("changed", RW_CREAT)
         await sftp.copy(read, write)
@@ -256,7 +256,7 @@ def test_a_copy_is_overwritten_and_cut_like_any_content(node: FakeNode, source: 
     assert node.files["anna"][b"changed",].digest == "", "it is no copy any more"
 
 
-def test_copies_to_the_end_beyond_it_and_of_nothing(node: FakeNode, source: bytes) -> None:
+def test_a_copy_handles_end_of_file_empty_ranges_and_invalid_handles(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
         read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("ends", RW_CREAT)
         await expect(1, "End of file", sftp.copy(read, write, 3 * MIB, 9999, 0))
@@ -310,7 +310,7 @@ def test_an_interrupted_copy_leaves_a_partial(node: FakeNode, source: bytes) -> 
 
 # --- append ------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("size", [1, 5 * MIB + 3])
-def test_what_is_appended_goes_behind_a_newer_version(node: FakeNode, size: int) -> None:
+def test_an_append_is_rebased_onto_a_newer_version(node: FakeNode, size: int) -> None:
     base, other, tail = os.urandom(MIB + 5), os.urandom(2 * MIB + 9), os.urandom(size)
 
     async def test(sftp: RawSftp) -> None:
@@ -343,7 +343,7 @@ def test_many_appenders_lose_nothing(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("how", ["write", "truncate"])
-def test_anything_but_appending_is_refused_over_a_newer_version(node: FakeNode, how: str) -> None:
+def test_any_change_but_an_append_conflicts_with_a_newer_version(node: FakeNode, how: str) -> None:
     name = f"conflict-{how}"
 
     async def test(sftp: RawSftp) -> None:
@@ -360,7 +360,7 @@ def test_anything_but_appending_is_refused_over_a_newer_version(node: FakeNode, 
     assert node.content(name) == b"theirs"
 
 
-def test_a_file_that_is_gone_is_appended_to_by_nobody(own_node: FakeNode) -> None:
+def test_an_append_fails_if_its_file_is_removed_or_keeps_changing(own_node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("gone", b"base")
         handle = await sftp.open_file("gone", APPEND)

@@ -20,7 +20,7 @@ APPEND = p.FXF_WRITE | p.FXF_APPEND | p.FXF_CREAT
 RW = p.FXF_READ | p.FXF_WRITE
 
 
-def test_each_fsync_publishes_and_the_handle_goes_on(node: FakeNode) -> None:
+def test_each_fsync_publishes_and_the_handle_stays_usable(node: FakeNode) -> None:
     data = os.urandom(3 * MIB + 77)
     cuts = [0, 0, 10, MIB, MIB, 2 * MIB + 5, len(data)]
 
@@ -109,7 +109,7 @@ def test_a_base_that_changed_fails_the_fsync_and_the_handle(node: FakeNode) -> N
     assert node.content("contested") == b"theirs"
 
 
-def test_an_fsync_is_about_the_file_whichever_handle_wrote_it(node: FakeNode) -> None:
+def test_an_fsync_publishes_the_writes_of_all_handles_of_the_file(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         first, second = [await sftp.open_file("both", RW_CREAT) for _ in range(2)]
         await sftp.write(first, 0, b"one ")
@@ -140,7 +140,7 @@ def test_times_and_mode_are_those_that_were_published(node: FakeNode) -> None:
     assert (file.mode, file.times) == (0o600, (5, 6))
 
 
-def test_a_removed_file_is_synced_to_nowhere(node: FakeNode) -> None:
+def test_an_fsync_of_a_removed_file_succeeds_without_publishing_it(node: FakeNode) -> None:
     """As on any file system: programs use files that nobody else shall find."""
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("gone", RW_CREAT)
@@ -151,7 +151,7 @@ def test_a_removed_file_is_synced_to_nowhere(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_an_fsync_that_fails_is_never_made_good_by_a_later_one(own_node: FakeNode) -> None:
+def test_a_failed_fsync_fails_later_writes_fsyncs_and_the_close(own_node: FakeNode) -> None:
     own_node.trouble["fs.publish"] = ("no_quorum", "no majority")
 
     async def test(sftp: RawSftp) -> None:

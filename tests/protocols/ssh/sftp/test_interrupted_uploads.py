@@ -26,7 +26,8 @@ PACKETS = PIECES + 3
 
 @pytest.mark.parametrize("is_answered", [True, False])
 @pytest.mark.parametrize("old", [OLD, None])
-def test_each_packet(tmp_path: Path, old: bytes | None, is_answered: bool) -> None:
+def test_an_interruption_after_any_packet_never_publishes_an_incomplete_file(
+        tmp_path: Path, old: bytes | None, is_answered: bool) -> None:
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["anna"])
         other = await cluster.login("anna", 1)

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow  # OpenSSH's server runs in a chroot, which needs 
 
 
 @pytest.mark.parametrize("request_name", REQUESTS)
-def test_every_path(request_name: str, tmp_path: Path) -> None:
+def test_each_request_behaves_as_in_openssh_for_every_kind_of_path(request_name: str, tmp_path: Path) -> None:
     async def work(pair: Pair) -> list[str]:
         found = []
         await pair.renew()
@@ -33,7 +33,7 @@ def test_every_path(request_name: str, tmp_path: Path) -> None:
     assert not (found := run(tmp_path, work)), "\n".join(found)
 
 
-def test_every_sequence(tmp_path: Path) -> None:
+def test_request_sequences_behave_as_in_openssh(tmp_path: Path) -> None:
     async def work(pair: Pair) -> list[str]:
         found = []
         for name, asks in SEQUENCES.items():

@@ -35,7 +35,7 @@ def test_any_split_gives_the_same_packets(bodies: list[bytes], splits: list[int]
     assert got == bodies
 
 
-def test_byte_by_byte_and_at_once() -> None:
+def test_packets_are_parsed_whether_fed_whole_or_byte_by_byte() -> None:
     bodies = [b"x", b"y" * p.MAX_PACKET, b"z" * 5]
     stream = b"".join(struct.pack(">I", len(body)) + body for body in bodies)
     reader = p.PacketReader()
@@ -76,7 +76,7 @@ def test_an_impossible_length_is_noticed_when_it_arrives_in_pieces(length: int) 
 
 
 @pytest.mark.parametrize("length", [0, p.MAX_PACKET + 1, 0xFFFFFFFF])
-def test_behind_an_impossible_length_there_is_nothing(length: int) -> None:
+def test_nothing_is_parsed_after_an_invalid_length(length: int) -> None:
     """What came before it counts, in one piece with it or not."""
     reader = p.PacketReader()
     assert [bytes(body) for body in reader.feed(b"\0\0\0\1a" + struct.pack(">I", length) + b"x")] == [b"a"]
@@ -85,7 +85,7 @@ def test_behind_an_impossible_length_there_is_nothing(length: int) -> None:
 
 
 @given(st.binary(min_size=1, max_size=64))
-def test_no_body_breaks_the_parser(body: bytes) -> None:
+def test_random_packet_bodies_do_not_crash_the_parser(body: bytes) -> None:
     try:
         request = p.parse(memoryview(body))
     except p.PacketError:
@@ -96,14 +96,14 @@ def test_no_body_breaks_the_parser(body: bytes) -> None:
 
 
 @given(st.integers(0, 40) | st.just(200), st.binary(max_size=80), st.binary(max_size=20))
-def test_every_cut_of_a_request_is_malformed_or_harmless(kind: int, path: bytes, junk: bytes) -> None:
+def test_a_truncated_request_still_yields_its_id(kind: int, path: bytes, junk: bytes) -> None:
     whole = struct.pack(">BI", kind, 9) + s(path) + s(path) + struct.pack(">IIII", 0xF, 1, 2, 3) + junk
     for end in range(5, len(whole)):
         assert p.parse(memoryview(whole[:end])).id == (0 if kind == p.INIT else 9)
 
 
 @given(st.sampled_from([name for name, _ in x.OFFERED]), st.binary(max_size=99))
-def test_extensions_cut_or_filled_with_junk_are_malformed_or_harmless(name: bytes, junk: bytes) -> None:
+def test_a_truncated_or_garbled_extension_request_still_yields_its_id(name: bytes, junk: bytes) -> None:
     head = struct.pack(">BI", p.EXTENDED, 9) + s(name)
     assert not isinstance(p.parse(memoryview(head + s(b"") * 9)), p.Unsupported), "offered and not known"
     for body in (junk, s(junk), s(junk) + junk, s(junk) + s(junk)):
@@ -124,7 +124,7 @@ def test_a_write_beyond_its_packet_is_malformed() -> None:
 
 
 @given(st.builds(FileAttrs, size=st.none() | st.integers(0, 2**64 - 1), mode=MAYBE_U32), MAYBE_U32, MAYBE_U32)
-def test_attributes_come_back(attrs: FileAttrs, one: int | None, two: int | None) -> None:
+def test_attributes_round_trip(attrs: FileAttrs, one: int | None, two: int | None) -> None:
     if one is not None and two is not None:
         attrs.uid, attrs.gid, attrs.atime, attrs.mtime = one, two, two, one
     assert decode_attrs(memoryview(b"xx" + encode_attrs(attrs) + b"yy"), 2) == attrs

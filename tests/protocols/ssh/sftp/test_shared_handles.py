@@ -63,7 +63,7 @@ def test_nobody_else_sees_what_an_open_handle_has_written(node: FakeNode, is_new
     assert node.content(name) == b"halfhalf" + (b"" if is_new else OLD[8:])
 
 
-def test_what_another_handle_has_published_is_no_longer_in_the_way(node: FakeNode) -> None:
+def test_a_publish_by_another_handle_of_the_session_causes_no_conflict(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         first = await sftp.open_file("continued", RW_CREAT)
         await sftp.write(first, 0, b"begun ")
@@ -76,7 +76,7 @@ def test_what_another_handle_has_published_is_no_longer_in_the_way(node: FakeNod
     run(node, test)
 
 
-def test_a_file_that_goes_on_has_the_mode_that_others_gave_it(node: FakeNode) -> None:
+def test_a_shared_upload_keeps_the_mode_that_another_session_set(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("mode", OLD)
         first, _ = [await sftp.open_file("mode", RW) for _ in range(2)]
@@ -89,7 +89,7 @@ def test_a_file_that_goes_on_has_the_mode_that_others_gave_it(node: FakeNode) ->
     run(node, test)
 
 
-def test_a_file_that_has_changed_or_is_created_again_is_not_joined(node: FakeNode) -> None:
+def test_a_new_handle_does_not_share_the_upload_of_a_replaced_or_truncated_file(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("moved", OLD)
         unchanged = await sftp.open_file("moved", RW)

@@ -84,14 +84,14 @@ def both_ways(stream: bytes, *ways_to_split: list[int]) -> None:
         compare(whole, played)
 
 
-def test_every_extension_that_is_offered_is_asked_for() -> None:
+def test_the_generated_requests_cover_every_announced_extension() -> None:
     assert {name for name, _ in OFFERED} <= EXTENSIONS.keys()
 
 
 @settings(max_examples=tiers.scaled(40, 150), deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(REQUESTS, min_size=1, max_size=25), st.lists(st.integers(0, 1 << 16), max_size=12),
        st.dictionaries(st.integers(0, 24), st.tuples(st.integers(0, 400), st.integers(0, 255)), max_size=3))
-def test_any_session_gets_the_same_replies_however_it_is_cut(
+def test_replies_do_not_depend_on_how_the_stream_is_split(
         requests: list[tuple[int, bytes]], splits: list[int], damage: dict[int, tuple[int, int]]) -> None:
     """Opened first: a new file to write, a directory, and a file to read, so that handles lead to something."""
     first = [(p.MKDIR, s("d") + bytes(4)), (p.OPEN, s("b") + struct.pack(">II", 0x1B, 0)), (p.OPENDIR, s("/")),
@@ -105,7 +105,7 @@ def test_any_session_gets_the_same_replies_however_it_is_cut(
 
 
 @pytest.mark.parametrize("session", examples(), ids=["files", "names", "copies"])
-def test_a_session_cut_at_each_byte(session: list[bytes]) -> None:
+def test_a_session_sent_byte_by_byte_gets_the_same_replies(session: list[bytes]) -> None:
     stream = stream_of(session)
     whole = HOUSE.play([stream], len(session))
     codes = {struct.unpack_from(">I", body, 5)[0] for _, body in whole.replies if body[0] == p.STATUS}
@@ -114,14 +114,14 @@ def test_a_session_cut_at_each_byte(session: list[bytes]) -> None:
 
 
 @pytest.mark.parametrize("junk", [bytes(4), b"\xff" * 4, b"\0\0\0\2xx"])
-def test_what_was_asked_before_junk_is_done_however_it_comes(junk: bytes) -> None:
+def test_requests_before_garbage_are_executed_however_the_stream_is_split(junk: bytes) -> None:
     """The CLOSE of a file that came in one piece with the junk behind it publishes the file."""
     stream = stream_of(examples()[0][:8]) + junk + stream_of(examples()[0][8:])
     assert asked(stream).is_broken and len(asked(stream).ids) == 8
     both_ways(stream, [len(stream_of(examples()[0][:8]))])
 
 
-def test_more_requests_than_are_queued_are_answered_all_the_same() -> None:
+def test_requests_beyond_the_queue_limit_are_still_answered() -> None:
     """The channel is not read meanwhile, and goes on."""
     stream = stream_of([INIT, *(packet for _ in range(13) for session in examples() for packet in session[1:])])
     assert len(asked(stream).ids) > 2 * MAX_QUEUED

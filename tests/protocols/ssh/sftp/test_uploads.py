@@ -34,7 +34,7 @@ def test_only_a_close_publishes(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("how", ["eof", "channel", "connection", "abort"])
-def test_no_other_end_publishes(node: FakeNode, how: str) -> None:
+def test_an_eof_or_a_disconnect_leaves_a_partial_and_publishes_nothing(node: FakeNode, how: str) -> None:
     data = os.urandom(9 * MIB + 77)
     name = f"end-{how}"
 
@@ -61,7 +61,7 @@ def test_no_other_end_publishes(node: FakeNode, how: str) -> None:
     assert node.ops("fs.end")[-1].keep is True
 
 
-def test_requests_before_an_eof_are_done(node: FakeNode) -> None:
+def test_requests_before_an_eof_are_executed(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("eof-late", PUT)
         sftp.send_write(handle, 0, b"all of it")
@@ -334,7 +334,7 @@ def test_readers_keep_the_version_they_opened(node: FakeNode) -> None:
     assert {end.ending for end in ends} == {"closed"}
 
 
-def test_an_open_that_writes_nothing(node: FakeNode) -> None:
+def test_an_open_without_writes_publishes_only_if_it_creates_or_truncates(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.close_handle(await sftp.open_file("touched", RESUME))
         assert node.content("touched") == b""
@@ -363,7 +363,7 @@ def test_append_goes_to_the_end_of_a_published_file(node: FakeNode) -> None:
     assert node.content("log") == b"first second third"
 
 
-def test_remove_and_rename_of_what_is_being_written(node: FakeNode) -> None:
+def test_an_open_upload_can_be_renamed_and_removed(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.call(p.MKDIR, s("rn"), b"\0\0\0\0")
         handle = await sftp.open_file("rn/a", PUT)
@@ -481,7 +481,7 @@ def test_a_large_file_has_index_chunks_and_can_be_continued(own_node: FakeNode) 
     assert any(args.is_index for args in own_node.ops("chunk.put"))
 
 
-def test_an_upload_that_was_taken_over_fails_at_once_and_is_seen_no_more(node: FakeNode) -> None:
+def test_an_upload_that_was_taken_over_fails_immediately_and_is_no_longer_visible(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("taken", PUT)
         await sftp.write(handle, 0, b"x" * 100)
