@@ -53,7 +53,7 @@ def test_every_flipped_bit_is_found(path: Path) -> None:
             KeyRing.load(path)
 
 
-def test_an_offer_is_on_disk_and_takes_over_when_the_rotation_is_committed(path: Path) -> None:
+def test_an_offered_key_is_stored_and_becomes_current_when_the_rotation_commits(path: Path) -> None:
     ring = KeyRing.load(path)
     ring.offer(name_of(K2), FIRST, K2)
     ring.offer(name_of(K3), FIRST, K3)

@@ -53,7 +53,7 @@ async def test_large_messages_pass_both_ways_at_once(tmp_path):
         assert all(body == big for _, body in at1 + at2)
 
 
-async def test_a_message_leaves_in_the_call_that_sends_it_and_a_burst_in_one_write(tmp_path):
+async def test_a_single_message_is_sent_immediately_and_a_burst_shares_one_write(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
         got = record(n2)

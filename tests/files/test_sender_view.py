@@ -241,7 +241,7 @@ def test_scp_can_replace_a_file_after_seeing_a_resume_offset_but_an_in_place_edi
     run(test)
 
 
-def test_a_discard_lets_other_users_append_at_the_stated_size(run):
+def test_other_users_can_append_after_an_unfinished_overwrite_is_discarded(run):
     async def test(world):
         share(world)
         await interrupt(world, SHARED, **SENDER)

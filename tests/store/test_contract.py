@@ -140,7 +140,7 @@ class TestStore:
         with closing(self.make()) as again:
             assert [(chunk_id, again.read(again.find(chunk_id), chunk_id)) for chunk_id, _ in chunks] == chunks
 
-    def test_ranges(self, store):
+    def test_a_range_is_read_only_within_its_chunk(self, store):
         chunk_id, data = chunk(4)
         location = store.append(chunk_id, data)
         assert store.read_range(location, 0, 1000) == data

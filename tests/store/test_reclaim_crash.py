@@ -66,7 +66,7 @@ def reclaim_under_cuts(tmp_path, monkeypatch, punches, logs=True):
 
 @pytest.mark.parametrize("logs", [True, False])
 @pytest.mark.parametrize("punches", [True, False])
-def test_power_may_be_cut_at_any_step(tmp_path, monkeypatch, punches, logs):
+def test_reclaiming_survives_a_power_cut_at_any_step(tmp_path, monkeypatch, punches, logs):
     assert reclaim_under_cuts(tmp_path, monkeypatch, punches, logs) > 20
 
 

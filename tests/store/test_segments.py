@@ -202,7 +202,7 @@ def test_segment_files_are_accessible_only_to_their_owner(tmp_path):
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "../x", ".hidden", "a b", "x" * 65, "-"])
-def test_bad_writer_names(tmp_path, name):
+def test_invalid_writer_names_are_refused(tmp_path, name):
     with pytest.raises(ValueError):
         make(tmp_path, name=name)
 

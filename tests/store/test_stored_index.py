@@ -130,13 +130,13 @@ def store_under_cuts(tmp_path, monkeypatch, caplog):
     store.close()
 
 
-def test_power_may_be_cut_at_any_step(tmp_path, monkeypatch, caplog):
+def test_the_index_survives_a_power_cut_at_any_step(tmp_path, monkeypatch, caplog):
     store_under_cuts(tmp_path, monkeypatch, caplog)
 
 
 @pytest.mark.parametrize(("module", "call", "symptom"), [
     (runs, "fsync", "was damaged"), (index_files, "fsync", "was damaged"), (index_files, "fdatasync", "is back")])
-def test_a_missing_sync_would_be_noticed(tmp_path, monkeypatch, caplog, module, call, symptom):
+def test_the_crash_test_detects_a_missing_sync(tmp_path, monkeypatch, caplog, module, call, symptom):
     class Hasty:
         def __getattr__(self, name):
             return (lambda fd: None) if name == call else getattr(os, name)
@@ -146,7 +146,7 @@ def test_a_missing_sync_would_be_noticed(tmp_path, monkeypatch, caplog, module, 
         store_under_cuts(tmp_path, monkeypatch, caplog)
 
 
-def test_trusting_the_index_about_an_unfinished_segment_would_be_noticed(tmp_path, monkeypatch, caplog):
+def test_the_crash_test_detects_an_index_that_trusts_an_unfinished_segment(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(ChunkIndex, "_is_sealed", lambda self, segment: self.copy_count(segment) > 0)
     with pytest.raises(AssertionError, match="a lost chunk is indexed"):
         store_under_cuts(tmp_path, monkeypatch, caplog)

@@ -81,7 +81,7 @@ def test_a_waiting_session_is_drained(own_node: FakeNode) -> None:
     asyncio.run(test())
 
 
-def test_a_reply_leaves_in_pieces_with_no_other_between_them(node: FakeNode) -> None:
+def test_a_throttled_reply_is_not_interleaved_with_other_replies(node: FakeNode) -> None:
     async def test() -> None:
         sftp = await limited(node, DOWN)
         handle = await sftp.open_file("data", p.FXF_READ)

@@ -130,7 +130,7 @@ def test_a_timed_checkpoint_waits_for_no_later_save_and_leaves_a_new_tail_to_the
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
-def test_quick_checkpoints_become_rarer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_checkpoint_interval_grows_when_commits_are_fast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, 0)
         while len(node.committed) < 2:

@@ -54,7 +54,7 @@ def effects(world, since):
 
 @pytest.mark.parametrize("has_rule", [False, True])
 @pytest.mark.parametrize("put_once", [put_inline, put_staged])
-def test_one_entry_has_the_effects_of_two(r, has_rule, put_once):
+def test_an_inline_upload_has_the_same_effects_as_an_ordinary_upload(r, has_rule, put_once):
     other = Ruled(":memory:")
     other.ok(c.ConfigSet("upload.inline", "on"))
     found = []

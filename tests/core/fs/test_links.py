@@ -205,7 +205,7 @@ def test_only_a_non_exclusive_upload_replaces_a_link_created_at_its_name(world: 
     assert world.refused(c.Publish(session, exclusive, c.Manifest(0), world.placement)) == Code.EXISTS
 
 
-def test_a_removed_user_takes_its_links_along(world: World, session: int) -> None:
+def test_removing_a_user_deletes_its_links(world: World, session: int) -> None:
     world.ok(c.Symlink(session, path("d/l"), b"e"))
     world.ok(c.Link(session, path("g.txt"), path("d/h")))
     world.ok(c.UserRemove("ann"))
@@ -273,7 +273,7 @@ def test_an_upload_continues_when_one_of_two_hard_links_is_removed(world: World,
     assert world.ok(c.Remove(session, path("h"))) == {"uploads": [last]}
 
 
-def test_a_name_that_replaces_a_partial_removes_it(world: World, session: int) -> None:
+def test_a_link_created_at_the_name_of_a_partial_deletes_the_partial(world: World, session: int) -> None:
     for name, command in (("a", c.Link(session, path("g.txt"), path("a"))), ("b", c.Symlink(session, path("b"), b"x"))):
         world.checkpoint(session, world.begin(session, name)["upload"], 5)
         world.ok(command)

@@ -123,7 +123,7 @@ def test_a_record_without_a_sender_affects_only_the_clients_that_need_it_and_onl
     assert w.ok(resume)["size"] == 5
 
 
-def test_attempts_are_limited_and_expire_unless_the_old_version_is_in_place(w):
+def test_records_of_upload_attempts_are_bounded_and_expire_unless_an_overwrite_is_unfinished(w):
     w.rise()
     for number in range(attempts.MAX_SENDERS + 2):
         w.begin(session := ssh_login(w, "any", f"192.0.2.{number}"), "new", truncate=True)

@@ -220,7 +220,7 @@ def test_a_restore_keeps_its_content_beyond_the_purge(w):
     assert trash(w, w.ann) == [] and content(33) in [one for page in all_contents(w.machine._db) for _, one in page]
 
 
-def test_a_file_that_is_back_is_not_shown_as_deleted(w):
+def test_the_trash_hides_a_file_that_was_uploaded_again_with_the_same_content(w):
     w.policy(trash_s=3600)
     deleted(w, "f/a", 33)
     w.put(w.ann, "f/a", 33)

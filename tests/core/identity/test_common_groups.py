@@ -26,7 +26,7 @@ def w(template):
     return template.copied(":memory:")
 
 
-def test_the_helpdesk_helps_its_own_user_and_nobody_else(w):
+def test_the_helpdesk_can_manage_only_its_own_users(w):
     w.ok(change("set user ann", DESK, password_hash="new", groups=["all", "sales"], totp_exempt=False))
     w.ok(c.UserTotp("ann", b"", DESK))
     assert w.machine.totp.is_outstanding("ann")

@@ -116,7 +116,7 @@ def test_removing_an_authority_applies_to_the_next_login_and_keeps_its_revocatio
 
 @pytest.mark.parametrize("what", ["serial 7", "id ann's laptop", f"key {fingerprint_of(KEY.public_data)}"],
                          ids=["serial", "id", "key"])
-def test_revocations(trusting: World, what: str) -> None:
+def test_a_revocation_blocks_only_matching_certificates_and_can_be_lifted(trusting: World, what: str) -> None:
     trusting.ok(c.UserCaRevoke("staff", what))
     assert problem(trusting, certificate()) == "a revoked certificate"
     other = asyncssh.generate_private_key("ssh-ed25519")

@@ -42,7 +42,7 @@ def test_a_uid_is_never_used_twice(world: World) -> None:
 
 
 @pytest.mark.parametrize("name", ["a", "a" * 64, "ann.b-c_d", "Änne", "with space", "用户", "x@y"])
-def test_good_names(world: World, name: str) -> None:
+def test_valid_names_are_accepted(world: World, name: str) -> None:
     world.user(name)
     assert world.machine.users.get(name) is not None
 

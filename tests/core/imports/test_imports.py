@@ -131,7 +131,7 @@ def test_quotas_and_the_limit_of_directories_apply(r):
 @pytest.mark.parametrize("setup", [
     lambda r: None, lambda r: r.do("set folder f", quota_bytes=25), lambda r: r.do("set folder f", max_files=2),
     lambda r: r.policy(versions=1), lambda r: r.rule(on=("inspect",)), lambda r: r.begin(r.ann, "f/x", truncate=True)])
-def test_a_series_of_small_files_has_the_effects_of_the_handler(r, setup):
+def test_importing_small_files_in_bulk_matches_importing_them_one_by_one(r, setup):
     setup(r)
     other = r.copied(":memory:")
     other.machine._series.clear()

@@ -49,7 +49,7 @@ def play(world, chance, targets):
 
 @pytest.mark.parametrize("seed", range(scaled(1, 30)))
 @pytest.mark.parametrize("setup", SETUPS)
-def test_a_series_has_the_effects_of_the_handlers(monkeypatch, r, setup, seed):
+def test_applying_entries_in_bulk_matches_applying_them_one_by_one(monkeypatch, r, setup, seed):
     monkeypatch.setattr(opens, "MAX_OPENS_PER_SESSION", 3)
     r.ok(c.ConfigSet("upload.inline", "on"))
     prepare, chance = r.machine.inline_uploads.prepare, Random(f"{setup} {seed}")
@@ -71,7 +71,7 @@ def test_a_series_has_the_effects_of_the_handlers(monkeypatch, r, setup, seed):
     assert setup == "rule" or statements.count("SAVEPOINT entry") < len(expected)
 
 
-def test_the_files_of_a_series_count_toward_the_quota_together(r):
+def test_files_applied_in_bulk_count_toward_the_quota_together(r):
     r.ok(c.ConfigSet("upload.inline", "on"))
     r.ok(c.UserSet("ann", quota_bytes=700))
     other, first = r.copied(":memory:"), len(r.entries)
@@ -81,7 +81,7 @@ def test_the_files_of_a_series_count_toward_the_quota_together(r):
     assert [outcome.ok for outcome in other.machine.apply_batch(r.entries[first:])] == [True, True, False]
 
 
-def test_a_bug_in_a_series_rejects_only_its_entry(monkeypatch, r):
+def test_a_bug_during_a_bulk_apply_rejects_only_the_failing_entry(monkeypatch, r):
     def record(self, kind, real=AuditWriter.record, **fields):
         if (kind, fields.get("path")) == ("publish", "/b"):
             raise KeyError("a bug")

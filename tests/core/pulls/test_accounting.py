@@ -195,7 +195,7 @@ def test_files_are_recorded_in_batches_and_each_before_it_is_opened(w):
     assert w.index - index == 2 + 3 + 3 * count, "the run, the batches, and this fake's three entries for a file"
 
 
-def test_an_edit_lets_the_current_file_finish_and_applies_before_its_removal(w):
+def test_a_job_edit_lets_the_current_download_finish_and_can_prevent_its_remote_deletion(w):
     w.edit(after="delete")
     w.server.put("a")
     w.server.before = lambda operation, path: operation == "fetch" and w.edit(after="keep")

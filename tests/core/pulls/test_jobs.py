@@ -51,7 +51,7 @@ def test_a_file_and_its_record_are_one_entry_that_cannot_be_repeated(w):
     assert w.sizes("f") == {"a.csv": 10, "a (2).csv": 10, "small": 3, "empty": 0}, "a changed file is a new file"
 
 
-def test_a_former_owner_stores_nothing_and_the_next_one_resumes(w):
+def test_a_reassigned_run_refuses_its_former_member_and_resumes_on_the_new_one(w):
     w.connect()
     stale, upload = w.attempt_now, w.ok(w.creating(A))["upload"]
     w.checkpoint(w.session, upload, 4)

@@ -11,7 +11,7 @@ def recreate(w, kind, name, origin=7):
     return w.ok(c.TreeRecreate(kind, name, origin, "offsite", "snapshot"))["tree"]
 
 
-def test_a_name_that_is_added_again_has_a_new_origin(r):
+def test_a_new_user_with_the_name_of_a_restored_one_does_not_inherit_its_lineage(r):
     tree = recreate(r, "user", "acme")
     assert lineage_of(r.machine.catalog, "user", "acme").origin == 7
     assert r.refused(c.TreeRecreate("user", "acme", 7, "offsite", "snapshot")) == Code.EXISTS
@@ -23,7 +23,7 @@ def test_a_name_that_is_added_again_has_a_new_origin(r):
     assert r.machine.catalog.rows("SELECT tree FROM restored_trees") == [(folder,)]
 
 
-def test_an_inspection_for_a_group_applies_to_a_user_whose_groups_are_not_back_yet(r):
+def test_a_group_inspection_applies_to_a_user_whose_groups_are_not_restored_yet(r):
     r.rule("scan", on=["inspect"], groups=["all"])
     tree = recreate(r, "user", "acme")
     put = c.RestorePut(tree, "/acme/a", "/acme/a", FILE, 0o644, 0, tree, content(5), placement=r.placement)

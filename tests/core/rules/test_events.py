@@ -67,7 +67,7 @@ def test_an_upload_is_reported_once_when_it_is_complete(w):
 @pytest.mark.parametrize(("condition", "fits", "other"), [
     ("users", ["ann"], ["bob"]), ("groups", ["all"], ["x"]), ("folders", ["f"], ["g"]), ("names", "*.csv", "!*.csv"),
     ("min_bytes", 10, 11), ("max_bytes", 10, 9), ("networks", "192.0.2.0/24", "10.0.0.0/8"), ("enabled", True, False)])
-def test_conditions(w, condition, fits, other):
+def test_only_a_rule_whose_condition_matches_gets_an_event(w, condition, fits, other):
     rule(w, "fits", **{condition: fits})
     rule(w, "other", **{condition: other})
     w.put(w.ann, 'in/="\n\\{{x}}.CSV')

@@ -42,7 +42,7 @@ def test_every_reply_matches_the_model(seed: int) -> None:
         [*report.trace[-40:], f"replay it: ./scripts/table --seed {seed} --steps {STEPS} --chunk 1048576"])
 
 
-def test_files_of_many_small_chunks() -> None:
+def test_files_of_many_small_chunks_match_the_model() -> None:
     """Up to 70 chunks a file, where manifests get a second level."""
     command = [sys.executable, "-m", "tests.soaks.session_model", "--seeds", str(SMALL_CHUNK_SEEDS), "--steps",
                str(STEPS)]

@@ -47,7 +47,7 @@ def test_line_breaks_in_text_cannot_forge_a_reply():
     assert Reply(250, "a", [b"250 b\n250 c"]).encode() == b"250-a\r\n 250 b?250 c\r\n250 End\r\n"
 
 
-def test_arguments():
+def test_command_arguments_are_parsed():
     assert arguments.host_and_port(b"192,0,2,1,195,80") == ("192.0.2.1", 50000)
     assert arguments.extended_host_and_port(b"!2!2001:DB8::1!21!") == ("2001:db8::1", 21)
     assert arguments.time_and_path(b"20010909014640.5  a b") == (1_000_000_000, b" a b")

@@ -163,7 +163,7 @@ async def test_an_idle_or_old_session_ends_after_its_requests(site, limit):
 
 
 @with_site
-async def test_killing_a_session_aborts_its_transfers_unless_it_is_only_to_make_space(site, limit):
+async def test_killing_a_session_aborts_its_transfers_but_an_idle_eviction_does_not(site, limit):
     request = FakeRequest()
     task, _ = await site.upload(b"/a", b"data", request)
     await site.node.connections.kill(site.live()[0], "idle", only_if_idle=True)

@@ -83,7 +83,7 @@ async def until_cut(connection: Any) -> None:
 
 # --- before a login ----------------------------------------------------------------------------------------------
 @pytest.mark.timed
-def test_a_flood_of_tiny_packets_before_any_login(node: FakeNode) -> None:
+def test_a_flood_of_tiny_packets_before_the_login_does_not_exhaust_the_worker(node: FakeNode) -> None:
     ignore = struct.pack(">IBBI6x", 12, 6, MSG_IGNORE, 0)
 
     def flood() -> None:
@@ -207,7 +207,7 @@ def test_keys_are_not_exchanged_again_before_the_login(node: FakeNode) -> None:
 
 # --- after a login: answers that nobody takes --------------------------------------------------------------------
 @pytest.mark.timed
-def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
+def test_too_many_requests_during_a_key_exchange_end_the_connection(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
         connection._send_kexinit()
@@ -221,7 +221,7 @@ def test_requests_during_a_key_exchange_that_never_ends(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_downloads_that_are_never_read(node: FakeNode) -> None:
+def test_unread_downloads_do_not_exhaust_the_worker(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         first = await RawSftp.open(node)
         await first.put("unread", bytes(12 * MIB))
@@ -316,7 +316,7 @@ def test_a_request_for_too_many_host_key_proofs_is_refused() -> None:
 
 
 @pytest.mark.timed
-def test_a_flood_of_key_exchanges(node: FakeNode) -> None:
+def test_a_flood_of_key_exchanges_does_not_exhaust_the_worker(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         connection = await node.connect()
         for _ in range(100):
@@ -330,7 +330,7 @@ def test_a_flood_of_key_exchanges(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_listings_of_many_names_in_many_handles(node: FakeNode) -> None:
+def test_many_open_listings_do_not_exhaust_the_worker(node: FakeNode) -> None:
     node.files["anna"] |= {(b"many",): File(999, None, 0o755)} | {
         (b"many", b"%06d" % n): File(1000 + n, None, 0o755) for n in range(2000)}
 

@@ -45,7 +45,7 @@ def test_mkdir_rename_chmod_list_and_remove_work(node: FakeNode, tmp_path: Path)
     ("mkdir " + "n" * 256 + "\n", b"Bad message"),
     ("ln missing b\n", b"No such file"),
 ])
-def test_refusals(node: FakeNode, batch: str, says: bytes) -> None:
+def test_refused_operations_fail_with_a_message(node: FakeNode, batch: str, says: bytes) -> None:
     done = node.sftp(batch, check=False)
     assert done.returncode == 1 and says in done.stderr, done.stderr
 
@@ -94,7 +94,7 @@ def _a_session(node: FakeNode) -> int:
     return 1
 
 
-def test_rekeying_in_the_middle(node: FakeNode, tmp_path: Path) -> None:
+def test_a_transfer_survives_rekeying(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 12_000_000)
     node.sftp(f"put {tmp_path}/s rekey\nget rekey {tmp_path}/back\n", "-o", "RekeyLimit=1M")
     assert node.content("rekey") == data == (tmp_path / "back").read_bytes()

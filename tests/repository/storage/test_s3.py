@@ -169,13 +169,13 @@ def test_wrong_settings_are_named(minio: Minio, opened: Open, monkeypatch: pytes
     assert not delays
 
 
-def test_a_service_that_is_gone(minio: Minio, opened: Open) -> None:
+def test_an_unreachable_service_is_reported_after_retries(minio: Minio, opened: Open) -> None:
     with FaultyProxy(minio) as gone:
         storage = opened(gone.target().location)
     assert f"(2 attempts): {HOST}:{gone.port}: Connection refused" in failure(storage, lambda: storage.get("config"))
 
 
-def test_a_bucket_over_its_quota(minio: Minio, opened: Open) -> None:
+def test_a_bucket_over_its_quota_is_reported_as_full(minio: Minio, opened: Open) -> None:
     location = minio.target().location
     assert minio.request("PUT", f"/minio/admin/v3/set-bucket-quota?bucket={location.bucket().name}",
                          b'{"quota": 1000, "size": 1000, "quotatype": "hard"}')[0] == 200

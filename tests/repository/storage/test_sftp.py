@@ -68,7 +68,7 @@ def test_a_file_is_complete_and_synced_before_it_gets_its_name(backup_sshd: Sshd
     assert synced == [(len(DATA), False)]
 
 
-def test_a_server_that_hangs_and_then_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hung_or_stopped_server_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Sshd(tmp_path) as sshd:
         storage = open_storage(sshd.target().location)
         storage.put("config", b"x")
@@ -81,7 +81,7 @@ def test_a_server_that_hangs_and_then_is_gone(tmp_path: Path, monkeypatch: pytes
     assert all("(6 attempts)" in text and "Connection refused" in text for text in failures(storage))
 
 
-def test_logins(backup_sshd: Sshd, tmp_path: Path) -> None:
+def test_login_failures_name_their_cause(backup_sshd: Sshd, tmp_path: Path) -> None:
     target = backup_sshd.target()
     good, key = target.location, tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "secret", "-a", "1", "-f", key], check=True)

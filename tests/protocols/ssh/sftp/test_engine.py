@@ -127,7 +127,7 @@ def test_open_handles_are_bounded(tmp_path: Path) -> None:
         node.close()
 
 
-def test_ten_channels_of_a_connection(node: FakeNode) -> None:
+def test_a_connection_is_limited_to_ten_channels(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         others = [await RawSftp.open(node, connection=sftp.connection) for _ in range(9)]
         assert (await others[-1].stat("/")).mode
