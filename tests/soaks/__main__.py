@@ -45,8 +45,6 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
              lambda: iter([["tests.soaks.site"]])),
     "resume": ("uploads whose node is killed go on through another", seeds("tests.soaks.resume_rounds", 10, "--rounds",
                                                                            "--kind", "all")),
-    "flows": ("rules deliver corrections, batches and bad files during outages and kills",
-              seeds("tests.soaks.flow_rounds", 5, "--rounds")),
     "powercut": ("all hosts lose power at once (as root)", seeds("tests.soaks.power_rounds", 10, "--rounds")),
     "reclaim": ("the same while space is reclaimed", seeds("tests.soaks.power_rounds", 10, "--rounds", "--sweeping")),
     "upgrade": ("a release with a million files is upgraded under load, and each host is killed while it migrates",

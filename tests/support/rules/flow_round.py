@@ -1,4 +1,4 @@
-"""Seeded rounds in which rules deliver to a real SFTP server, while that server fails and members are killed.
+"""A seeded round in which rules deliver to a real SFTP server, while that server fails and members are killed.
 
 A sender uploads each file in a session of its own, through any member. Three rules deliver the files: `prices` gets
 corrections of the same names and has no order, `ordered` has the sender's order, and `batch` waits for markers. A file
@@ -7,11 +7,8 @@ is *bad* if it cannot be converted. The seed decides the uploads and the faults,
 
 from __future__ import annotations
 
-import argparse
 import json
 import random
-import shutil
-import tempfile
 import threading
 from dataclasses import dataclass
 from pathlib import Path
@@ -172,30 +169,8 @@ class Round:
 
 def run_round(cluster: Cluster, folder: Path, seed: int) -> None:
     """Raises AssertionError if a property does not hold."""
-    print(f"to replay: ./scripts/soak flows --seed {seed} --rounds 1", flush=True)
     with recording_partner(folder / "bank") as partner:
         one = Round(cluster, partner, folder, seed)
         one.set_up()
         one.play()
         one.check()
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--rounds", type=int, default=1)
-    options = parser.parse_args()
-    for seed in range(options.seed, options.seed + options.rounds):
-        folder = Path(tempfile.mkdtemp(prefix="flows-"))
-        print(f"if seed {seed} fails, its files remain in {folder}")
-        cluster = Cluster(folder / "c")
-        try:
-            cluster.start().wait_upgraded()
-            run_round(cluster, folder, seed)
-        finally:
-            cluster.destroy()
-        shutil.rmtree(folder)
-
-
-if __name__ == "__main__":
-    main()
