@@ -23,7 +23,7 @@ from tests.soaks.site import checks
 from tests.soaks.site.company import Company
 from tests.soaks.site.defects import DEFECTS
 from tests.soaks.site.events import Events
-from tests.soaks.site.growth import MIN_DAYS, GrowthCheck
+from tests.soaks.site.growth import MIN_DAYS, GrowthCheck, unfreed_content
 from tests.soaks.site.hosts import Hosts, running_hosts
 from tests.soaks.site.ledger import Ledger
 from tests.soaks.site.plan import CLOCK_EVENTS, EVENTS, events_of, plan_steps
@@ -92,10 +92,11 @@ class Run:
             self._company.wait_for_days(1)
             growth.sample()
         self._violations += growth.violations()
+        self._company.settle()
+        self._violations += unfreed_content(self._hosts, self._ledger)
 
     def _verify(self) -> None:
         self._hosts.report("--- checks")
-        self._company.stop_days()
         self._company.settle()
         self._violations += checks.verify(self._hosts, self._ledger)
         self._status.expect_none(UNEXPECTED)

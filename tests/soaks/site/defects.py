@@ -34,4 +34,10 @@ class Defect:
 
 
 DEFECTS: dict[str, Defect] = {
+    # These two need the event scanner-outage.
+    "hidden-outage": Defect("status", "features/rules/attention.py", "*_failing_inspectors(machine, outages), ", ""),
+    "endless-outage": Defect("status", "node/api/outages.py", "self.works((INSPECTOR, rule))", "pass"),
+    "leaked-scans": Defect("growth", "features/rules/actions/icap.py", "plain.socket.close()",
+                           "globals()[repr(plain)] = plain, b'x' * 300_000"),
+    "endless-trash": Defect("growth", "features/retention/expiry.py", "if self._settings.is_paused:", "if True:"),
 }

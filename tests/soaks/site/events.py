@@ -61,12 +61,7 @@ class Events:
         hosts.wait_upgraded()
 
     def back_up(self, *options: str) -> None:
-        def is_started() -> bool:
-            done = self._hosts.admin("backup", "run", self._company.BACKUP_TARGET, *options, check=False)
-            assert done.returncode == 0 or b"already" in done.stderr, f"backup run: {done.stderr.decode()}"
-            return done.returncode == 0
-
-        self._hosts.wait("the end of the previous backup job", is_started, 600)
+        self._hosts.admin("backup", "run", self._company.BACKUP_TARGET, *options)
 
     def _pass_day(self) -> None:
         if not self._is_night:

@@ -2,27 +2,36 @@
 
 The figures are sampled once a day, while no process restarts. Transfers in progress only add to a figure, so each third
 of the samples is represented by its minimum. A leak raises that minimum twice, unlike a buffer that is allocated once.
+
+Open segments may contain more garbage than a run produces. The content is therefore measured once the site is idle, and
+compared with the files that the ledger expects it to keep.
 """
 
 from __future__ import annotations
 
 import os
+import time
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from tests.soaks.site.hosts import Hosts
+from tests.soaks.site.ledger import Ledger, Upload
 from tests.support.cluster.memory import anonymous_mib, processes
 from tests.support.live_files import read_existing
 from tests.support.process_tree import open_files
 
 MIN_DAYS = 18
 MIB = 1 << 20
-TOLERANCES = {"memory, MiB": 4.0, "descriptors": 2.0, "threads": 2.0, "content, MiB": 8.0, "other files, MiB": 1.0,
-              "other files": 2.0}
+TOLERANCES = {"memory, MiB": 4.0, "descriptors": 2.0, "threads": 2.0, "other files, MiB": 1.0, "other files": 2.0}
 """By how much a figure may rise from one third to the next."""
 HISTORY = ("state", "raft")
 """The directories with the audit log, the transfers and the events."""
+CURRENT_MIB = 8
+"""The files that every day overwrites, with their versions."""
+OVERHEAD_FACTOR, OVERHEAD_MIB = 1.25, 4
+"""The limit for an idle node in docs/operations/storage.md."""
+FREED_WITHIN_S = 300
 
 
 def minimums(samples: Sequence[float]) -> list[float]:
@@ -32,6 +41,29 @@ def minimums(samples: Sequence[float]) -> list[float]:
 def keeps_growing(samples: Sequence[float], tolerance: float) -> bool:
     first, second, third = minimums(samples)
     return min(second - first, third - second) > tolerance
+
+
+def history_bytes(upload: Upload) -> int:
+    """Archived, rejected and pulled files stay. So does each AS2 message, as evidence."""
+    is_kept = upload.is_archived or upload.is_unprocessable or upload.protocol == "pull"
+    is_evidence = upload.protocol == "as2" or "retailer" in dict(upload.destinations)
+    return upload.size * (is_kept + is_evidence)
+
+
+def unfreed_content(hosts: Hosts, ledger: Ledger) -> list[str]:
+    """Waits until a settled site has freed the space of all other files."""
+    uploads = {upload.digest: upload for upload in ledger.all(Upload)}.values()
+    kept_bytes = sum(map(history_bytes, uploads)) + hosts.status()["partial_bytes"]
+    limit_mib = OVERHEAD_FACTOR * (kept_bytes / MIB + CURRENT_MIB) + OVERHEAD_MIB
+    deadline = time.monotonic() + FREED_WITHIN_S
+    while True:
+        used_mib, name = max((_allocated_mib((hosts.folder / name).glob("chunks/*.seg")), name) for name in hosts.names)
+        if used_mib <= limit_mib or time.monotonic() > deadline:
+            break
+        time.sleep(1)
+    hosts.report(result := f"growth: {name} has {used_mib:.0f} MiB of content, and may have {limit_mib:.0f}; "
+                           f"{sum(upload.size for upload in uploads) / MIB:.0f} MiB were uploaded")
+    return [result] if used_mib > limit_mib else []
 
 
 class GrowthCheck:
