@@ -111,7 +111,7 @@ def pair(tmp_path: Path) -> dict[str, Member]:
 
 @BOTH_WAYS
 @pytest.mark.parametrize("times", [1, 2, peer.MAX_ENDORSEMENTS])
-async def test_a_member_that_lists_an_older_certificate_links_and_lists_the_new_one(
+async def test_a_peer_accepts_and_lists_a_renewed_certificate_that_it_had_missed(
         pair: dict[str, Member], dialler: str, times: int) -> None:
     old, new = pair["old"], pair["new"]
     new.renew(times)

@@ -160,7 +160,7 @@ def test_a_limit_needs_a_share_link_with_addresses(w):
     assert [w.apply(c.ShareLinkLimit(w.ann, link, 1)).ok for link in links] == [False, False, True]
 
 
-def test_each_recipient_gets_each_file_once_by_any_way(w):
+def test_each_recipient_gets_each_file_once_across_devices_links_and_archives(w):
     w.ok(c.Symlink(w.ann, path("out/way"), b"a"))
     link = limited(w)
     eve, joe = w.visit(link, email=EVE), w.visit(link, visitor="j", email=JOE)

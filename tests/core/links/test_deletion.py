@@ -88,7 +88,7 @@ def test_content_is_deleted_on_its_date_without_trash_even_after_a_revocation(w)
     assert not w.expiry.has_work(w.now_ms + DAY_MS)
 
 
-def test_an_open_file_outlives_its_sending(w):
+def test_an_open_file_survives_the_deletion_of_the_content_of_its_link(w):
     link = w.send(directory := w.draft("a"))
     w.ok(c.OpenRead(w.visit(link), path(f"{directory}/a")))
     w.run(24)
@@ -138,7 +138,7 @@ def test_interrupted_uploads_do_not_keep_a_draft(w):
     assert w.usage() == before
 
 
-def test_the_rollback_of_an_ftp_upload_to_a_draft_promises_no_trash(w):
+def test_a_rolled_back_ftp_upload_to_a_draft_is_audited_as_deleted_and_leaves_no_trash(w):
     name, ftp = w.draft("a") + "/a", ftp_sessions.login(w)
     w.publish(ftp, w.begin(ftp, name, truncate=True, append=True)["upload"], 20)
     w.ok(c.EndUpload(ftp, w.begin(ftp, name, truncate=False)["upload"], keep=True))

@@ -408,7 +408,7 @@ def test_a_recipient_gets_only_its_own_codes_and_none_after_a_withdrawal(w):
 
 
 @pytest.mark.parametrize("limit", ["address", "queue"])
-def test_codes_are_limited_across_links_and_a_node_knows_that_without_a_commit(w, monkeypatch, limit):
+def test_codes_are_limited_across_links_and_the_limit_can_be_checked_without_a_commit(w, monkeypatch, limit):
     first, second = (w.link("out", emails=(EVE,)) for _ in range(2))
     if limit == "address":
         w.ok(c.ConfigSet("mail.per_address", "1"))

@@ -216,7 +216,7 @@ def test_a_restore_pins_the_trash_that_its_own_removals_would_evict(r):
     assert r.refused(replace(put, path="/:f/b")) == Code.NOT_FOUND
 
 
-def test_a_file_needs_the_verdicts_that_it_never_had_and_triggers_no_rule(r):
+def test_a_restored_file_is_inspected_unless_it_passed_before_and_triggers_no_rule(r):
     r.policy(trash_s=DAY)
     r.put(r.ann, "f/a", 1)
     then = moment(r)

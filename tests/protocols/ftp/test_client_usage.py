@@ -68,7 +68,7 @@ def test_a_chain_with_client_auth_usage_needs_a_trusted_issuer(version):
 
 @each_version
 @pytest.mark.parametrize(("days", "error"), [((-2, -1), "has expired"), ((1, 2), "not yet valid")])
-def test_the_dates_still_apply(version, days, error):
+def test_validity_dates_are_checked_even_without_client_auth_usage(version, days, error):
     for one in without_usage(days=days):
         with pytest.raises(ssl.SSLError, match=error):
             is_verified(one, version)
