@@ -118,6 +118,8 @@ nav:
       - reference/accounts.md
       - reference/links.md
       - reference/imports.md
+      - reference/feature-levels.md
+      - reference/status.md
       - reference/file-policies.md
       - reference/backup-format.md
       - reference/clients.md
