@@ -120,6 +120,8 @@ nav:
       - reference/imports.md
       - reference/feature-levels.md
       - reference/status.md
+      - reference/nodes.md
+      - reference/network.md
       - reference/file-policies.md
       - reference/backup-format.md
       - reference/clients.md

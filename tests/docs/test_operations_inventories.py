@@ -26,7 +26,7 @@ from tests.support.manual.fences import CHECKOUT
 pytestmark = pytest.mark.slow
 
 CONNECTS = ("from raftmft.outbound", "from raftmft.node.egress", ".connect(", "sock_connect(", "open_tcp_stream(",
-            "create_connection(", "open_connection(", "urlopen(")
+            "create_connection(", "open_connection(", "urlopen(", "await connect(")
 DESTINATIONS = {
     "features/accounts": ["OpenID Connect"], "features/acme": ["ACME"], "features/as2": ["asynchronous receipts"],
     "features/audit": ["syslog"], "features/backup": ["backup targets"], "features/connections": ["partners' servers"],
@@ -34,11 +34,11 @@ DESTINATIONS = {
     "features/rules": ["destinations", "scanners"], "features/share_links": ["mail server"],
     "node/auth": ["LDAP", "OpenID Connect"], "protocols/ftp": ["active mode"], "repository": ["backup targets"],
     "server/auto": ["Kubernetes"], "server/autoscaling": ["Kubernetes"], "server/doctor": ["doctor"],
-    "server/panel": ["OpenID Connect"], "traces.py": ["trace collector"], "worker": ["gateways"],
+    "server/panel": ["OpenID Connect"], "traces.py": ["trace collector"], "features/gateways": ["gateways"],
 }
 """The manual's words for what each package connects to."""
 NO_OUTSIDE_DESTINATION = {"cli", "cluster", "gateway", "node/actions", "node/egress", "node/host", "node/runtime",
-                          "outbound", "server/offline", "transport"}
+                          "outbound", "server/offline", "transport", "worker"}
 """These are not part of a node, connect only within the cluster, or connect on behalf of other packages."""
 STORED_SECRETS = {
     "features/accounts": ["one-time codes", "LDAP", "OpenID Connect"], "features/acme": ["ACME"],

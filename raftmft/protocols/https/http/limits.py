@@ -1,4 +1,4 @@
-"""The limits that protect the HTTPS port. docs/operations/https.md lists them."""
+"""The limits that protect the HTTPS port. docs/reference/network.md lists them."""
 
 from dataclasses import dataclass
 
