@@ -6,6 +6,8 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.soaks.site.checks.findings import NO_EVIDENCE
+
 SOURCE = Path(__file__).parents[3] / "raftmft"
 
 
@@ -30,7 +32,8 @@ class Defect:
         return folder
 
     def is_found(self, violations: list[str]) -> bool:
-        return any(one.startswith(f"{self.check}:") for one in violations)
+        """A check that fails only because it had nothing to compare has not found the defect."""
+        return any(one.startswith(f"{self.check}:") and NO_EVIDENCE not in one for one in violations)
 
 
 DEFECTS: dict[str, Defect] = {

@@ -45,6 +45,10 @@ class Request(Record):
     outcome: str = UNKNOWN
     detail: str = ""
 
+    def __str__(self) -> str:
+        when = time.strftime("%T", time.gmtime(self.began))
+        return f"the {type(self).__name__.lower()} of {self.path} by {self.account} at {when}"
+
 
 @dataclass(kw_only=True, eq=False)
 class Upload(Request):
@@ -141,7 +145,7 @@ class Ledger:
     def __init__(self, file: Path | None = None, records: Iterable[Record] = ()) -> None:
         self.file = file
         self._records = list(records)
-        self._users: dict[str, str] = {}
+        self._users = {one.account: one.user for one in self._records if isinstance(one, Naming)}
         self._lock = threading.Lock()
 
     @classmethod

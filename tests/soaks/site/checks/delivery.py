@@ -1,0 +1,163 @@
+"""Every acknowledged file has reached its destinations, identical and in order, or is reported as failed and still
+exists (promises 1, 2, 4, 10, 11, 12 and 14 of docs/contract.md).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from posixpath import dirname
+
+from raftmft.core.audit.kinds import ActionStep
+from tests.soaks.site.checks.evidence import ARCHIVE, ERRORS, QUARANTINE, Evidence
+from tests.soaks.site.checks.files import NEVER, File, Files, name_of, unnumbered
+from tests.soaks.site.checks.findings import Findings, grouped
+from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, Arrival, Deletion, Ledger, Listing, Read
+
+REQUIRED = ("contents", "deliveries to servers", "deliveries to users", "archive copies", "reported failures",
+            "ordered arrivals", "markers")
+SERVERS = ("bank", "retailer")
+
+
+def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
+    deliveries = _Deliveries(ledger, evidence, findings)
+    deliveries.check_contents()
+    deliveries.check_order()
+    for file in deliveries.files.all:
+        if file.acknowledged < NEVER and not file.upload.is_infected:
+            deliveries.check_file(file)
+
+
+def _failed_actions(files: Files, evidence: Evidence) -> Counter[str]:
+    """How often the event of each file, or of its batch, was reported as failed."""
+    published = {one["index"]: files.digest_in(one) for one in evidence.audit if one["kind"] == "publish"}
+    failures = Counter(published.get(ActionStep.parse(one["target"]).cause) for one in evidence.audit
+                       if one["kind"] == "action" and one["outcome"].startswith("failed"))
+    for file in files.all:
+        batch = (*file.upload.announces, file.upload.digest)
+        count = sum(failures[digest] for digest in batch)
+        for digest in batch:
+            failures[digest] = count
+    return failures
+
+
+class _Deliveries:
+    def __init__(self, ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
+        self.files = files = Files(ledger)
+        self.expect = findings.expect
+        self.arrivals = grouped(ledger.all(Arrival), lambda one: one.digest)
+        self.reads = grouped((one for one in ledger.all(Read) if one.outcome == ACKNOWLEDGED), lambda one: one.digest)
+        self.deletions = grouped((one for one in ledger.all(Deletion) if one.outcome != REFUSED),
+                                 lambda one: one.path)
+        self.versions = grouped(files.all, lambda file: (file.upload.account, file.upload.path))
+        self.announced = {digest for file in files.all for digest in file.upload.announces}
+        self.locations = grouped(evidence.files, evidence.files.get)
+        self.kept = grouped(evidence.kept, files.digest_in)
+        self.transfers = grouped((row for row in evidence.transfers if row["kind"] == "upload"), files.digest_in)
+        self.failures = _failed_actions(files, evidence)
+        self.listings = grouped((one for one in ledger.all(Listing) if one.outcome == ACKNOWLEDGED),
+                                lambda one: (one.account, one.path))
+
+    def check_contents(self) -> None:
+        for seen in (self.arrivals, self.reads, self.locations):
+            for digest, places in seen.items():
+                for place in places:
+                    self.expect("contents", digest in self.files.by_digest, f"{place} has content that nobody sent")
+
+    def check_file(self, file: File) -> None:
+        upload = file.upload
+        if upload.is_unprocessable:
+            self.expect("unprocessable files", not self.arrivals[upload.digest], f"{file} was delivered")
+            self._check_failure(file, "cannot be processed")
+            return
+        if self._is_withdrawn(file):
+            self.expect("corrected files of batches", self._exists(upload.digest), f"{file} is not restorable")
+            return
+        for receiver, path in upload.destinations:
+            if receiver in SERVERS:
+                self._check_push(file, receiver, path)
+            else:
+                for digest in [digest for _, digest in upload.entries] or [upload.digest]:
+                    self._check_pickup(file, digest, receiver, path)
+        if upload.is_archived:
+            if copies := [where for where in self.locations[upload.digest] if where.startswith(ARCHIVE)]:
+                self.expect("archive copies", len(copies) <= file.max_publications, f"{file} is archived as {copies}")
+            else:
+                self._check_failure(file, "is not in the archive")
+
+    def _check_push(self, file: File, server: str, path: str) -> None:
+        arrivals = [one for one in self.arrivals[file.upload.digest] if (one.server, one.path) == (server, path)]
+        if not arrivals:
+            self._check_failure(file, f"has not reached {server}")
+            return
+        # An AS2 partner recognizes a repetition by its Message-ID. Retrying a failed event may send its file again.
+        count = len({one.message_id or one for one in arrivals})
+        self.expect("deliveries to servers", count <= file.max_publications + self.failures[file.upload.digest],
+                    f"{file} has reached {server} {count} times")
+
+    def _check_pickup(self, file: File, digest: str, account: str, path: str) -> None:
+        name = file.contents[digest]
+        reads = [one for one in self.reads[digest] if one.account == account]
+        waiting = [where for where in self.locations[digest] if not where.startswith((ARCHIVE, ERRORS, QUARANTINE))
+                   and name in (name_of(where), unnumbered(name_of(where)))]
+        keeps_name = not file.upload.entries and file.upload.protocol not in ("pull", "as2")  # others get numbers
+        is_replaced = keeps_name and self._successors(file)
+        paths = {one.path for one in reads} | ({path} if keeps_name else set())
+        is_deleted = any(one.ended > file.began for where in paths for one in self.deletions[where])
+        if waiting or is_replaced or is_deleted:
+            self.expect("deliveries to users", len(waiting) <= file.max_publications, f"{file} is stored as {waiting}")
+        else:
+            self._check_failure(file, f"is missing from {dirname(path)} of {account}")
+        if keeps_name:
+            self._check_visibility(file, account, path)
+
+    def _check_visibility(self, file: File, account: str, path: str) -> None:
+        """A file is visible from its acknowledgment until it is deleted or replaced, and no longer.
+
+        Without this, tomorrow's file of the same name would hide the loss of today's.
+        """
+        replaced = min((one.acknowledged for one in self._successors(file) if one.began > file.upload.ended),
+                       default=NEVER)
+        deleted = min((one.began for one in self.deletions[path] if one.ended > file.began), default=NEVER)
+        for read in self.reads[file.upload.digest]:
+            if (read.account, read.path) == (account, path):
+                self.expect("current versions", read.began < replaced, f"{read} still returned {file}")
+        for listing in self.listings[account, dirname(path)]:
+            if file.acknowledged < listing.began and listing.ended < min(deleted, replaced):
+                self.expect("listings", name_of(path) in listing.names, f"{listing} lacks {file}")
+
+    def _check_failure(self, file: File, problem: str) -> None:
+        states = {row["delivery"] for row in self.transfers[file.upload.digest]}
+        is_reported = "failed" in states or ("superseded" in states and self._successors(file))
+        self.expect("reported failures", is_reported and self._exists(file.upload.digest),
+                    f"{file} {problem}, and {'no longer exists' if is_reported else f'is reported as {states}'}")
+
+    def check_order(self) -> None:
+        delivered = sorted((file for file in self.files.all if self._arrived(file.upload.digest) < NEVER),
+                           key=lambda file: self._arrived(file.upload.digest))
+        newest: dict[str, File] = {}
+        for file in delivered:
+            upload = file.upload
+            if upload.announces:
+                self.expect("markers", max(map(self._arrived, upload.announces)) < self._arrived(upload.digest),
+                            f"the marker {file} arrived before all of its files")
+            if upload.sequence:
+                ahead = newest.get(upload.sequence, file)
+                # A failed event does not block later ones.
+                self.expect("ordered arrivals", ahead.began < file.acknowledged or self.failures[upload.digest],
+                            f"{file} arrived after {ahead}")
+                newest[upload.sequence] = max(ahead, file, key=lambda one: one.began)
+
+    def _arrived(self, digest: str) -> float:
+        return min((one.began for one in self.arrivals[digest]), default=NEVER)
+
+    def _exists(self, digest: str) -> bool:
+        return bool(self.locations[digest] or self.kept[digest])
+
+    def _successors(self, file: File) -> list[File]:
+        return [one for one in self.versions[file.upload.account, file.upload.path]
+                if one.began > file.began and one.may_be_published]
+
+    def _is_withdrawn(self, file: File) -> bool:
+        """Whether the sender has overwritten the file before the marker of its batch."""
+        return (file.upload.digest not in self.announced and not self.arrivals[file.upload.digest]
+                and any(one.upload.digest in self.announced for one in self._successors(file)[:1]))

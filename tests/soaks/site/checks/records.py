@@ -1,0 +1,107 @@
+"""Transfers, receipts and the audit log agree with the ledger in both directions (promise 5 of docs/contract.md).
+
+An acknowledged request has exactly one record of success, a refused one has none, and any other has at most one.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Sequence
+
+from tests.soaks.site.checks.delivery import SERVERS
+from tests.soaks.site.checks.evidence import Evidence, Row
+from tests.soaks.site.checks.files import Files
+from tests.soaks.site.checks.findings import Findings, grouped
+from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, UNKNOWN, Arrival, Deletion, Ledger, Read, Request, Upload
+
+REQUIRED = ("listed uploads", "audited uploads", "listed downloads", "audited opens", "audited deletions",
+            "delivery states", "receipts", "verifications")
+RECEIPT_FIELDS = ("id", "kind", "user", "path", "protocol")
+
+
+def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
+    files = Files(ledger)
+    audit = grouped((one for one in evidence.audit if _is_of_client(one)), lambda one: one["kind"])
+    _check_uploads(ledger, files, evidence.transfers, audit["publish"], findings)
+    _check_downloads(ledger, files, evidence.transfers, audit, findings)
+    _reconcile(findings, "audited deletions", ledger.all(Deletion), lambda one: (one.user, one.path),
+               [(one["user"], one["path"]) for one in audit["remove"]])
+    _check_delivery_states(ledger, files, evidence.transfers, findings)
+    _check_receipts(files, evidence, findings)
+    for what, error in evidence.verifications.items():
+        findings.expect("verifications", not error, f"verifying {what} failed: {error}")
+
+
+def _is_of_client(record: Row) -> bool:
+    return bool(record["session"]) and not (record["user"] or "").startswith("rule:")
+
+
+def _reconcile(findings: Findings, subject: str, requests: Sequence[Request], key: Callable[..., Hashable],
+               recorded: Iterable[Hashable]) -> None:
+    by_key, counts = grouped(requests, key), Counter(recorded)
+    for one in dict.fromkeys((*by_key, *counts)):
+        outcomes = Counter(request.outcome for request in by_key[one])
+        least, most = outcomes[ACKNOWLEDGED], outcomes[ACKNOWLEDGED] + outcomes[UNKNOWN]
+        if any(request.protocol == "as2" for request in by_key[one]):  # a repeated message is not stored again
+            least, most = min(least, 1), min(most, 1)
+        findings.expect(subject, least <= counts[one] <= most,
+                        f"there are {counts[one]} {subject} of {one}, but the client saw {dict(outcomes)}")
+
+
+def _check_uploads(ledger: Ledger, files: Files, transfers: list[Row], published: list[Row],
+                   findings: Findings) -> None:
+    uploads = ledger.all(Upload)
+    _reconcile(findings, "audited uploads", uploads,
+               lambda one: (one.user, one.temporary_path or one.path, one.size, one.digest),
+               [(one["user"], one["path"], one["size"], files.digest_in(one)) for one in published])
+    # An upload keeps its temporary name if the client was interrupted before the rename.
+    final = {(one.temporary_path, one.digest): one.path for one in uploads if one.outcome == UNKNOWN}
+    _reconcile(findings, "listed uploads", uploads,
+               lambda one: (one.user, one.protocol, one.path, one.size, one.digest),
+               [(row["user"], row["protocol"], final.get((row["path"], files.digest_in(row)), row["path"]), row["size"],
+                 files.digest_in(row)) for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")])
+
+
+def _check_downloads(ledger: Ledger, files: Files, transfers: list[Row], audit: dict[Hashable, list[Row]],
+                     findings: Findings) -> None:
+    reads = ledger.all(Read)
+    _reconcile(findings, "audited opens", reads, lambda one: (one.user, one.path),
+               [(one["user"], one["path"]) for one in audit["open"] if one["outcome"] != "ok, to write"])
+    rows = grouped((row for row in transfers if row["kind"] == "download"),
+                   lambda row: (row["user"], row["protocol"], row["path"]))
+    requests = grouped((one for one in reads if one.outcome != REFUSED), lambda one: (one.user, one.protocol, one.path))
+    for key in dict.fromkeys((*requests, *rows)):
+        received = Counter(one.digest for one in requests[key] if one.outcome == ACKNOWLEDGED)
+        listed = Counter(files.digest_in(row) for row in rows[key] if row["result"] == "ok")
+        # If a node or the connection fails at the end of a download, only one side knows that it was complete.
+        interrupted = sum(row["reason"] == "connection lost" for row in rows[key])
+        unknown = len(requests[key]) - received.total()
+        missing, surplus = received - listed, listed - received
+        findings.expect("listed downloads", missing.total() <= interrupted and surplus.total() <= unknown,
+                        f"the downloads of {key} lack {list(missing)}, and wrongly include {list(surplus)}")
+
+
+def _check_delivery_states(ledger: Ledger, files: Files, transfers: list[Row], findings: Findings) -> None:
+    arrived = {one.digest for one in ledger.all(Arrival)}
+    uploads = grouped((row for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")), files.digest_in)
+    for file in files.all:
+        rows, has_arrived = uploads[file.upload.digest], file.upload.digest in arrived
+        for row in rows:
+            findings.expect("owners of transfers", row["account"] in (ledger.user_of(file.upload.account), None),
+                            f"{file} is attributed to {row['account']}")
+        if any(receiver in SERVERS for receiver, _ in file.upload.destinations):
+            states = {row["delivery"] for row in rows}
+            # A push that was complete but not confirmed is reported as failed or superseded.
+            agrees = states & {"done", "failed", "superseded"} if has_arrived else "done" not in states
+            findings.expect("delivery states", agrees,
+                            f"{file} has {'' if has_arrived else 'not '}arrived, but is reported as {states}")
+
+
+def _check_receipts(files: Files, evidence: Evidence, findings: Findings) -> None:
+    """The transfers have been compared with the ledger, so a receipt must state the same."""
+    for row in evidence.transfers:
+        if receipt := evidence.receipts.get(row["id"]):
+            file = files.by_digest.get(files.digest_in(row))
+            agrees = (all(receipt.get(name) == row[name] for name in (*RECEIPT_FIELDS, "size"))
+                      and file and files.digest_in(receipt) == files.digest_in(row))
+            findings.expect("receipts", agrees, f"the receipt of {row} states {receipt}")
