@@ -145,11 +145,11 @@ def test_nothing_is_unpickled() -> None:
 # These build a client context with the defaults of the Python version.
 DEFAULT_TLS = re.compile(
     r"ssl\.(create_default_context|_create_\w+_context)|urllib\.request\.\w+|(requests|urllib3|httpx|aiohttp)\..+"
-    r"|smtplib\.\w+|ftplib\.FTP_TLS|ldap3\.Tls|aiokafka\.helpers\.create_ssl_context")
+    r"|smtplib\.\w+|ldap3\.Tls|aiokafka\.helpers\.create_ssl_context")
 # These do so unless they are given this argument.
 TLS_ARGUMENTS = {"http.client.HTTPSConnection": "context", "trio.open_ssl_over_tcp_stream": "ssl_context",
                  "aiosmtplib.SMTP": "tls_context", "aiosmtplib.send": "tls_context", "ldap3.Server": "tls",
-                 "aiormq.connect": "context", "aiormq.Connection": "context",
+                 "aiormq.connect": "context", "aiormq.Connection": "context", "ftplib.FTP_TLS": "context",
                  "opentelemetry.exporter.otlp.proto.http.trace_exporter.OTLPSpanExporter": "session"}
 
 

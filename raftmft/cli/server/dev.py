@@ -11,6 +11,7 @@ import signal
 import socket
 import subprocess
 import time
+import warnings
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -45,6 +46,8 @@ PORTS = (10_000, 32_000)
 PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
 """Overrides PORTS with LOW-HIGH, so that clusters created at the same time do not choose the same ports."""
 PLAN, PLAN_KIND, PLAN_FORMAT = "dev.json", "dev plan", 1
+EXAMPLE_STEPS = "example_steps"
+"""The key of the plan that counts the finished steps of the example site. Other clusters do not have it."""
 USER = "demo"
 PORTS_PER_NODE = 6
 CA_FILE = "https-ca.crt"
@@ -66,7 +69,9 @@ CA_FILE = "https-ca.crt"
 )
 @click.option("--replicas", type=click.IntRange(1, 9), default=3, show_default=True,
               help="Number of copies of each chunk.")
-def dev(nodes: int, folder: str, workers: int, replicas: int) -> int:
+@click.option("--example", is_flag=True,
+              help="Fill a new cluster with an example site and some transfers, and print a link to the control panel.")
+def dev(nodes: int, folder: str, workers: int, replicas: int, example: bool) -> int:
     """Run a local test cluster in the foreground.
 
     The nodes are real processes that listen on free loopback ports, and the user 'demo' can log in to each. When the
@@ -78,7 +83,7 @@ def dev(nodes: int, folder: str, workers: int, replicas: int) -> int:
     require_sqlite()
     cluster = DevCluster(Path(folder).absolute())
     stop = _Stop()
-    cluster.prepare(nodes, workers, replicas)
+    cluster.prepare(nodes, workers, replicas, example=example)
     try:
         cluster.start()
         cluster.announce(stop)
@@ -113,23 +118,27 @@ class DevCluster:
         self._plan: dict[str, Any] = {}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
-    def prepare(self, nodes: int, workers: int, replicas: int) -> None:
+    def prepare(self, nodes: int, workers: int, replicas: int, *, example: bool = False) -> None:
         """Creates a new cluster in the directory, or reads the plan of the existing one."""
         try:
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         except (FileExistsError, NotADirectoryError):
             raise ConfigError(f"{self.folder} is not a directory; give another --dir") from None
-        (self.folder / "cluster.json").unlink(missing_ok=True)
-        plan = self.folder / PLAN
+        plan, about = self.folder / PLAN, self.folder / "cluster.json"
         if not plan.exists():
+            about.unlink(missing_ok=True)
             if any(self.folder.iterdir()):
                 raise ConfigError(f"{self.folder} is not empty and contains no {PLAN}; give an empty or new --dir")
-            self._make(nodes, workers, replicas)
+            self._make(nodes, workers, replicas, example)
         try:
             self._plan = jsonfile.read(plan, PLAN_KIND, PLAN_FORMAT)
             self._plan["nodes"], self._plan["password"]
         except (ValueError, KeyError, TypeError) as error:
             raise ConfigError(f"{plan} is damaged ({type(error).__name__}); give an empty or new --dir") from None
+        if example and EXAMPLE_STEPS not in self._plan:
+            raise ConfigError(f"{self.folder} contains a cluster whose configuration --example would change; give an "
+                              "empty or new --dir")
+        about.unlink(missing_ok=True)
 
     def start(self) -> None:
         """Starts the nodes that are not already running."""
@@ -179,16 +188,44 @@ class DevCluster:
         if about["ca"]:
             write_file(self.folder / CA_FILE, first.get("/api/v1/https")["ca"].encode())
         write_file(self.folder / "ssh_config", _ssh_config(about).encode())
+        example_hints = self._set_up_example(about, stop) if EXAMPLE_STEPS in self._plan else []
+        if stop.wanted:
+            return
         write_file(self.folder / "cluster.json", json.dumps(about, indent=1).encode())
         click.echo(f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "
                    f"{self.folder}/cluster.json")
-        click.echo(f"control panel: {about['nodes'][0]['admin']}; to sign in, run: raftmft admin invite me --role "
-                   f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
+        if not example_hints:
+            click.echo(f"control panel: {about['nodes'][0]['admin']}; to sign in, run: raftmft admin invite me --role "
+                       f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
         if url := about["nodes"][0]["https"]:
             click.echo(f"web client: {url}; sign in as {USER} with the password in cluster.json")
         if address := about["nodes"][0]["ftp"]:
             click.echo(f"FTPS with explicit TLS: {address}; clients must trust {about['ca']}")
         click.echo(f"try: sftp -F {shlex.quote(str(self.folder / 'ssh_config'))} {about['nodes'][0]['name']}")
+        for line in example_hints:
+            click.echo(line)
+
+    def _set_up_example(self, about: dict[str, Any], stop: _Stop) -> list[str]:
+        """Runs only the unfinished steps, so that a restart keeps the user's changes. Returns the lines to print."""
+        warnings.filterwarnings("ignore", "DSA is deprecated")  # asyncssh imports it
+        from raftmft.cli.server.example.site import (
+            ExampleSite,  # its clients are slow to import
+        )
+
+        site = ExampleSite(self.folder, about, self._wait)
+        if steps := site.steps()[self._plan[EXAMPLE_STEPS]:]:
+            click.echo("setting up the example site")
+        for step in steps:
+            if stop.wanted:
+                return []
+            try:
+                step()
+            except Exception as error:  # each client library has its own exceptions
+                raise RaftmftError(f"the example site is incomplete ({str(error) or type(error).__name__}); repeat "
+                                   "the command to continue") from error
+            self._plan[EXAMPLE_STEPS] += 1
+            write_file(self.folder / PLAN, jsonfile.render(PLAN_KIND, PLAN_FORMAT, self._plan))
+        return site.hints()
 
     def reap(self) -> None:
         """Reports each node that has exited, once."""
@@ -222,10 +259,10 @@ class DevCluster:
         running = [pid for name in names if (pid := _running(self.folder / name)) is not None]
         return running + [p.pid for p in self._processes.values() if p.poll() is None and p.pid not in running]
 
-    def _wait(self, ask: Callable[[], Any], stop: _Stop) -> None:
+    def _wait(self, ask: Callable[[], Any], stop: _Stop | None = None) -> None:
         limit_s = start_limit_s(len(self._plan["nodes"]))
         deadline = time.monotonic() + limit_s
-        while not stop.wanted:
+        while stop is None or not stop.wanted:
             for name, process in self._processes.items():
                 if process.poll() is not None:
                     raise RaftmftError(f"node {name} exited during startup: {_last_line(self.folder / f'{name}.log')}")
@@ -239,7 +276,7 @@ class DevCluster:
                 raise RaftmftError(f"the cluster is not ready after {limit_s:.0f} s: {problem}")
             time.sleep(self.poll_s)
 
-    def _make(self, nodes: int, workers: int, replicas: int) -> None:
+    def _make(self, nodes: int, workers: int, replicas: int, example: bool) -> None:
         names = [f"n{number}" for number in range(1, nodes + 1)]
         token = secrets.token_urlsafe(32)
         ports = iter(free_ports(PORTS_PER_NODE * nodes))
@@ -267,11 +304,9 @@ class DevCluster:
         private, public = make_ssh_key()
         write_file(self.folder / f"{USER}.key", private)
         write_file(self.folder / f"{USER}.key.pub", f"{public} {USER}\n".encode())
+        plan = {"nodes": names, "password": secrets.token_urlsafe(12), **({EXAMPLE_STEPS: 0} if example else {})}
         # Written last: without it, the directory does not count as a cluster.
-        write_file(
-            self.folder / PLAN,
-            jsonfile.render(PLAN_KIND, PLAN_FORMAT, {"nodes": names, "password": secrets.token_urlsafe(12)}),
-        )
+        write_file(self.folder / PLAN, jsonfile.render(PLAN_KIND, PLAN_FORMAT, plan))
 
     def _describe(self, host_key: str) -> dict[str, Any]:
         nodes, host = [], loopback()

@@ -1,4 +1,4 @@
-"""raftmft dev tolerates changes to its nodes' settings as soon as it has announced the nodes."""
+"""The parts of raftmft dev that need no running node."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ import pytest
 
 from raftmft.cli.server import dev
 from raftmft.cli.server.dev import DevCluster, _Stop
-from raftmft.errors import RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.host import jsonfile
 
 
 class ReadyNode:
@@ -43,6 +44,16 @@ def test_settings_may_be_edited_once_cluster_json_exists(
     assert "2 nodes ready" in capsys.readouterr().out
     cluster.stop()  # nor does it keep nodes from being stopped
     assert not (tmp_path / "d" / "cluster.json").exists()
+
+
+def test_example_is_refused_for_another_cluster_and_changes_nothing(tmp_path: Path) -> None:
+    plan = jsonfile.render(dev.PLAN_KIND, dev.PLAN_FORMAT, {"nodes": ["n1"], "password": "secret"})
+    files = {dev.PLAN: plan, "cluster.json": b"{}"}
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+    with pytest.raises(ConfigError, match="--example would change; give an empty or new --dir"):
+        DevCluster(tmp_path).prepare(1, 1, 1, example=True)
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == files
 
 
 def test_openssh_reads_the_config_whatever_the_folder_is_called(tmp_path: Path) -> None:

@@ -1,0 +1,1 @@
+../../../../deploy/example/site.yaml

@@ -1,0 +1,72 @@
+"""`raftmft dev --example`, and the file in deploy/example that it is derived from."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from raftmft.cli.common.client import Client
+from raftmft.cli.server.dev import EXAMPLE_STEPS, PLAN
+from tests.support.browser.people import Person
+from tests.support.cluster.harness import RAFTMFT, Cluster, wait_for
+from tests.support.cluster.released import CHECKOUT
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """An example whose first start was interrupted by Ctrl-C."""
+    cluster = Cluster(tmp_path_factory.mktemp("example") / "c", 1, "--example")
+    plan = cluster.folder / PLAN
+    try:
+        first = cluster.dev = subprocess.Popen([*RAFTMFT, "dev", "--dir", str(cluster.folder), *cluster.options])
+        wait_for("a part of the setup", lambda: first.poll() is not None or (
+            plan.exists() and json.loads(plan.read_bytes())[EXAMPLE_STEPS] >= 2), 180)
+        first.send_signal(signal.SIGINT)
+        assert first.wait() == 0
+        yield cluster.start()
+    finally:
+        cluster.destroy()
+
+
+def get(site: Cluster, resource: str) -> Any:
+    return Client(site.node("n1")["data_dir"], None).get(f"/api/v1/{resource}")
+
+
+def panel_link(site: Cluster, start: int) -> str:
+    log = site.folder.with_suffix(".log")
+    return wait_for("the link", lambda: re.findall(r"open the control panel.* (\S+)\n", log.read_text())[start:])[0]
+
+
+def test_the_whole_file_is_valid(site: Cluster) -> None:
+    done = site.run("apply", "-f", str(CHECKOUT / "deploy/example/site.yaml"), "--dry-run", "-o", "json")
+    result = json.loads(done.stdout)
+    added = {line.partition(":")[0] for line in result["changes"]}
+    assert added >= {"add connection bank", "add job statements", "add rule virus-scan", "add rule alerts"}
+    assert not [line for line in result["changes"] if line.startswith("change expectation")]
+    assert not [line for line in result["warnings"] if "lacks its secrets" not in line]
+
+
+def test_the_site_is_set_up_once_and_a_restart_keeps_changes(site: Cluster) -> None:
+    assert Person(site).accept(panel_link(site, 0)).status == 200
+    wait_for("the rules", lambda: [event["state"] for event in get(site, "events")["events"]] == ["done"] * 3)
+    wait_for("the backup", lambda: get(site, "backup-targets/local/jobs")["jobs"][-1]["state"] == "done")
+    assert len(get(site, "status")["attention"]) == len(get(site, "misses")["misses"]) == 1
+
+    site.run("rule", "remove", "unpack-sales", "--yes")
+    configuration = get(site, "export")
+    site.stop()
+    site.start()
+    assert panel_link(site, 1) == site.node("n1")["admin"]
+    assert get(site, "export") == configuration
+    transfers = get(site, "transfers")["transfers"]
+    assert {one["protocol"] for one in transfers if one["result"] == "ok"} == {"sftp", "ftps", "https", "as2"}
+    assert [one["name"] for one in transfers if one["result"] != "ok"] == ["stock.exe"]
+    assert "Warning" not in site.folder.with_suffix(".log").read_text()
