@@ -175,7 +175,7 @@ def test_fragments_are_joined_into_few_bounded_pieces():
     assert len(sizes) == 5 and sum(sizes) == 5_000_000 and max(sizes) <= ber.MAX_PIECE_BYTES
 
 
-def test_a_fragment_cannot_leave_its_element():
+def test_a_fragment_longer_than_its_enclosing_element_is_refused():
     with pytest.raises(As2Error, match="longer than the element around it"):
         decode(OpaqueReader(), opaque(ber.opening(0x24, rest=1500), cms.fragments(CONTENT, 1000)))
 
@@ -224,7 +224,7 @@ def test_a_small_document_may_expand_up_to_the_size_limit():
         decode(Decompressor(len(content) - 1), message)
 
 
-def test_our_own_compression_stays_within_the_ratio():
+def test_compression_stays_within_the_maximum_expansion_ratio():
     deflater, size = compression.Deflater(), 4 << 20
     assert size < compression.MAX_RATIO * len(deflater.compress(bytes(size)) + deflater.flush())
 

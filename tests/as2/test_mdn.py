@@ -37,7 +37,7 @@ def judge(entity: bytes, **options: bool) -> Verdict:
     ("processed/warning, error: rejected", MIC, Outcome.REFUSED),
     ("failed/failure=not; processed", MIC, Outcome.REFUSED),
     ("deleted", MIC, Outcome.REFUSED)])
-def test_the_disposition_and_the_mic_decide(disposition, mic, outcome) -> None:
+def test_the_outcome_depends_on_the_disposition_and_the_mic(disposition, mic, outcome) -> None:
     verdict = judge(signed(report(disposition, mic), "receiver"))
     assert (verdict.outcome, verdict.certificate) == (outcome, key_pair("receiver").certificate)
 
@@ -50,7 +50,7 @@ def test_unsigned_forged_and_replayed_mdns_prove_nothing() -> None:
     assert "'failed' (Some text)" in judge(report("failed")).reason
 
 
-def test_what_is_optional_must_still_be_correct() -> None:
+def test_an_optional_mic_or_signature_is_verified_if_it_is_present() -> None:
     optional = {"require_signature": False, "require_mic": False}
     verdict = judge(report(mic=""), **optional)
     assert verdict.outcome is Outcome.CONFIRMED and "no MIC" in verdict.reason

@@ -34,7 +34,7 @@ def openssl(tmp_path):
 
 
 @pytest.mark.parametrize("options", ["", "-crlfeol", "-nodetach -stream", "-noattr -md sha512"])
-def test_we_read_openssl(openssl, options) -> None:
+def test_a_message_signed_and_encrypted_by_openssl_is_read(openssl, options) -> None:
     signed = openssl(f"-sign -binary -signer sender {options}", part(CONTENT + b"\r"))
     assert read(openssl("-encrypt -binary -stream -aes128 receiver", signed)).payload == CONTENT + b"\r"
 
@@ -54,7 +54,7 @@ def partner(request, tmp_path_factory):
         yield peer, x509.load_pem_x509_certificate(peer.certificate_file.read_bytes()), request.param == LIBAS2
 
 
-def test_we_read_a_peer_and_it_accepts_our_mdn(partner) -> None:
+def test_a_peers_message_is_read_and_the_peer_accepts_our_mdn(partner) -> None:
     peer, certificate, _ = partner
     peer.their_id, peer.their_certificate = "RECEIVER", pem("receiver").decode()
     message = peer.build("März 1.edi", CONTENT)
@@ -64,7 +64,7 @@ def test_we_read_a_peer_and_it_accepts_our_mdn(partner) -> None:
     assert peer.judge(Entity(mdn.headers, mdn.body)) == "processed"
 
 
-def test_a_peer_reads_us_and_we_accept_its_mdn(partner) -> None:
+def test_a_peer_reads_our_message_and_its_mdn_is_accepted(partner) -> None:
     peer, certificate, is_libas2 = partner
     peer.their_id, peer.their_certificate = "SENDER", pem("sender").decode()
     how = replace(protection(compress=not is_libas2, oaep=is_libas2, base64=is_libas2), recipient=certificate)
