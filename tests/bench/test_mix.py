@@ -11,7 +11,7 @@ from raftmft.bench.latencies import Latencies
 from raftmft.bench.mix import DEFAULT, Mix
 
 
-def test_sizes_come_as_often_as_they_weigh() -> None:
+def test_sizes_are_picked_in_proportion_to_their_weights() -> None:
     mix, chance = Mix.of(DEFAULT), random.Random(1)
     found = Counter(mix.pick(chance) for _ in range(10_000))
     assert found.keys() == {4 << 10, 1 << 20, 100 << 20}
@@ -20,7 +20,7 @@ def test_sizes_come_as_often_as_they_weigh() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "4k:0", "4k:x", "x:1", "3TiB", ",".join(["1k"] * 21)])
-def test_what_is_no_mix_gets_a_line(text: str) -> None:
+def test_an_invalid_mix_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"\w"):
         Mix.of(text)
 
