@@ -29,7 +29,7 @@ def ids(words: tuple[str, ...]) -> str:
     return " ".join(words) or "raftmft"
 
 
-def test_the_walk_sees_everything() -> None:
+def test_command_discovery_finds_all_command_groups_and_nested_commands() -> None:
     assert len(LEAVES) > 20 and {words[0] for words in LEAVES} == set(COMMANDS)
     for line in ("member list", "user key remove", "sessions kill", "config set", "file show", "audit tail",
                  "audit export", "audit verify", "admin-token revoke", "version"):
@@ -61,13 +61,13 @@ def test_examples_use_options_that_exist(words: tuple[str, ...]) -> None:
 
 @pytest.mark.parametrize("words", [w for w in LEAVES if not {w[0], " ".join(w)} & (FOREGROUND | TEXT_ONLY)],
                          ids=ids)
-def test_whatever_prints_prints_json_too(words: tuple[str, ...]) -> None:
+def test_every_command_with_output_offers_json(words: tuple[str, ...]) -> None:
     (output,) = [param for param in LEAVES[words].params if param.name == "output"]
     assert set(output.opts) == {"-o", "--output"}
     assert isinstance(output.type, click.Choice) and list(output.type.choices) == ["table", "json"]
 
 
-def test_help_of_a_process_is_quick_to_print_and_complete() -> None:
+def test_the_top_level_help_lists_all_commands() -> None:
     done = subprocess.run([*forked.RAFTMFT, "--help"], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0 and all(name in done.stdout for name in COMMANDS)
     assert run("-h").stdout == done.stdout
@@ -184,7 +184,7 @@ def test_wrong_types_and_values_get_one_line_and_exit_code_2(called: Called) -> 
         assert "no node specified" not in one_line(done), words
 
 
-def test_a_command_for_a_node_says_which_it_needs(called: Called, tmp_path: Path) -> None:
+def test_commands_report_a_missing_or_wrong_data_directory_in_one_line(called: Called, tmp_path: Path) -> None:
     (passphrase := tmp_path / "pass").touch(0o600)
     passphrase.write_text("correct horse battery\n")
     (new_passphrase := tmp_path / "new").touch(0o600)
@@ -213,7 +213,7 @@ def test_a_command_for_a_node_says_which_it_needs(called: Called, tmp_path: Path
             assert "/nowhere" in one_line(done)
 
 
-def test_text_that_is_no_text_is_one_line(called: Called) -> None:
+def test_an_argument_with_invalid_utf8_gets_a_one_line_error(called: Called) -> None:
     for words in (("sessions", "list", "--user", "\udcff"), ("user", "show", "\udcff"),
                   ("config", "set", "x", "\udcff")):
         done = called(*words, "--data-dir", "/nowhere")
@@ -238,7 +238,7 @@ def test_a_command_runs_with_a_closed_standard_output(called, monkeypatch):
     sys.stdout.close()
 
 
-def test_what_is_typed_counts_more_than_the_environment(called: Called, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_line_options_override_environment_variables(called: Called, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFTMFT_DATA_DIR", "/from/environment")
     monkeypatch.setenv("RAFTMFT_ADMIN", "http://127.0.0.1:2")
     for words, where in (((), "/from/environment"), (("--admin", "http://127.0.0.1:1"), "127.0.0.1:1"),

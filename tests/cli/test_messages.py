@@ -11,7 +11,7 @@ from raftmft.cli.common.output import how_to_run
 from raftmft.text.display import counted
 
 
-def test_one_thing_is_singular() -> None:
+def test_counted_nouns_are_singular_only_for_one() -> None:
     assert [counted(n, "member") for n in (0, 1, 2)] == ["0 members", "1 member", "2 members"]
     assert [counted(n, "copy", "copies") for n in (1, 3)] == ["1 copy", "3 copies"]
 

@@ -39,7 +39,7 @@ def wait(monkeypatch):
     return wait
 
 
-def test_a_count_from_before_the_end_of_the_restore_is_waited_out(wait):
+def test_the_wait_continues_while_missing_chunk_counts_predate_the_end_of_the_restore(wait):
     assert wait((ENDED_AT - 1, 1), (ENDED_AT - 1, 1), (ENDED_AT, 0)).asked == 3
 
 

@@ -77,7 +77,8 @@ def test_an_export_is_private_opens_again_and_shows_no_key(member: DataDir, pass
     assert out.read_bytes() == data
 
 
-def test_what_is_wrong_gets_one_line_and_no_file(member: DataDir, passphrase: Path, tmp_path: Path) -> None:
+def test_a_failed_export_prints_one_error_line_and_writes_no_file(
+        member: DataDir, passphrase: Path, tmp_path: Path) -> None:
     out = tmp_path / "export"
     for text, words in (("short\n", "5 characters"), ("", "0 characters"), ("a" * 20 + "\n" + "b" * 20, "one line"),
                         ("x" * 5000, "one line")):
@@ -115,7 +116,7 @@ def test_verify_reports_an_export_that_is_out_of_date_or_of_another_cluster(
     assert "not a key export" in refused(run("verify", member.path / "seed.json", "--passphrase-file", passphrase))
 
 
-def test_every_flipped_bit_and_every_cut_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bit_flip_or_truncation_at_any_position_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keyexport, "SCRYPT_N", 2)
     export = KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1), RingKey(name_of(K2), FIRST, K2)))
     whole = encode_export(export, PASSPHRASE)
@@ -141,13 +142,13 @@ def test_a_modified_export_with_a_corrected_checksum_does_not_open(monkeypatch: 
 @pytest.mark.parametrize("data", [
     f"{PASSPHRASE}\r\n\r\n".encode(), PASSPHRASE.encode("utf-8-sig"), f"{PASSPHRASE}\r\n".encode("utf-16"),
     f"\n{PASSPHRASE}\n \n".encode()])
-def test_a_passphrase_is_the_line_that_was_typed(data: bytes, tmp_path: Path) -> None:
+def test_a_passphrase_file_is_read_regardless_of_how_it_was_saved(data: bytes, tmp_path: Path) -> None:
     file = write_passphrase(tmp_path / "pass", "")
     file.write_bytes(data)
     assert keyexport.read_passphrase(file) == PASSPHRASE
 
 
-def test_exports_of_before_open_with_the_file_that_they_were_made_with(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_older_exports_still_open_with_their_unnormalized_passphrase(monkeypatch: pytest.MonkeyPatch) -> None:
     """Older exports kept the byte order mark in the passphrase, and did not normalize accents."""
     monkeypatch.setattr(keyexport, "SCRYPT_N", 2)
     export = KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1),))
@@ -161,7 +162,7 @@ def test_exports_of_before_open_with_the_file_that_they_were_made_with(monkeypat
         decode_export("f", marked, apart)
 
 
-def test_a_passphrase_by_standard_input(member: DataDir, passphrase: Path, tmp_path: Path) -> None:
+def test_the_passphrase_can_be_read_from_standard_input(member: DataDir, passphrase: Path, tmp_path: Path) -> None:
     def ask(*words: object) -> subprocess.CompletedProcess[str]:
         return run(*words, "--passphrase-file", "-", input=passphrase.read_bytes())
 

@@ -51,14 +51,15 @@ def wait(*answers: Any, timeout_s: float = 3600) -> None:
     member_waits.wait_until_copied(Node(*answers), "n4", "/n4", timeout_s, 20)  # type: ignore[arg-type]
 
 
-def test_it_says_now_and_then_who_lacks_how_much(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_missing_chunks_of_each_member_are_reported_periodically(
+        clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
     wait(*[answer(one("n1", chunks=300 - n), one("n2", chunks=12)) for n in range(60)], answer())
     told = capsys.readouterr().err.splitlines()
     assert told[0] == "removing n4: 312 chunks (312.0 MiB) to copy: n1 lacks 300, n2 lacks 12"
     assert len(told) == 2, "every 10 s"
 
 
-def test_sessions_get_their_time(clock: SimpleNamespace) -> None:
+def test_the_removal_waits_a_limited_time_for_open_sessions(clock: SimpleNamespace) -> None:
     wait(answer(sessions=3))
     assert clock.now == pytest.approx(1020, abs=1)
 
@@ -74,7 +75,7 @@ def test_a_dead_member_is_waited_for_only_while_it_may_be_starting(clock: Simple
         assert told in str(error.value)
 
 
-def test_what_nobody_has_is_not_waited_for(clock: SimpleNamespace) -> None:
+def test_the_wait_fails_if_no_reachable_member_has_the_chunks(clock: SimpleNamespace) -> None:
     stuck = one("n1", "stuck", 2)
     with pytest.raises(RaftmftError, match="2 chunks are on no reachable member .*use --force, which loses nothing"):
         wait(answer(stuck))
@@ -92,14 +93,15 @@ def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys:
     assert "n4 is still a member, and its content is still being copied" in capsys.readouterr().err
 
 
-def test_a_node_of_the_first_release_reports_names(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_wait_accepts_the_response_format_of_the_first_release(
+        clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:
     wait({"mode": "leaving", "waiting_for": ["n1"], "sessions": 0}, {"mode": "x", "waiting_for": [], "sessions": 0})
     assert capsys.readouterr().err == "removing n4: waiting for n1\n"
 
 
-def test_many_members_fit_a_line() -> None:
+def test_a_long_list_of_members_is_shortened_in_the_summary() -> None:
     assert member_waits.summary([one(f"n{n}", "silent") for n in range(9)]).endswith("n3 does not answer, and 5 more")
 
 
-def test_who_has_yet_to_look_says_nothing() -> None:
+def test_the_summary_shows_no_count_until_members_have_determined_what_to_copy() -> None:
     assert member_waits.summary([one("n1"), one("n2", chunks=0)]) == "determining what to copy"

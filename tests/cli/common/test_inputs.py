@@ -72,19 +72,19 @@ def key(tmp_path: Path) -> str:
     (("hostkey", "rotate", "--overlap", "30days"), "overlap_s", 2_592_000),
     (("hostkey", "rotate", "--overlap", "0s"), "overlap_s", 0),
 ])
-def test_values_as_people_write_them(run: Run, words: tuple[str, ...], field: str, value: object) -> None:
+def test_values_are_accepted_in_common_notations(run: Run, words: tuple[str, ...], field: str, value: object) -> None:
     code, [(_, _, body)], _ = run(*words)
     assert code == 0 and body[field] == value
 
 
-def test_a_key_s_limits(run: Run, key: str) -> None:
+def test_the_networks_and_expiry_of_a_key_are_parsed(run: Run, key: str) -> None:
     _, [(_, _, body)], _ = run("user", "key", "add", "ann", key, "--from", "10.0.0.0/8; [::1]", "--expires", "1.3.2027")
     assert body == {"key": KEY, "from": "10.0.0.0/8,::1", "expires": "2027-03-01T23:59:59+00:00"}
     _, [(_, _, body)], _ = run("user", "key", "add", "ann", key, "--expires", "30d")
     assert abs(datetime.fromisoformat(body["expires"]) - datetime.now(timezone.utc) - timedelta(30)) < timedelta(1)
 
 
-def test_records_of_whole_days(run: Run) -> None:
+def test_audit_query_dates_cover_whole_days(run: Run) -> None:
     _, [(_, path, _)], _ = run("audit", "query", "--since", "2026-01-30", "--until", "2026-01-31")
     assert re.findall(r"\d{4}-\d\d-\d\dT\d\d", path) == ["2026-01-30T00", "2026-02-01T00"]
 
@@ -100,7 +100,8 @@ def test_records_of_whole_days(run: Run) -> None:
     (("user", "key", "add", "ann", "FILE", "--expires", "03/04/2027"), "2027-04-03 or 2027-03-04"),
     (("user", "set", "ann", "--quota", "1.500GiB"), "1.5GiB or 1500GiB"),
 ])
-def test_empty_and_ambiguous_values_ask_no_node(run: Run, key: str, words: tuple[str, ...], said: str) -> None:
+def test_empty_and_ambiguous_values_are_refused_before_any_request(
+        run: Run, key: str, words: tuple[str, ...], said: str) -> None:
     code, sent, line = run(*(key if word == "FILE" else word for word in words))
     assert code == 2 and not sent and said in line and line.count("\n") == 1
 
@@ -123,7 +124,7 @@ def test_an_authorized_keys_file_gives_all_its_keys(run: Run, tmp_path: Path) ->
 @pytest.mark.parametrize("data", [
     b"se cret\n", b"se cret", b"se cret\r\n", b"\xef\xbb\xbfse cret\r\n\r\n", b"se cret\n\n \n",
     "se cret\r\n".encode("utf-16")])
-def test_a_password_by_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
+def test_a_password_can_be_read_from_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
     monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(data)))
     _, [(_, _, body)], _ = run("user", "set", "ann", "--password-stdin")
     assert body == {"password": "se cret"}
@@ -132,7 +133,8 @@ def test_a_password_by_standard_input(run: Run, monkeypatch: pytest.MonkeyPatch,
 @pytest.mark.parametrize(("data", "said"), [
     (b"\n", "is empty"), (b"", "is empty"), (b"geh\xfceim\n", "not UTF-8 text"), (b"one\ntwo\n", "2 lines"),
     (b"\x1b[32msecret\x1b[0m\n", "control characters"), (b"secret\0\n", "control characters")])
-def test_no_password(run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes, said: str) -> None:
+def test_standard_input_without_a_usable_password_is_a_usage_error(
+        run: Run, monkeypatch: pytest.MonkeyPatch, data: bytes, said: str) -> None:
     monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(data)))
     code, sent, line = run("user", "set", "ann", "--password-stdin")
     assert code == 2 and not sent and said in line
@@ -144,7 +146,7 @@ def test_a_space_at_either_end_of_a_password_is_reported(run: Run, monkeypatch: 
     assert body == {"password": "secret "} and "ends with a space" in line
 
 
-def test_a_terminal_asks_twice_and_shows_nothing() -> None:
+def test_a_terminal_prompts_for_the_password_twice_without_echo() -> None:
     """The node is not running, so an error about reaching it shows that the password was accepted."""
     for second, said in (("se cret", "/nowhere"), ("other", "not match")):
         screen, theirs = pty.openpty()

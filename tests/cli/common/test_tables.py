@@ -13,13 +13,13 @@ WORD = st.text("abc/+:日", min_size=1, max_size=30) | st.just("f" * 64) | st.in
 
 
 @given(st.lists(st.lists(WORD, min_size=6, max_size=6), max_size=4))
-def test_every_cell_is_there_whole_within_80_columns(rows) -> None:
+def test_a_table_fits_80_columns_without_truncating_cells(rows) -> None:
     lines = table_lines(("name", "fingerprint", "a", "b", "c", "valid until"), rows, 80)
     assert max(map(cell_len, lines)) <= 80
     assert {str(cell) for row in rows for cell in row} <= set(" ".join(lines).split())
 
 
-def test_what_does_not_fit_goes_below_its_row_but_not_in_a_pipe() -> None:
+def test_wide_cells_move_below_their_row_unless_the_output_is_piped() -> None:
     table = ("name", "digest", "size"), [("a", "f" * 20, 5), ("b\x1b", None, 1000)]
     assert table_lines(*table, 26) == [
         "name     size", "a           5", "    digest:", "    " + "f" * 20, "b\\u001b  1000"]
@@ -31,7 +31,7 @@ def test_a_number_stays_with_its_unit() -> None:
     assert wrapped("SHA256:ab0 SHA256:cd", 13) == ["SHA256:ab0", "SHA256:cd"]
 
 
-def test_status_shows_what_a_node_of_the_first_release_answers(monkeypatch) -> None:
+def test_status_accepts_the_response_format_of_the_first_release(monkeypatch) -> None:
     monkeypatch.setattr(Client, "get", lambda *_: {
         "cluster": "files", "verdict": "ok", "reasons": [], "leader": "a", "term": 1, "commit_index": 9,
         "can_lose": {"members": 0, "disks": 0}, "under_replicated": 0, "feature_level": 1, "members": [

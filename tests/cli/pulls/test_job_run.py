@@ -36,18 +36,18 @@ def job_run(monkeypatch):
     return run
 
 
-def test_it_follows_a_run_through_an_election_and_a_restart_of_its_node(job_run):
+def test_job_run_follows_a_run_through_an_election_and_a_node_restart(job_run):
     result = job_run(RUNNING, NoQuorum("no leader"), NodeUnreachable("refused"), RUNNING, DONE)
     assert (result.exit_code, result.stdout) == (0, "job in took 1 file (2 B)\n")
 
 
-def test_it_gives_up_on_a_node_that_stays_away_and_says_that_the_run_continues(job_run):
+def test_job_run_gives_up_on_an_unreachable_node_and_says_that_the_run_continues(job_run):
     polls = 2 + int(1000 * job_runs.PATIENCE_S) // job_runs.POLL_MS
     error = job_run(RUNNING, *[NodeUnreachable("refused")] * polls).exception
     assert isinstance(error, NodeUnreachable) and "run 7 continues" in str(error)
 
 
-def test_it_starts_its_own_run_after_one_that_is_in_progress(job_run):
+def test_job_run_waits_for_a_run_in_progress_and_then_starts_its_own(job_run):
     result = job_run(Conflict("already running"), {"running": RUNNING | {"id": 6}}, NotFound("no run 6"), RUNNING, DONE)
     assert result.exit_code == 0 and "waiting for run 6" in result.stderr
 

@@ -42,7 +42,7 @@ def test_a_table_means_the_same_however_it_was_saved(tmp_path: Path, encoding: s
     ("mail", "ask Ann", {"note": "ask Ann"}), ("Name;Vorname", "Lee;Ann", {"display_name": "Ann Lee"}),
     ("first name;full name", 'Ann;"Dr\nLee\u202e"', {"display_name": "Dr Lee", "note": "Ann"}),
     ("allowed IPs", '"10.0.0.0/8\n192.0.2.0/24"', {"networks": "10.0.0.0/8,192.0.2.0/24"})])
-def test_cells(tmp_path: Path, titles: str, cells: str, wanted: dict[str, Any]) -> None:
+def test_cells_are_parsed_into_user_fields(tmp_path: Path, titles: str, cells: str, wanted: dict[str, Any]) -> None:
     assert found_in(write(tmp_path / "t", f"user;{titles}\nacme;{cells}\n")).users["acme"].fields == wanted
 
 
@@ -53,7 +53,8 @@ def test_cells(tmp_path: Path, titles: str, cells: str, wanted: dict[str, Any]) 
     ("password", "None"), ("quota", "NaN"), ("hours", "never"), ("names", "!*.exe !*.bat"),
     *((title, SECRET) for title in ("quota", "active", "expires", "networks", "hours", "hash", "key"))],
     ids=lambda text: text[:10])
-def test_a_doubtful_cell_is_named_and_not_guessed(tmp_path: Path, title: str, cell: str) -> None:
+def test_an_invalid_or_ambiguous_cell_is_reported_with_its_line_and_column(
+        tmp_path: Path, title: str, cell: str) -> None:
     file = write(tmp_path / "t.csv", f'Title\nuser;note;{title}\nfirst;"two\nlines";\nacme;;{cell}\n')
     assert f"t.csv, line 5, column '{title}': " in mistake_in(file)
 
@@ -67,11 +68,11 @@ def test_a_doubtful_cell_is_named_and_not_guessed(tmp_path: Path, title: str, ce
     ("user\n", "no user"), ("", "has no CSV header"), (b"PK\x03\x04", "save it as CSV"),
     ("user\nä\n".encode() + b"\xf6", "line 3 is no UTF-8"), ("user\n" + "a/b\n" * 25, "and 5 more mistakes")],
     ids=lambda value: str(value)[:5])
-def test_mistakes(tmp_path: Path, content: str | bytes, words: str) -> None:
+def test_an_invalid_table_is_refused_with_the_cause(tmp_path: Path, content: str | bytes, words: str) -> None:
     assert words in mistake_in(write(tmp_path / "t", content))
 
 
-def test_an_unknown_column_is_left_out_only_when_that_is_asked(tmp_path: Path) -> None:
+def test_an_unknown_column_is_refused_unless_it_is_explicitly_ignored(tmp_path: Path) -> None:
     file = write(tmp_path / "t", "user,password,May delete\nłuk,x,no".encode("cp1250"))
     assert "--ignore 'May delete'" in mistake_in(file)
     assert not found_in(file, "may delete", encoding="cp1250", with_passwords=False).users["łuk"].password

@@ -123,8 +123,8 @@ def test_an_unknown_field_of_a_mount_withholds_only_the_mount(tmp_path: Path, fu
     ("groups.0.user_settings.home_dir", "/srv/%custom2%", "placeholders", False),
     ("groups.0.user_settings.permissions", {"/%custom2%": []}, "placeholders", False),
     ("folders.0.filesystem.s3config.key_prefix", "%custom2%/", "placeholders", False)])
-def test_other_restrictions_disable(tmp_path: Path, full: Fields, path: str, value: Any, what: str,
-                                    concerns_all: bool) -> None:
+def test_other_unsupported_restrictions_disable_the_user_unless_ignored(
+        tmp_path: Path, full: Fields, path: str, value: Any, what: str, concerns_all: bool) -> None:
     file = changed(tmp_path, full, path, value)
     found = found_in(file)
     assert not is_enabled(found) and is_enabled(found, "other") != concerns_all and f"--ignore {what} " in said(found)
@@ -216,8 +216,8 @@ def test_patterns_of_a_directory(tmp_path: Path, at_root: list[str], patterns: F
 @pytest.mark.parametrize(("permissions", "policy", "subpath", "enabled"), [
     (["list", "upload"], 0, "", True), (["list", "upload"], 1, "", False), (["delete"], 0, "", False),
     (["rename"], 0, "", False), (["*"], 1, "/%username%", True), (["*"], 0, "/all", False)])
-def test_patterns_that_protected_the_files_of_others_disable(tmp_path: Path, permissions: list[str], policy: int,
-                                                             subpath: str, enabled: bool) -> None:
+def test_a_user_is_disabled_if_its_patterns_protected_the_files_of_others(
+        tmp_path: Path, permissions: list[str], policy: int, subpath: str, enabled: bool) -> None:
     filters = {"file_patterns": [{"path": "/", "denied_patterns": ["*.key"], "deny_policy": policy}]}
     found = through_group(tmp_path, {"subpath": subpath}, permissions={"/": permissions}, filters=filters)
     assert is_enabled(found) == enabled

@@ -19,7 +19,7 @@ def grants(found: Findings, name: str = "acme") -> dict[str, Any]:
             for grant in found.users[name].fields["grants"]}
 
 
-def test_limits_come_in_our_units(tmp_path: Path) -> None:
+def test_limits_are_converted_to_raftmft_units(tmp_path: Path) -> None:
     fields = found_in(dump(tmp_path, user(
         password=HASH, public_keys=[KEY + "\n"], quota_size=5, quota_files=6, max_sessions=7, upload_bandwidth=2,
         email="a@example.org", description="pays late",
@@ -36,7 +36,7 @@ def test_limits_come_in_our_units(tmp_path: Path) -> None:
         "note": "pays late"}
 
 
-def test_permissions_reach_into_folders_and_half_a_right_is_none(tmp_path: Path) -> None:
+def test_permissions_extend_into_folders_and_partial_rights_are_not_granted(tmp_path: Path) -> None:
     found = found_in(dump(tmp_path, user(quota_size=9, virtual_folders=[{**POOL, "quota_files": 4}], permissions={
         "/": ["list"], "/pool2": ["upload", "delete_files", "rename"], "/pool/secret": []})))
     assert grants(found) == {"/ home-acme /": rights_of("list"), "/ home-acme /pool2": rights_of("write,rename"),
@@ -45,7 +45,7 @@ def test_permissions_reach_into_folders_and_half_a_right_is_none(tmp_path: Path)
     assert "only some of the permissions for delete" in said(found)
 
 
-def test_what_was_shared_is_shared_and_nothing_else(tmp_path: Path) -> None:
+def test_users_share_a_folder_only_if_they_shared_it_in_sftpgo(tmp_path: Path) -> None:
     own = [{"name": "own", "virtual_path": "/own"}]
     found = found_in(dump(tmp_path, user("a", virtual_folders=own), user("b", home_dir="/srv/a", virtual_folders=own),
                           user("c", home_dir="/srv/pool"), user("d", home_dir="/srv/a", filesystem={"provider": 1})))
@@ -56,7 +56,7 @@ def test_what_was_shared_is_shared_and_nothing_else(tmp_path: Path) -> None:
     assert "another folder has that name" in mistake_in(taken)
 
 
-def test_groups_count_by_their_type(tmp_path: Path) -> None:
+def test_group_settings_are_inherited_according_to_the_membership_type(tmp_path: Path) -> None:
     groups = [{"name": f"g{kind}", "virtual_folders": [{**POOL, "virtual_path": f"/{kind}"}], "user_settings": {
         "max_sessions": kind, "upload_bandwidth": 9, "expires_in": kind + 1, "permissions": {"/": [word]},
         "filters": {"allowed_ip": [f"10.{kind}.0.0/16"]}}} for kind, word in ((1, "list"), (2, "*"), (3, "*"))]
@@ -79,7 +79,8 @@ def test_groups_count_by_their_type(tmp_path: Path) -> None:
     ("file_patterns", {"filters": {"file_patterns": [{"path": "/in", "denied_patterns": ["*.exe"]}]}}),
     ("file_patterns", {"filters": {"file_patterns": [{"path": "/", "denied_patterns": ["*.key"]}]}}),
     ("wildcard-permissions", {"permissions": {"/": ["*"], "/*/old": []}}), ("joint-quota", {"quota_size": 5})])
-def test_a_restriction_without_an_equal_disables(tmp_path: Path, what: str, settings: Fields, by_group: bool) -> None:
+def test_an_unsupported_restriction_disables_the_user_unless_ignored(
+        tmp_path: Path, what: str, settings: Fields, by_group: bool) -> None:
     given = {"groups": [{"name": "g", "type": 1}]} if by_group else settings
     file = dump(tmp_path, user(password=HASH, virtual_folders=[{**POOL, "quota_size": -1}], **given),
                 groups=[{"name": "g", "user_settings": settings}])
@@ -108,7 +109,7 @@ def test_an_unknown_hash_does_not_become_a_password(tmp_path: Path) -> None:
     (f'{{"users": [\n{{"password": "{SECRET}', "line 2, column 14"), ('{"users": {}}', "raftmft apply"),
     ('{"username": "a", "expiration_date": 1800000000}', "milliseconds"),
     ('{"username": "a", "status": 0, "status": 1}', "twice"), ('[{"username": "a", "max_sessions": -1}]', "user 1")])
-def test_mistakes(tmp_path: Path, text: str, words: str) -> None:
+def test_an_invalid_dump_is_refused_with_the_cause(tmp_path: Path, text: str, words: str) -> None:
     assert words in mistake_in(write(tmp_path / "dump", text))
 
 

@@ -141,7 +141,7 @@ def test_warnings_lead_a_small_site_with_a_renamed_file_to_a_complete_sync(site:
     assert not site.report["warnings"] and not site.shown("c")["enabled"]
 
 
-def test_what_was_deleted_stays_deleted_and_a_new_user_of_that_name_is_left_alone(site: Site) -> None:
+def test_a_sync_neither_restores_deleted_items_nor_changes_a_new_user_of_the_same_name(site: Site) -> None:
     users = user(), user("b", virtual_folders=[POOL])
     site.sync(*users)
     site.ok(c.UserRemove("acme"))
@@ -161,7 +161,7 @@ def test_a_new_user_may_share_a_folder_of_its_own_source(site: Site) -> None:
         assert site.shown("b")["enabled"] and not site.shown("stranger")["enabled"]
 
 
-def test_another_server_a_part_or_a_renamed_file_disables_nobody(site: Site, tmp_path: Path) -> None:
+def test_a_foreign_partial_or_renamed_dump_disables_no_user(site: Site, tmp_path: Path) -> None:
     users = [user(name, public_keys=[key_line(number)]) for number, name in enumerate("abcde")]
     site.sync(*users)
     assert site.sync(user("a", public_keys=[KEY]), user("x"), user("y")) == {"a keys": "it came from --source dump"}
@@ -187,7 +187,7 @@ def test_plaintext_passwords_are_compared_and_missing_columns_remove_nothing(sit
     assert not site.shown()["password_hash"] and "at least 10" in str(site.report["remarks"])
 
 
-def test_files_that_were_not_read_remove_no_keys_and_a_filter_no_users(site: Site, tmp_path: Path) -> None:
+def test_a_sync_keeps_the_keys_of_unread_files_and_filtered_out_users(site: Site, tmp_path: Path) -> None:
     passwd = write(tmp_path / "etc/passwd", "".join(
         f"{name}:!:{uid}:100::/home/{name}:/bin/sh\n" for uid, name in enumerate("abcd", 1000)))
     keys = {name: write(tmp_path / f"home/{name}/.ssh/authorized_keys", KEY) for name in "abcd"}

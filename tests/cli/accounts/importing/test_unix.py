@@ -22,7 +22,7 @@ def server(root: Path, shadow: str = f"{HASH}:20000:0:99999:7:::", keys: str = K
     return write(root / "etc/passwd", PASSWD)
 
 
-def test_people_come_with_hash_keys_and_groups_and_the_system_stays(tmp_path: Path) -> None:
+def test_users_are_imported_with_hashes_keys_and_groups_except_system_accounts(tmp_path: Path) -> None:
     write(tmp_path / "etc/group", "sudo:x:27:acme\nacme:x:1001:\npartners:x:2000:root,acme\nfirst:x:1001:\n")
     found = found_in(server(tmp_path, keys=f"# {OTHER_KEY}\n{KEY}\n{KEY}\n"))
     assert found.document() == {"folders": {}, "groups": {"first": {}, "partners": {}}, "users": {"acme": {
@@ -47,7 +47,7 @@ def test_locked_and_expired_accounts_stay_so(tmp_path: Path, shadow: str, wanted
     assert fields == {"display_name": "Acme Ltd", "keys": [KEY], "protocols": "sftp", **wanted}
 
 
-def test_a_password_that_ages_disables(tmp_path: Path) -> None:
+def test_a_user_with_password_aging_is_imported_as_disabled(tmp_path: Path) -> None:
     found = found_in(server(tmp_path, f"{HASH}:{TODAY}::90::::"))
     assert found.users["acme"].fields["enabled"] is False
     assert "shadow, line 2: acme: imported as disabled" in said(found)
@@ -55,7 +55,7 @@ def test_a_password_that_ages_disables(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", [f'command="backup {SECRET}"', f"command={SECRET}", 'from="*.example.com"',
                                      "cert-authority"])
-def test_a_key_never_comes_without_its_options(tmp_path: Path, options: str) -> None:
+def test_a_key_is_never_imported_without_its_options(tmp_path: Path, options: str) -> None:
     limited = f'from="192.0.2.0/24" {KEY}'
     passwd = server(tmp_path, keys=f"{limited}\n{options} {OTHER_KEY}\n")
     found = found_in(passwd)
@@ -81,7 +81,7 @@ def test_options_say_where_the_other_files_are(tmp_path: Path) -> None:
     assert found.users["acme"].fields == {"enabled": False, "groups": ["partners"], "keys": [KEY], "protocols": "sftp"}
 
 
-def test_nobody_comes_without_a_whole_line_of_shadow(tmp_path: Path) -> None:
+def test_a_missing_or_incomplete_shadow_entry_fails_the_import(tmp_path: Path) -> None:
     passwd = server(tmp_path, f"{HASH}:20000:0")
     assert "shadow, line 2: this is not a valid line" in mistake_in(passwd)
     assert "give the passwd file" in mistake_in(tmp_path / "etc/shadow")
