@@ -90,7 +90,7 @@ def links(page: str) -> Iterator[tuple[Path, str]]:
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_links_lead_somewhere(page: str) -> None:
+def test_link_targets_and_anchors_exist(page: str) -> None:
     broken = [f"{target}#{anchor}" for target, anchor in links(page)
               if not target.exists() or (anchor and anchor not in anchors(target))]
     assert not broken, broken

@@ -52,7 +52,7 @@ def is_there(name: str, test: str | None) -> bool:
     return any(test is None or f"def {test}(" in path.read_text() for path in ENDS.get(end, ()))
 
 
-def test_what_a_text_names_is_there() -> None:
+def test_referenced_files_and_tests_exist() -> None:
     lost = {f"{path.relative_to(ROOT)}: {match[0]}" for path in FILES
             if path.suffix in (".py", ".md", ".cfg", ".service", "") and path.name != "LICENSE"
             for text in texts(path) for match in NAME.finditer(text)
