@@ -45,7 +45,7 @@ def test_lost_torn_and_stale_files_are_found(tmp_path):
     ("kill-node", replace(WELL, ended=9), [], [], ["no upload was acknowledged for 6.0 s"]),
     ("kill-node", replace(WELL, acknowledged=[]), [], [], ["no upload was acknowledged for 4.0 s"]),
     ("kill-node", WELL, ["a"], ["b"], ["1 acknowledged file lost", "1 file partially visible"])])
-def test_when_a_drill_has_passed(kind, record, lost, torn, reasons):
+def test_a_drill_passes_only_if_there_is_no_reason_for_failure(kind, record, lost, torn, reasons):
     found = judge(kind, record, lost, torn, [], 5)
     assert (found["passed"], found["reasons"]) == (not reasons, reasons)
 
