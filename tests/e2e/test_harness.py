@@ -13,7 +13,7 @@ from tests.support.cluster import injection, settling
 from tests.support.process_tree import workers_of
 
 
-def test_a_copy_has_nothing_of_the_one_before(templates, tmp_path) -> None:
+def test_copies_of_a_cluster_template_share_no_state(templates, tmp_path) -> None:
     for name in ("first", "second"):
         cluster = templates.copy(tmp_path / name, 1, 1, 3, {})
         try:

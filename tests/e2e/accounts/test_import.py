@@ -50,7 +50,7 @@ def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: 
     assert imported(cluster, stranger, "--dry-run")["disabled"] == ["imp-other"], "its folder may be a namesake"
 
 
-def test_one_weak_password_keeps_the_whole_table_out(lone: Cluster, tmp_path: Path) -> None:
+def test_one_weak_password_fails_the_whole_import(lone: Cluster, tmp_path: Path) -> None:
     table = write(tmp_path / "t.csv", f"User;Password\nimp-1;{PASSWORD}\nimp-2;{SECRET}\n".encode("cp1252"))
     lone.run("config", "set", "password.min_length", "10")
     refused = lone.run("user", "import", str(table), check=False)

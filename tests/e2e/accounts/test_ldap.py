@@ -23,7 +23,8 @@ def slapd(cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
 
 
 @pytest.mark.timings({"features.accounts.directory_monitor.CHECK_EVERY_S": 0.5})
-def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(cluster: Cluster, slapd: Slapd) -> None:
+def test_concurrent_first_logins_share_an_account_and_logins_resume_after_an_ldap_outage(
+        cluster: Cluster, slapd: Slapd) -> None:
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     slapd.person("Dora", sshPublicKey=key)
     cluster.run("directory", "set", "corp", "--cache", "0s", "--template", "quota_bytes=1 MiB")
@@ -75,7 +76,7 @@ def test_expiry_ends_a_session_and_a_lockout_does_not(lone: Cluster, tmp_path: P
         assert [client.returncode == 0 for client in clients.values()] == [True, False]
 
 
-def test_keys_offered_before_a_password_that_nobody_can_judge_are_no_guess(lone: Cluster, tmp_path: Path) -> None:
+def test_keys_offered_during_an_ldap_outage_are_not_recorded_as_failed_attempts(lone: Cluster, tmp_path: Path) -> None:
     with Slapd(tmp_path) as slapd:
         slapd.add_to(lone, "corp")
         lone.run("directory", "set", "corp", "--bind-dn", "", "--bind-pattern", f"uid={{user}},{PEOPLE}")

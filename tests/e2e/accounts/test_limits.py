@@ -26,7 +26,7 @@ def p(cluster):
         partners.leave()
 
 
-def test_no_limit_of_sessions_is_passed(p):
+def test_concurrent_logins_never_exceed_a_session_limit(p):
     p.set("user", max_sessions=2)
     assert len(p.rush([p.name] * 2)) == 2
     p.set("group", max_sessions=3)
@@ -36,7 +36,7 @@ def test_no_limit_of_sessions_is_passed(p):
     assert len(p.rush()) == 2
 
 
-def test_no_limit_of_files_is_passed(p):
+def test_concurrent_uploads_obey_quotas_and_file_limits(p):
     six = p.rush()
     p.set("folder", quota_bytes=2500)
     assert p.puts(six, "/s/a{}", 1000) == 2
@@ -90,7 +90,7 @@ def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
 
 @pytest.mark.timed
 @pytest.mark.timings(PATIENT_LOGIN)
-def test_whose_session_died_with_its_node_gets_in_at_the_first_attempt(p):
+def test_a_session_on_a_dead_node_does_not_count_toward_the_limit(p):
     dead, alive = sorted(set(p.cluster.names) - {p.cluster.leader()})
     p.set("user", max_sessions=1)
     assert p.rush([p.name], [dead]) and [one["member"] for one in p.sessions()] == [dead]
@@ -101,7 +101,7 @@ def test_whose_session_died_with_its_node_gets_in_at_the_first_attempt(p):
 @pytest.mark.timed
 @pytest.mark.timings(PATIENT_LOGIN)
 @pytest.mark.parametrize("is_at_same_node", [True, False], ids=["where it was served", "at the third node"])
-def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p, is_at_same_node):
+def test_a_session_relayed_by_a_hung_node_does_not_count_toward_the_limit(p, is_at_same_node):
     leader = p.cluster.leader()
     relay, serving = sorted(set(p.cluster.names) - {leader})
     p.cluster.pin(relay, serving)
@@ -115,7 +115,7 @@ def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p, is_
 
 
 @pytest.mark.timings({"node.auth.session_policy.LOOK_EVERY_S": 0.2})
-def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
+def test_a_new_login_restriction_ends_sessions_and_refuses_new_ones(p):
     later = f"{datetime.now(UTC) + timedelta(days=3):%a} 0-24 Europe/Berlin"
     for kind, field, shut, lifted in (("group", "networks", "127.0.0.9", "127.*"), ("group", "hours", later, "0-24"),
                                       ("group", "protocols", "https", "default"),
@@ -126,7 +126,7 @@ def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
         p.set(kind, **{field: lifted})
 
 
-def test_an_old_password_and_an_old_key_count_once_at_all_nodes(p):
+def test_a_repeated_wrong_password_or_key_counts_once_across_all_nodes(p):
     async def offer(name):
         host, port = p.cluster.node(name)["sftp"].rsplit(":", 1)
         return await asyncssh.connect(host, int(port), username=p.name, client_keys=[key], known_hosts=None,
@@ -144,7 +144,7 @@ def test_an_old_password_and_an_old_key_count_once_at_all_nodes(p):
     wait_for("the ban", lambda: p.ask("GET", "bans")["bans"])
 
 
-def test_guesses_at_all_nodes_add_up_to_a_ban(p):
+def test_failed_logins_at_different_nodes_add_up_to_a_ban(p):
     p.ask("POST", "apply", document={"options": {"guess.always": "127.0.0.1", "guess.ban_after": "3"}})
     p.cluster.settle()
     guesser = {"users": [p.name], "source": "127.0.20.1"}

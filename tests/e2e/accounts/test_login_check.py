@@ -189,7 +189,7 @@ def test_a_key_type_that_the_ssh_algorithms_exclude(lone, tmp_path):
     assert partner.verdicts()["sftp", "key"] == "admitted" and logs_in(tmp_path / "new")
 
 
-def test_what_other_systems_decide(lone, tmp_path):
+def test_the_login_check_covers_ldap_user_certificates_and_single_sign_on(lone, tmp_path):
     lone.run("config", "set", "login.protocols", "all")
     lone.run("config", "set", "guess.ban_after", "0")
     with Slapd(tmp_path) as ldap:

@@ -54,7 +54,7 @@ async def guess(cluster: Cluster, user: str, keys: list[Any]) -> Guesser:
 
 @pytest.mark.timed
 @pytest.mark.parametrize("by", ["password", "key"])
-def test_a_refusal_is_the_same_for_all(users: Cluster, by: str) -> None:
+def test_refusals_have_the_same_replies_and_timing_for_all_kinds_of_user(users: Cluster, by: str) -> None:
     """Of keys only the first one offered on a connection counts: the user's own are looked up for it."""
     keys = [asyncssh.generate_private_key("ssh-ed25519") for _ in range(2)] if by == "key" else []
 

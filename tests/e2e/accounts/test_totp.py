@@ -97,7 +97,7 @@ def works(terminal: Terminal) -> None:
     terminal.expect("Remote working directory: /")
 
 
-def test_people_are_asked_for_a_code_that_is_good_once(shared_cluster: Cluster) -> None:
+def test_logins_prompt_for_a_one_time_code_that_cannot_be_reused(shared_cluster: Cluster) -> None:
     cluster, (n1, n2, n3) = shared_cluster, shared_cluster.names
     key = Path(cluster.about["users"][0]["key"])
     public = key.with_name("totp.pub")

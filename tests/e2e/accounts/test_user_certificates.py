@@ -129,7 +129,7 @@ CERTIFICATES: dict[str, tuple[list[str], str]] = {
 
 
 @pytest.mark.parametrize("name", CERTIFICATES)
-def test_a_certificate_has_the_verdict_of_sshd(bank: Bank, name: str) -> None:
+def test_a_certificate_is_accepted_or_refused_as_by_sshd(bank: Bank, name: str) -> None:
     options, reason = CERTIFICATES[name]
     bank.certify(*options)
     assert bank.verdicts() == (not reason, not reason)
@@ -137,7 +137,7 @@ def test_a_certificate_has_the_verdict_of_sshd(bank: Bank, name: str) -> None:
         wait_for("the refusal's record", lambda: any(outcome.startswith(reason) for outcome in bank.refusals()))
 
 
-def test_keys_and_authorities_of_rsa_but_not_with_sha1(bank: Bank) -> None:
+def test_rsa_certificates_are_accepted_unless_signed_with_sha1(bank: Bank) -> None:
     key = make_key(bank.folder / "old", "-t", "rsa", "-b", "2048")
     bank.certify("-n", ME, authority=bank.rsa, key=key)
     assert bank.verdicts(key=key) == (True, True)
@@ -145,7 +145,7 @@ def test_keys_and_authorities_of_rsa_but_not_with_sha1(bank: Bank) -> None:
     assert bank.verdicts(key=key) == (False, False)
 
 
-def test_a_strangers_authority_and_one_that_was_removed(bank: Bank) -> None:
+def test_certificates_of_an_unknown_or_removed_ca_are_refused(bank: Bank) -> None:
     bank.certify("-n", ME, authority=bank.stranger)
     assert bank.verdicts() == (False, False)
     one, two, three = bank.cluster.names
@@ -172,7 +172,8 @@ def test_a_revoked_certificate_is_refused_on_every_node_at_once(bank: Bank) -> N
 @pytest.mark.parametrize(("source", "is_first", "is_second"), [
     ("127.0.0.2", False, True), ("127.0.0.0/8,!127.0.0.1", False, True), ("127.0.0.?", True, True),
     ("192.0.2.0/24", False, False)])
-def test_a_key_counts_from_where_its_line_says(bank: Bank, source: str, is_first: bool, is_second: bool) -> None:
+def test_a_key_is_accepted_only_from_the_addresses_in_its_from_option(
+        bank: Bank, source: str, is_first: bool, is_second: bool) -> None:
     key = make_key(bank.folder / f"from{len(os.listdir(bank.folder))}")
     line = bank.folder / "line"
     line.write_text(f'from="{source}",no-pty {public(key).read_text()}')
@@ -182,7 +183,8 @@ def test_a_key_counts_from_where_its_line_says(bank: Bank, source: str, is_first
     assert bank.verdicts("-o", "BindAddress=127.0.0.2", key=key) == (is_second, is_second)
 
 
-def test_the_clients_own_address_counts_when_it_is_relayed(cluster: ForkedCluster, tmp_path: Path) -> None:
+def test_key_restrictions_use_the_client_address_of_a_relayed_connection(
+        cluster: ForkedCluster, tmp_path: Path) -> None:
     key = make_key(tmp_path / "key")
     cluster.run("user", "key", "add", "demo", str(public(key)), "--from", "127.0.0.2,2001:db8::/32")
     one, _, three = cluster.names

@@ -82,7 +82,7 @@ def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None
     assert lone.status()["partial_bytes"] == 0
 
 
-def test_what_cannot_be_measured_gets_one_line(lone: Cluster, tmp_path: Path) -> None:
+def test_invalid_options_get_a_one_line_error(lone: Cluster, tmp_path: Path) -> None:
     (tmp_path / "a").write_text("{}")
     for words, said in {("--user", "demo"): b"--user and --key together",
                         ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is not a result of raftmft bench",

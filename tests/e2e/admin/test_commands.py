@@ -106,7 +106,8 @@ def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
     assert done.returncode == 1 and b"sessions list" in done.stderr
 
 
-def test_admin_tokens_hold_on_every_node_at_once_and_in_their_role(cluster: Cluster, tmp_path: Path) -> None:
+def test_admin_tokens_their_roles_and_revocations_apply_on_every_node_immediately(
+        cluster: Cluster, tmp_path: Path) -> None:
     token = tmp_path / "token"
     plain = {k: v for k, v in os.environ.items() if not k.startswith("RAFTMFT")}
 
@@ -199,7 +200,7 @@ def test_metrics_and_the_api_document_are_served(shared_cluster: Cluster) -> Non
         assert "/api/v1/file" in json.loads(answer.read())["paths"]
 
 
-def test_every_verb_of_user_is_true_on_every_node_at_once(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_user_commands_take_effect_on_every_node_immediately(shared_cluster: Cluster, tmp_path: Path) -> None:
     cluster = shared_cluster
     one, two, *_ = cluster.names
 

@@ -15,7 +15,7 @@ def node(module_clusters):
     return module_clusters(1)
 
 
-def test_secrets_are_read_beside_the_file_and_named_as_left_out(node, tmp_path):
+def test_apply_reads_secrets_from_relative_paths_and_export_lists_them_as_omitted(node, tmp_path):
     (tmp_path / "seed").write_text("JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP\n")
     (tmp_path / "cluster.yaml").write_text("users: {ann: {totp: {file: seed}}, bob: {totp: {file: absent}}}")
     done = node.run("apply", "-f", str(tmp_path / "cluster.yaml"))

@@ -169,7 +169,7 @@ def test_every_alert_is_tested_and_has_its_page(tmp_path):
     assert names == re.findall(r"(?m)^## (.*)", (ROOT / "docs/operations/runbook.md").read_text())
 
 
-def test_prometheus_checks_the_certificate_and_has_an_answer_for_every_chart(node, tmp_path):
+def test_prometheus_scrapes_over_verified_tls_and_has_data_for_every_chart(node, tmp_path):
     node.sftp("n1", f"put {__file__} a\nget a {tmp_path}/a\n")
     write_file(tmp_path / "pass", b"a long passphrase of ours")
     (tmp_path / "far").mkdir()
@@ -243,7 +243,7 @@ def test_a_table_fits_80_columns_with_its_fingerprints_whole(used_node, line):
         assert word in shown
 
 
-def test_watching_clears_no_screen_and_outlives_the_node(node):
+def test_status_watch_survives_a_node_restart_without_clearing_the_screen(node):
     with terminal(node, "status --watch") as read:
         seen = read("cluster dev: ok")
         node.kill("n1")

@@ -12,7 +12,7 @@ from tests.support.cluster.injection import FAST_REPAIR
 
 
 @pytest.mark.timings(FAST_REPAIR, {"features.audit.packer.AGAIN_S": 0.5, "features.audit.packer.MAX_REST_S": 0.1})
-def test_packs_follow_members_and_backups(hosts: Hosts, tmp_path: Path) -> None:
+def test_audit_packs_are_copied_to_new_members_and_included_in_backups(hosts: Hosts, tmp_path: Path) -> None:
     def run(host: Host, *words: str):
         return hosts.run(*words, "--data-dir", str(host.data_dir))
 

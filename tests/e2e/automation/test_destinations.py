@@ -5,7 +5,7 @@ import json
 from tests.support.cluster.harness import wait_for
 
 
-def test_a_stale_password_and_a_pause_hold_pushes_and_jobs(cluster, ftps_partner, vsftpd, tmp_path):
+def test_a_stale_password_or_a_pause_suspends_pushes_and_jobs(cluster, ftps_partner, vsftpd, tmp_path):
     def shown(*words):
         return json.loads(cluster.run(*words, "-o", "json").stdout)
 

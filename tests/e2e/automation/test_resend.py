@@ -139,7 +139,7 @@ def test_a_chain_delivers_once_and_each_rule_gets_the_content_that_it_had(site):
     assert site.run("transfer", "show", transfer).count("Rule tell") == 9
 
 
-def test_a_new_ciphertext_waits_for_no_name(site, gpg, tmp_path):
+def test_an_encrypted_resend_fails_instead_of_waiting_if_the_name_is_taken(site, gpg, tmp_path):
     (tmp_path / "public").write_bytes(gpg("-a --export"))
     site.rule("r", f"encrypt key=@{tmp_path}/public", site.push)
     transfer = site.put({"a": b"clear"})

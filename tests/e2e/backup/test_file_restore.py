@@ -103,7 +103,7 @@ def test_a_removed_user_survives_the_sweep_a_killed_node_and_a_key_rotation(clus
     assert [user["name"] for user in run(lone, "user list")] == ["demo"]
 
 
-def test_what_cannot_be_restored_is_named_and_the_rest_comes_back(lone: Cluster, tmp_path: Path) -> None:
+def test_unrestorable_files_are_reported_and_the_rest_are_restored(lone: Cluster, tmp_path: Path) -> None:
     (node,) = lone.names
     good = {name: os.urandom(100_000) for name in ("missing", "flipped", "fine", "other")}
     for name, content in (good | {"junk": b"junk"}).items():

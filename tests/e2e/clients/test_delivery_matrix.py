@@ -231,7 +231,8 @@ def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
 
 
 @pytest.mark.parametrize("cell", CELLS, ids=str)
-def test_the_report_is_true(trials: Trials, cell: Cell, record_property: Callable[[str, str], None]) -> None:
+def test_the_result_that_a_client_reports_matches_the_delivered_files(
+        trials: Trials, cell: Cell, record_property: Callable[[str, str], None]) -> None:
     if cell.client.missing:
         pytest.skip(cell.client.missing)
     trial, result = trials[cell]

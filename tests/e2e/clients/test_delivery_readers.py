@@ -42,7 +42,8 @@ def trials(request: pytest.FixtureRequest, module_clusters: Clusters,
 
 @pytest.mark.parametrize("cell", [
     pytest.param(cell, id=str(cell), marks=() if str(cell) in IN_SUITE else pytest.mark.soak) for cell in CELLS])
-def test_the_file_is_whole(trials: Trials, cell: Cell, record_property: Callable[[str, str], None]) -> None:
+def test_readers_get_a_complete_file_after_an_interrupted_overwrite(
+        trials: Trials, cell: Cell, record_property: Callable[[str, str], None]) -> None:
     if cell.missing:
         pytest.skip(cell.missing)
     trial, result = trials[cell]

@@ -132,7 +132,7 @@ def test_lftp_mirror_c(shared_cluster: Cluster, tmp_path: Path) -> None:
 
 
 @needs_rclone
-def test_rclone_begins_again_and_leaves_nothing(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_rclone_restarts_an_interrupted_upload_and_leaves_no_partial(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     tree = tree_in(tmp_path)
 

@@ -142,7 +142,7 @@ def sessions(cluster: Cluster) -> list[dict[str, str]]:
 @pytest.mark.parametrize(("journal", "what"), [
     ("delete", "client"), ("delete", "node"), pytest.param("truncate", "node", marks=pytest.mark.soak),
     pytest.param("persist", "client", marks=pytest.mark.soak)])
-def test_a_database_has_all_that_was_committed(cluster: Cluster, tmp_path: Path, what: str, journal: str) -> None:
+def test_a_database_keeps_all_committed_transactions(cluster: Cluster, tmp_path: Path, what: str, journal: str) -> None:
     left = break_mount(cluster, tmp_path, what, DATABASE, journal)
     with left.elsewhere() as there:
         base = sqlite3.connect(there / "base")

@@ -64,7 +64,7 @@ def home(shared_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest
 
 @needs_sshfs
 @needs_fuse
-def test_random_operations_leave_what_they_leave_on_a_local_file(home: Home) -> None:
+def test_random_operations_give_the_same_result_as_on_a_local_file(home: Home) -> None:
     """Among them closing and opening again: sshfs sends the OPEN first, and tells nobody of a CLOSE that is refused."""
     (home.folder / "local").mkdir()
     twins = Twins(home.at(0), home.folder / "local", seed=4)
@@ -152,7 +152,7 @@ def test_a_git_repository_is_whole_at_another_node(home: Home) -> None:
 
 @needs_rclone
 @needs_fuse
-def test_an_rclone_mount_sends_what_is_changed(home: Home) -> None:
+def test_an_rclone_mount_uploads_new_and_changed_files(home: Home) -> None:
     point, log = home.folder / "point", home.folder / "rclone.log"
     point.mkdir()
     words = ["rclone", "mount", f"r:{home.remote}", str(point), "--vfs-cache-mode", "writes", "--vfs-write-back", "0s",

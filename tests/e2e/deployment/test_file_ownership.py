@@ -118,7 +118,7 @@ def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) 
     assert foreign(folder / "c") == []
 
 
-def test_no_link_in_the_directory_leads_root_to_what_its_owner_may_not_touch(owned: Hosts) -> None:
+def test_a_symlink_in_the_data_directory_cannot_make_root_modify_other_files(owned: Hosts) -> None:
     a, folder = owned.init("a"), owned.folder
     give(a.data_dir)
     mine = folder / "mine"
@@ -130,7 +130,7 @@ def test_no_link_in_the_directory_leads_root_to_what_its_owner_may_not_touch(own
     assert (mine / "lock").read_text() == "root's" and (mine / "lock").stat().st_uid == 0
 
 
-def test_others_than_root_are_refused(owned: Hosts) -> None:
+def test_users_other_than_root_and_the_owner_are_refused(owned: Hosts) -> None:
     a = owned.init("a")
     for command in (["node"], ["recover", "--dry-run"]):
         done = owned.run_as(OWNER, *command, "--data-dir", str(a.data_dir))

@@ -213,7 +213,7 @@ def steal_and_remove(a: Machine, b: Machine, c: Machine, client: Machine) -> Non
 
 
 @pytest.mark.timed
-def test_three_hosts_by_the_page(machines: Machines) -> None:
+def test_the_installation_guide_sets_up_a_working_cluster_of_three_hosts(machines: Machines) -> None:
     a, b, c, client = follow_the_page(machines)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():

@@ -84,7 +84,7 @@ def stop_and_restart_one_node(cluster: Cluster, tmp_path: Path) -> None:
 
 
 @pytest.mark.timed
-def test_dev_outlasts_the_stop_of_a_node_and_itself_stops_and_resumes(tmp_path: Path) -> None:
+def test_dev_survives_a_node_stop_and_keeps_its_files_across_a_restart(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "c")
     source = tmp_path / "s"
     source.write_bytes(b"over the restart")

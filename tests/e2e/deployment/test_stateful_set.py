@@ -78,7 +78,7 @@ def test_a_cluster_of_pods_has_the_defaults_of_a_new_cluster(pods):
     assert (values["password.min_chosen_length"], values["raft.max_voters"]) == ("12", "5")
 
 
-def test_without_udp_nobody_is_dead_and_the_firewall_is_named(pods):
+def test_members_keep_serving_without_udp_and_status_suspects_a_firewall(pods):
     def doctor():
         done = pods.hosts.run("doctor", "-ojson", f"--data-dir={pods[0].data_dir}")
         return {one["check"]: one["advice"] for one in json.loads(done.stdout)["findings"]
@@ -99,7 +99,7 @@ def test_without_udp_nobody_is_dead_and_the_firewall_is_named(pods):
     wait_for("the reason to go", lambda: told() == ([True] * 3, 0))
 
 
-def test_pod_0_with_an_empty_volume_makes_no_second_cluster_and_replaces_itself(pods):
+def test_pod_0_with_an_empty_volume_rejoins_instead_of_creating_a_cluster(pods):
     cluster = pods.one_cluster()
     put(pods, 0, "kept")
     pods.settle()
@@ -116,7 +116,7 @@ def test_pod_0_with_an_empty_volume_makes_no_second_cluster_and_replaces_itself(
     assert pods.inside(0, "curl", "-sk", "--noproxy", "*", "https://127.0.0.1:7480/servingz") == b"serving\n"
 
 
-def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pods):
+def test_a_scaled_in_pod_hands_over_its_content_and_can_join_again(pods):
     pods.start(3)
     cluster = pods.one_cluster()
     replicas = str(pods.hosts.json(pods[0], "config", "get", "replicas")["value"])

@@ -44,7 +44,7 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
 
 
 @pytest.mark.timings({"raft.timing.Timing.stall_s": 6.0})  # a busy machine prolongs the short stall
-def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluster) -> None:
+def test_leadership_moves_after_a_long_disk_stall_but_not_a_short_one(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
     other = next(name for name in cluster.names if name != leader)
     term = cluster.status(other)["term"]
@@ -68,7 +68,8 @@ def test_a_short_stall_moves_no_leader_and_ten_seconds_do(cluster: PoweredCluste
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_clients_of_other_nodes_hardly_notice_it(cluster: ForkedPoweredCluster, tmp_path: Path, role: str) -> None:
+def test_a_disk_stall_delays_clients_of_other_nodes_only_briefly(
+        cluster: ForkedPoweredCluster, tmp_path: Path, role: str) -> None:
     """They wait for MOST_S at most, beside what an upload takes on this machine anyway. One that was just sent on to
     the stalled node is told so in that time, and its next try is served.
     """

@@ -64,8 +64,7 @@ def check(cluster: PoweredCluster, node: str, folder: Path, digests: dict[str, s
     assert {name: sha256((folder / name).read_bytes()).hexdigest() for name in digests} == digests
 
 
-def test_what_cannot_be_read_any_more_comes_from_others_and_is_repaired(
-        cluster: PoweredCluster, tmp_path: Path) -> None:
+def test_unreadable_chunks_are_served_from_other_members_and_repaired(cluster: PoweredCluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     files = put(cluster, one, tmp_path, "x", "y", "z")
     cluster.settle()
@@ -86,7 +85,8 @@ def test_what_cannot_be_read_any_more_comes_from_others_and_is_repaired(
 
 
 @pytest.mark.parametrize("whose", ["copies", "uploads", pytest.param("node", marks=pytest.mark.soak)])
-def test_a_failed_sync_ends_the_node_and_others_go_on(cluster: PoweredCluster, tmp_path: Path, whose: str) -> None:
+def test_a_failed_sync_stops_the_node_and_the_others_keep_serving(
+        cluster: PoweredCluster, tmp_path: Path, whose: str) -> None:
     one, two, three = cluster.names
     files = put(cluster, three, tmp_path, "a", "b") | put(cluster, one, tmp_path, "e", "f")
     (tmp_path / "small").write_bytes(b"small")

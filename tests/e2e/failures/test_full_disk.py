@@ -130,9 +130,8 @@ def state_of(cluster: PoweredCluster, name: str, asked: str) -> str:
     return next(str(m["disk"]) for m in cluster.status(asked)["members"] if m["name"] == name)
 
 
-def test_a_disk_is_filled_by_somebody_else_and_freed_again(
-    cluster: PoweredCluster, uploads: list[Uploads], tmp_path: Path
-) -> None:
+def test_a_member_recovers_after_another_program_fills_its_disk(
+        cluster: PoweredCluster, uploads: list[Uploads], tmp_path: Path) -> None:
     one, two, three = cluster.names
     disk = disk_of(cluster, three)
     wait_for_uploads(uploads, 2)
@@ -222,7 +221,8 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredC
 
 
 @pytest.mark.timings(FAST_SWEEP)
-def test_audit_records_and_other_programs_never_end_deletions(cluster: PoweredCluster, tmp_path: Path) -> None:
+def test_files_can_be_deleted_after_audit_records_and_other_programs_fill_the_disks(
+        cluster: PoweredCluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     disks = [disk_of(cluster, name) for name in cluster.names]
     floor = free_and_floor(disks[0].folder)[1]

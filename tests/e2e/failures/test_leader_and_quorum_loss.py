@@ -69,7 +69,7 @@ def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluste
 @pytest.mark.promise(7)
 @pytest.mark.timed
 @pytest.mark.timings({"node.members.quorum.WITHOUT_QUORUM_S": 60.0})  # so a late request still finds its session
-def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path) -> None:
+def test_writes_and_new_connections_are_refused_without_a_quorum(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"x")
     left, *gone = cluster.names
@@ -119,7 +119,7 @@ def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path
     assert b"before" in listing
 
 
-def test_a_member_that_was_away_fetches_what_it_should_hold(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_member_that_was_down_fetches_its_missing_chunks(cluster: Cluster, tmp_path: Path) -> None:
     cluster.store_plain()
     away, one, _ = cluster.names
     cluster.kill(away)
@@ -195,7 +195,7 @@ def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
 
 
 @pytest.mark.timed
-def test_sigterm_keeps_the_prefix_and_hands_leadership_over(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_upload_completes_or_can_be_resumed_after_sigterm_to_the_leader(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "big"
     source.write_bytes(os.urandom(tiers.scaled(24, 60) << 20))
     settings = [Path(n["data_dir"]) / "raftmft.toml" for n in cluster.about["nodes"]]

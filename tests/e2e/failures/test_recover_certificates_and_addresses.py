@@ -42,7 +42,7 @@ def no_quorum(hosts: Hosts, host: Host) -> None:
     wait_for("no quorum", lambda: hosts.run("status", "--data-dir", str(host.data_dir)).returncode == 4)
 
 
-def test_every_host_has_another_address(hosts: Hosts) -> None:
+def test_a_cluster_is_recovered_after_all_hosts_change_their_addresses(hosts: Hosts) -> None:
     a, b, c = every = three(hosts)
     put(a, "kept", CONTENT)
     hosts.settle(*every)

@@ -101,7 +101,7 @@ def test_a_needless_certificate_is_ignored_and_not_recorded_as_a_factor(one: Clu
     assert [row["target"] for row in one.audit("--user", "easy", "--kind", "login")] == ["password"]
 
 
-def test_what_would_not_work_is_reported_when_it_is_added(one: Cluster) -> None:
+def test_an_unusable_certificate_is_reported_when_it_is_added(one: Cluster) -> None:
     own = Certificate("self-signed")
     assert b"lacks the clientAuth usage" in one.run("ftp", "client-ca", "add", "-", input=own.chain).stderr
     add_user(one, "pinned")

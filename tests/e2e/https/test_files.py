@@ -117,7 +117,7 @@ def test_validators_and_ranges_agree_on_all_nodes(cluster, one, two, body):
     assert [two.delete(url, headers={"If-Match": tag}).status_code for tag in (old, etag, etag)] == [412, 204, 404]
 
 
-def test_of_racing_conditional_uploads_exactly_one_wins(cluster, one):
+def test_exactly_one_concurrent_conditional_upload_succeeds(cluster, one):
     condition = "If-None-Match: *"
     for success in (201, 204):
         racers = [start_request(cluster, "PUT /files/lock", condition, "Content-Length: 1", "Expect: 100-continue",
@@ -291,7 +291,7 @@ def test_the_reply_says_what_inspection_has_decided(cluster, one):
             server.shutdown()
 
 
-def test_no_request_is_answered_otherwise_than_the_openapi_document_says(cluster, one):
+def test_responses_to_fuzzed_requests_match_the_openapi_document(cluster, one):
     one.put("/files/report.csv", data=b"a,b\n")
     statuses = fuzz(cluster)
     assert statuses[200] and statuses[201] and statuses[400], statuses

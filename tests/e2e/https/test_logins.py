@@ -66,7 +66,7 @@ def test_a_revoked_credential_is_refused_by_the_next_request_on_every_node(site)
     assert key["key"][-43:] not in json.dumps(site.audit())
 
 
-def test_a_reset_names_what_is_left_and_revoking_cuts_it_on_every_node(site):
+def test_a_password_reset_lists_remaining_access_and_a_revocation_ends_it_on_every_node(site):
     public_key = site.about["users"][0]["key"] + ".pub"
     add_user(site, "stolen", "--links", "share", "--key", public_key)
     key = told(site, "user", "api-key", "create", "stolen", "job")["key"]
@@ -102,7 +102,7 @@ def is_gone(sftp):
     return sftp.poll() is not None
 
 
-def test_one_client_is_one_session_and_gives_way_when_it_is_idle(site):
+def test_an_idle_https_session_does_not_block_logins_at_the_session_limit(site):
     add_user(site, "solo", "--max-sessions", "1", "--key", site.about["users"][0]["key"] + ".pub")
     key = told(site, "user", "api-key", "create", "solo", "job", "--expires", "30d")
     clients = [Session(site, node, ("solo", key["key"])) for node in site.names]

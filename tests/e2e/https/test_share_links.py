@@ -96,7 +96,7 @@ def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owne
     assert (revoked.status_code, revoked.text) == (404, unknown.text)
 
 
-def test_visitors_at_one_address_are_told_apart_on_every_node(nodes, owner, visitor):
+def test_visitors_at_one_address_are_distinguished_on_every_node(nodes, owner, visitor):
     (link, _), (request, _) = create(owner, "/out/a.bin", max_downloads=2), create(owner, "/in", kind="request")
     assert "cannot be reached" in owner.get("/api/links").json()["links"][-1]["warnings"][0]
     metadata = ",".join(f"{key} {base64.b64encode(b'x' * 16).decode()}" for key in ("filename", "idempotency_key"))

@@ -47,7 +47,8 @@ def keygen(folder: Path, kind: str, passphrase: str = "") -> tuple[Path, str]:
     return path, " ".join(path.with_suffix(".pub").read_text().split()[:2])
 
 
-def test_clients_learn_the_next_key_and_who_was_away_serves_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_clients_learn_a_rotated_host_key_and_a_member_that_was_down_serves_it(
+        cluster: Cluster, tmp_path: Path) -> None:
     leader = cluster.leader()
     here, away = (name for name in cluster.names if name != leader)
     old = host_keys(cluster)
@@ -95,7 +96,7 @@ def reconfigured(module_clusters: Clusters) -> Cluster:
     return module_clusters(3)
 
 
-def test_an_old_servers_identity_is_taken_over(reconfigured: Cluster, tmp_path: Path) -> None:
+def test_host_keys_imported_from_an_old_server_are_served_by_every_node(reconfigured: Cluster, tmp_path: Path) -> None:
     cluster = reconfigured
     (rsa, rsa_line), (ecdsa, ecdsa_line) = keygen(tmp_path, "rsa"), keygen(tmp_path, "ecdsa", PASSPHRASE)
     passphrase = tmp_path / "pass"
@@ -121,7 +122,7 @@ def test_an_old_servers_identity_is_taken_over(reconfigured: Cluster, tmp_path: 
         assert there.wait(60) == 0, "a session that was there goes on"
 
 
-def test_algorithms_hold_on_every_node(reconfigured: Cluster, tmp_path: Path) -> None:
+def test_the_ssh_algorithms_setting_applies_on_every_node(reconfigured: Cluster, tmp_path: Path) -> None:
     cluster = reconfigured
     client = Client(cluster, tmp_path / "known", host_keys(cluster))
 

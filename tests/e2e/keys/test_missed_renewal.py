@@ -50,7 +50,7 @@ def assert_well(cluster: Cluster, *names: str) -> None:
 
 
 @pytest.mark.parametrize("times", [pytest.param(1, marks=pytest.mark.soak), 2])
-def test_a_member_that_was_away_while_all_others_renewed_comes_back(cluster: Cluster, times: int) -> None:
+def test_a_member_reconnects_after_missing_the_certificate_renewals_of_all_others(cluster: Cluster, times: int) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
     cluster.kill(away)
@@ -64,7 +64,7 @@ def test_a_member_that_was_away_while_all_others_renewed_comes_back(cluster: Clu
     assert_well(cluster, *cluster.names)
 
 
-def test_the_cluster_key_was_changed_too_meanwhile(clusters: Clusters) -> None:
+def test_a_member_reconnects_after_missing_renewals_and_a_cluster_key_rotation(clusters: Clusters) -> None:
     cluster = clusters(5)
     leader = cluster.leader()
     away, gone, *stay = (name for name in cluster.names if name != leader)
@@ -93,7 +93,7 @@ def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(cluster: C
     assert_well(cluster, *cluster.names)
 
 
-def test_a_member_that_was_removed_while_away_learns_it_from_members_it_does_not_list(cluster: Cluster) -> None:
+def test_a_member_removed_while_down_is_refused_by_members_with_renewed_certificates(cluster: Cluster) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
     cluster.kill(away)
@@ -108,7 +108,7 @@ def test_a_member_that_was_removed_while_away_learns_it_from_members_it_does_not
 
 
 @pytest.mark.timed
-def test_a_host_that_renewed_and_was_revoked_meanwhile_is_shut_out_again(cluster: Cluster) -> None:
+def test_a_returning_member_learns_that_a_renewed_certificate_was_revoked(cluster: Cluster) -> None:
     """Who comes back cannot know that the host was stolen; it believes it at most until it hears of it from the log."""
     away, stolen = min(cluster.names), max(cluster.names)
     (stays,) = set(cluster.names) - {away, stolen}

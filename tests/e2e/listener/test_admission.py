@@ -44,7 +44,7 @@ socket.socket(fileno=1).sendmsg([b"x"], rights)
 """A balancer for OpenSSH's ProxyCommand, with ProxyUseFdpass: the header goes first, the rest is the client's own."""
 
 
-def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Cluster) -> None:
+def test_a_ban_applies_on_every_node_immediately_and_ends_live_sessions(cluster: Cluster) -> None:
     one, two, three = cluster.names
     assert cluster.run("ban", "add", "127.0.0.1", check=False).returncode == 1, "locks out without --force"
     assert cluster.run("ban", "add", "nonsense", check=False).returncode == 1
@@ -72,7 +72,7 @@ def test_a_ban_holds_on_every_node_at_once_and_ends_live_sessions(cluster: Clust
         session.wait()
 
 
-def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(cluster: ForkedCluster) -> None:
+def test_audit_records_and_bans_use_the_address_in_a_trusted_proxy_header(cluster: ForkedCluster) -> None:
     one, two, _ = cluster.names
     assert greeting(cluster, one, b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n") == b"SSH-2.0-", "never looked for"
     cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
@@ -98,7 +98,7 @@ def test_a_trusted_balancers_word_is_in_the_audit_log_and_bans_what_it_names(clu
             assert (login["address"], login["member"], login["user"]) == (address, one, "demo"), through
 
 
-def test_only_a_fresh_preface_for_this_member_from_the_cluster_is_taken(cluster: Cluster) -> None:
+def test_replayed_misaddressed_stale_and_forged_relay_prefaces_are_refused(cluster: Cluster) -> None:
     one, two, _ = cluster.names
     data_dir = Path(cluster.node(one)["data_dir"])
     members = {m["name"]: m["id"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)}
@@ -175,7 +175,7 @@ def assert_cut_at_the_limit(took_s: float, what: str) -> None:
 
 
 @pytest.mark.timed
-def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluster: ForkedCluster) -> None:
+def test_the_login_timeout_disconnects_direct_and_relayed_clients(cluster: ForkedCluster) -> None:
     one, two, _ = cluster.names
     cluster.run("config", "set", "login.limit_s", str(LIMIT_S))
     cluster.settle()
@@ -206,7 +206,7 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
 
 
 # --- many --------------------------------------------------------------------------------------------------------
-def test_fifty_at_once_and_more_in_a_row_from_one_address_are_all_admitted(cluster: ForkedCluster) -> None:
+def test_many_concurrent_and_consecutive_logins_from_one_address_are_admitted(cluster: ForkedCluster) -> None:
     in_a_row = tiers.scaled(70, 200)  # more than a burst at the default rate, which is 60
     cluster.unpin()
     before = cluster.status()["commit_index"]

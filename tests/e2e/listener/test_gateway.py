@@ -193,7 +193,7 @@ def test_the_session_of_a_gateway_that_has_gone_silent_does_not_count_toward_a_l
     cluster.run("gateway", "remove", "silent", "--yes")
 
 
-def test_clients_pass_over_a_hung_member_and_are_released_when_it_stays_silent(cluster):
+def test_new_clients_avoid_a_hung_member_and_its_clients_are_disconnected(cluster):
     timings = FAST | {"wire.gateway.LOST_S": 0.1, "gateway.clients.FIRST_WORD_S": 1.0}
     with gateway(cluster, "last", timings=timings) as last, ExitStack() as stack:
         held = stack.enter_context(ftplib_client(last.front, "n1"))

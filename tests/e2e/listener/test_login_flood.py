@@ -90,7 +90,7 @@ async def besieged(cluster: Cluster, addresses: list[str]) -> AsyncIterator[list
 @pytest.mark.timed
 @pytest.mark.parametrize("addresses", [["127.0.0.2"], [f"127.0.{1 + n // 250}.{1 + n % 250}" for n in range(300)]],
                          ids=["one address", "300 addresses"])
-def test_300_that_never_log_in_keep_nobody_out_and_are_cut_in_time(lone: Cluster, addresses: list[str]) -> None:
+def test_300_unauthenticated_connections_block_no_login_and_time_out(lone: Cluster, addresses: list[str]) -> None:
     for key, value in (("limit_s", str(LIMIT_S)), ("rate_per_address", "30"), ("max_startups", "100:30:300")):
         lone.run("config", "set", f"login.{key}", value)
     lone.settle()
@@ -114,7 +114,7 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def test_with_256_open_files_it_refuses_politely_and_lives(lone: Cluster) -> None:
+def test_a_node_out_of_file_descriptors_refuses_clients_with_a_reason_and_recovers(lone: Cluster) -> None:
     lone.run("config", "set", "login.limit_s", "60")
     lone.run("config", "set", "login.rate_per_address", "10000")
     lone.run("config", "set", "login.max_startups", "10000:30:10000")

@@ -64,7 +64,7 @@ def names_and_modes(cluster: Cluster, node: str) -> dict[str, str]:
 
 @pytest.mark.timed
 @pytest.mark.timings(STEADY_LEADER)
-def test_five_shrink_to_two_under_load(five: ForkedCluster, tmp_path: Path) -> None:
+def test_a_cluster_shrinks_from_five_members_to_two_under_load(five: ForkedCluster, tmp_path: Path) -> None:
     five.unpin()  # uploads are also routed to the members that are about to leave
     leader = five.leader()
     stays = [name for name in five.names if name != leader][:2]
@@ -140,7 +140,7 @@ def test_drain_mode_weight_and_leadership(cluster: Cluster) -> None:
 
 
 @pytest.mark.timings(FAST_REPAIR)
-def test_what_only_a_leaving_member_has_is_shown_read_and_taken_over(cluster: Cluster, tmp_path: Path) -> None:
+def test_chunks_stored_only_on_a_leaving_member_survive_its_removal(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "source"
     one, two, goes = cluster.names
     cluster.run("config", "set", "replicas", "1")

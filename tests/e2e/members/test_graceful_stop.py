@@ -80,7 +80,7 @@ def test_a_relayed_upload_is_waited_for_by_drain_and_by_the_stop(cluster):
     assert b"last stop: clean" in cluster.run("doctor", check=False).stdout
 
 
-def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
+def test_standbys_serve_while_the_active_member_stops_and_a_second_signal_forces_the_stop(cluster):
     cluster.unpin()
     for name in ("n2", "n3"):
         cluster.run("member", "set-mode", name, "standby")
@@ -106,7 +106,7 @@ def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
     assert b"warning  last stop: killed" in cluster.run("doctor", check=False).stdout
 
 
-def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
+def test_every_drill_injects_a_real_fault_and_passes(cluster, tmp_path):
     cluster.unpin()
     drills = []
     for kinds in (["rolling-restart"], ["disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):
@@ -124,7 +124,7 @@ def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
     assert len(list(tmp_path.glob("drill-*.html"))) == len(list(tmp_path.glob("drill-*.json"))) == 3
 
 
-def test_a_real_cluster_refuses_unasked_drills_and_a_mistyped_address(hosts):
+def test_a_production_cluster_refuses_unconfirmed_drills_and_a_join_with_a_wrong_address(hosts):
     hosts.start(a := hosts.init("a", "--name", "a"))
     hosts.wait_ready(a)
     where = f"--data-dir={a.data_dir}"

@@ -28,7 +28,7 @@ def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:
 
 
 @pytest.mark.timed
-def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hosts) -> None:
+def test_a_cluster_grows_to_five_members_and_shrinks_to_three_while_a_client_writes(hosts: Hosts) -> None:
     first = hosts.init("h1", "--name", "h1")
     hosts.start(first)
     hosts.wait_ready(first)

@@ -85,14 +85,14 @@ def test_two_hosts_join_at_once_and_a_used_token_admits_nobody(hosts: Hosts, fir
     assert decode_token(tokens[0]).secret not in first.log.read_bytes()
 
 
-def test_a_name_that_is_taken_leaves_the_token_good(hosts: Hosts, first: Host) -> None:
+def test_a_join_with_a_duplicate_name_does_not_use_up_the_token(hosts: Hosts, first: Host) -> None:
     token, before = hosts.token(first), names(hosts, first)
     assert "already exists" in refused(hosts.run_join("c", token, "--name", FIRST))
     assert not (hosts.folder / "c").exists() and names(hosts, first) == before
     hosts.join("d", token)
 
 
-def test_a_forged_an_expired_and_a_foreign_token_are_told_apart(hosts: Hosts, refusing: Host) -> None:
+def test_forged_expired_and_foreign_tokens_get_different_errors(hosts: Hosts, refusing: Host) -> None:
     good = decode_token(hosts.token(refusing))
     forged = encode_token(JoinToken(good.cluster_id, good.ca_fingerprint, bytes(32), good.expires_ms, good.addresses))
     assert "forged" in refused(hosts.run_join("c", forged))
@@ -115,7 +115,7 @@ def is_good(hosts: Hosts, token: str) -> bool:
     return "already exists" in line
 
 
-def test_a_used_token_is_not_good(hosts: Hosts, first: Host) -> None:
+def test_a_used_token_is_invalid(hosts: Hosts, first: Host) -> None:
     token = hosts.token(first)
     assert is_good(hosts, token)
     hosts.join("e", token)
@@ -165,14 +165,14 @@ def test_a_full_or_read_only_disk_is_reported_and_left_as_it_was(hosts: Hosts, t
 
 
 @pytest.mark.parametrize("shift_s", [-YEAR_S, YEAR_S])
-def test_a_clock_that_is_a_year_off_is_called_by_its_name(hosts: Hosts, token: str, shift_s: int) -> None:
+def test_a_join_with_a_wrong_clock_reports_the_clock_difference(hosts: Hosts, token: str, shift_s: int) -> None:
     done = run_after(CLOCK.format(shift_s=shift_s), *hosts.join_words("c", token))
     off_s = re.search(r"clock differs from that of \S+ by (\d+) s; synchronize the clocks \(NTP\)", refused(done))
     assert off_s and abs(int(off_s[1]) - YEAR_S) < 60
     assert not (hosts.folder / "c").exists() and is_good(hosts, token)
 
 
-def test_the_member_too_looks_at_the_clock(hosts: Hosts, token: str) -> None:
+def test_the_admitting_member_also_checks_the_clock_of_the_joining_host(hosts: Hosts, token: str) -> None:
     def ask(shift_s: int) -> None:
         request = JoinRequest(decode_token(token).secret, FIRST, "127.0.0.1", 1, 2, 3, public_key_of(make_key()),
                               (int(time.time()) + shift_s) * 1000, "1.0", CURRENT.newest)
@@ -186,7 +186,7 @@ def test_the_member_too_looks_at_the_clock(hosts: Hosts, token: str) -> None:
 
 @pytest.mark.timed
 @pytest.mark.parametrize("how", ["closed", "silent", "full"])
-def test_nobody_answers(hosts: Hosts, token: str, how: str) -> None:
+def test_a_join_fails_and_keeps_its_token_if_no_member_responds(hosts: Hosts, token: str, how: str) -> None:
     with ExitStack() as opened:
         address = ("127.0.0.1", free_ports(1)[0])
         if how != "closed":

@@ -81,7 +81,7 @@ def risen(hosts: Hosts) -> list[Host]:
     return made
 
 
-def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> None:
+def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hosts: Hosts) -> None:
     a, b, c = risen(hosts)
     dice, was = random.Random(seed()), {member_id(b)}
     for number in "12":  # backups are snapshots: b has made two then
@@ -124,7 +124,7 @@ def damage_journal(host: Host, dice: random.Random) -> None:
     flip(max((host.data_dir / "raft").glob("journal.*[0-9]"), key=lambda file: file.stat().st_size), dice)
 
 
-def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_removed(hosts: Hosts) -> None:
+def test_a_rejoin_survives_kills_and_quorum_loss_but_is_refused_after_removal(hosts: Hosts) -> None:
     a, b, c = risen(hosts)
     dice = random.Random(seed())
     # It led a moment ago, it is killed in the middle, and damaged again.
@@ -176,7 +176,7 @@ def test_a_member_comes_back_whatever_happens_meanwhile_but_not_once_it_was_remo
     assert names(hosts, lone) == sorted(host.name for host in others)
 
 
-def test_a_member_that_waits_for_others_that_never_come_can_be_recovered(hosts: Hosts) -> None:
+def test_a_member_that_is_waiting_to_rejoin_can_recover_the_cluster_alone(hosts: Hosts) -> None:
     made = risen(hosts)
     a = made[0]
     for host in made:

@@ -48,7 +48,7 @@ def log_of(cluster: Cluster, name: str) -> str:
 
 
 @pytest.mark.timings(STEADY_LEADER)
-def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path: Path) -> None:
+def test_log_compaction_loses_nothing_on_lagging_or_restarted_members(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "content"
     source.write_bytes(os.urandom(5000))
     leader = cluster.leader()
@@ -94,7 +94,7 @@ def damage(file: Path) -> None:
 
 @pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 60, "raft.checkpointer.VERIFY_EVERY_S": 0.2,
                       "raft.state_file.CHECKED_BYTES": 0})
-def test_a_damaged_state_and_a_damaged_checkpoint(hosts: Hosts) -> None:
+def test_a_damaged_state_is_rebuilt_and_a_member_without_a_valid_checkpoint_is_replaced(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put(a, "kept", b"z" * 1_000_000)
     state, checkpoint = c.data_dir / "state/state.db", c.data_dir / "raft/checkpoint/state.db"

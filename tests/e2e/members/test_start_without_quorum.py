@@ -41,7 +41,8 @@ def answer_of(address: str) -> bytes:
 
 @pytest.mark.timed
 @pytest.mark.timings({READY_WITHIN: 1.0, "node.listener.client_listener.PATIENCE_S": 0.5})
-def test_a_host_that_boots_alone(cluster: ForkedCluster, tmp_path: Path) -> None:
+def test_a_node_without_a_quorum_notifies_systemd_and_serves_once_the_quorum_returns(
+        cluster: ForkedCluster, tmp_path: Path) -> None:
     one, *others = cluster.names
     cluster.kill(*cluster.names)
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:

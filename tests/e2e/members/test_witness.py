@@ -47,7 +47,7 @@ def chunk_bytes(host: Host) -> int:
     return sum(len(content.rstrip(b"\0")) for _, content in segments)
 
 
-def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:
+def test_two_members_and_a_witness_accept_writes_after_one_failure(hosts: Hosts) -> None:
     a = hosts.init("a", "--name", "a")
     hosts.start(a)
     hosts.wait_ready(a)

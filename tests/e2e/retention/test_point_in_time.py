@@ -15,7 +15,7 @@ from tests.support.cluster.stored_files import flip, places
 from tests.support.rules.icap_scanner import Scanner
 
 
-def test_a_home_is_restored_and_every_file_that_is_not_is_reported(lone: Cluster, tmp_path: Path) -> None:
+def test_a_home_is_restored_and_unrestorable_files_are_reported(lone: Cluster, tmp_path: Path) -> None:
     (node,) = lone.names
     lone.store_plain()
     good = {name: os.urandom(2000) for name in ("same", "twice", "renamed", "inside", "lost", "clean.doc")}

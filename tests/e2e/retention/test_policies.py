@@ -9,7 +9,7 @@ from tests.support.cluster.harness import wait_for
 
 
 @pytest.mark.timings({"features.retention.expiry.LOOK_EVERY_S": 0.2, "features.retention.expiry.LEAST_PAUSE_S": 0.2})
-def test_files_are_restored_archived_while_nobody_is_there_and_protected(cluster, tmp_path):
+def test_policies_allow_restores_archive_in_the_background_and_protect_files(cluster, tmp_path):
     one, two, three = cluster.names
     old, new, got = (tmp_path / name for name in ("old", "new", "got"))
 

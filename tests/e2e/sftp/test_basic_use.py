@@ -32,7 +32,7 @@ async def connect(cluster: Cluster, node: str, **options: str) -> RawSftp:
 
 
 @pytest.mark.promise(1)
-def test_a_file_put_through_one_node_is_there_through_all_at_once(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_uploaded_file_is_immediately_readable_through_every_node(cluster: Cluster, tmp_path: Path) -> None:
     """It is also there after every node was killed."""
     one, *others = cluster.names
     sizes = (0, 1, 4096, MIB - 1, MIB, MIB + 1, 5_000_000)
@@ -55,7 +55,7 @@ def test_a_file_put_through_one_node_is_there_through_all_at_once(cluster: Clust
         check(others[0], number)
 
 
-def test_directories_and_names(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_mkdir_rename_chmod_and_remove_work_across_nodes(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     source = tmp_path / "x"
     source.write_bytes(b"hello")
@@ -102,7 +102,7 @@ def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_clus
 
 
 @pytest.mark.soak
-def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_readers_see_only_the_old_or_the_new_file_during_an_overwrite(shared_cluster: Cluster, tmp_path: Path) -> None:
     """The same with OpenSSH as the writer, and a reader that looks at arbitrary moments."""
     one, two, _ = shared_cluster.names
     old, new = tmp_path / "old", tmp_path / "new"
@@ -190,7 +190,7 @@ def test_a_lost_connection_publishes_nothing(shared_cluster: Cluster, tmp_path: 
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
 
 
-def test_password_and_key_and_refusals(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_valid_passwords_and_keys_log_in_and_others_are_refused(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
     assert shared_cluster.sftp_with_password(one, "pwd\n", shared_cluster.about["users"][0]["password"]).returncode == 0
     shared_cluster.run("user", "add", "acme", "--password-stdin", input=b"secret pass\n", node=one)

@@ -14,7 +14,7 @@ from tests.support.cluster.harness import Cluster
 MIB = 1 << 20
 
 
-def test_digests_through_every_node(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_every_node_returns_the_correct_digests(shared_cluster: Cluster, tmp_path: Path) -> None:
     data = os.urandom(9 * MIB + 5)
     source = tmp_path / "source"
     source.write_bytes(data)

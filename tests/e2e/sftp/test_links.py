@@ -173,7 +173,7 @@ def test_an_upload_over_the_quota_leaves_no_partial(shared_cluster: Cluster) -> 
     assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds
 
 
-def test_scp_with_the_home_spelled_out(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
+def test_scp_accepts_paths_with_a_tilde(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     for number, (node, words) in enumerate(((one, (source, "{}:~/by-scp")), (two, ("{}:~demo/by-scp", tmp_path / "x")),
                                             (two, ("{}:by-scp", tmp_path / "y")))):

@@ -51,7 +51,7 @@ async def grab(sftp: RawSftp, name: str) -> bytes | None:
         return None
 
 
-def test_one_of_eight_sessions_gets_a_new_name(shared_cluster: Cluster) -> None:
+def test_exactly_one_of_eight_concurrent_exclusive_creates_succeeds(shared_cluster: Cluster) -> None:
 
     async def run() -> None:
         async with AsyncExitStack() as stack:
@@ -70,7 +70,7 @@ def test_one_of_eight_sessions_gets_a_new_name(shared_cluster: Cluster) -> None:
 
 @pytest.mark.timed
 @pytest.mark.parametrize("end", ["connection", "node"])
-def test_the_name_of_a_holder_that_is_gone_is_free_soon(cluster: Cluster, end: str) -> None:
+def test_an_exclusively_opened_name_is_released_when_its_session_is_lost(cluster: Cluster, end: str) -> None:
 
     async def run() -> None:
         holder, other = await connect(cluster, "n1"), await connect(cluster, "n2")

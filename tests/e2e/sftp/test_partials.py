@@ -37,7 +37,7 @@ async def content(cluster: Cluster, node: str, name: str) -> bytes:
     return data
 
 
-def test_what_was_checkpointed_is_there_when_its_node_is_killed(cluster: Cluster) -> None:
+def test_checkpointed_bytes_survive_a_killed_node(cluster: Cluster) -> None:
     """To the byte; of a published file that is written anew nothing is there but the old version."""
     data = os.urandom(5 * MIB + 777)
 
@@ -67,7 +67,8 @@ def test_what_was_checkpointed_is_there_when_its_node_is_killed(cluster: Cluster
 
 
 @pytest.mark.parametrize("until_expired", [False, True])
-def test_a_paused_session_cannot_publish_what_was_taken_over(cluster: Cluster, until_expired: bool) -> None:
+def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
+        cluster: Cluster, until_expired: bool) -> None:
     """The node that serves the old session stands still while another goes on with the upload, for a moment, or for so
     long that it is held for dead. Its worker lives and goes on to take WRITEs.
     """

@@ -36,7 +36,7 @@ def check(found: Found) -> None:
 
 @pytest.mark.parametrize("seed", [pytest.param(1, marks=pytest.mark.promise(3)),
                                   pytest.param(2, marks=pytest.mark.soak)])
-def test_an_upload_goes_on_through_another_node(rounds: Rounds, seed: int) -> None:
+def test_an_upload_resumes_through_another_node(rounds: Rounds, seed: int) -> None:
     found = rounds.run(seed, "new")
     check(found)
     assert found.sent - found.durable <= 16 * MIB + (found.sent - found.acked)
@@ -51,7 +51,7 @@ def test_an_interrupted_overwrite_leaves_the_old_file_and_reput_does_not_mix_it_
 
 @pytest.mark.soak  # the suite checks this limit in simulated time (tests/worker/test_checkpoint_lag.py)
 @pytest.mark.timed
-def test_what_was_acknowledged_to_a_slow_client_is_kept_except_for_two_seconds(rounds: Rounds) -> None:
+def test_an_interrupted_slow_upload_loses_at_most_two_seconds_of_acknowledged_data(rounds: Rounds) -> None:
     found = rounds.run(1, "slow")
     check(found)
     assert found.durable > 0, found

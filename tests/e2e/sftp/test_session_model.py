@@ -15,7 +15,7 @@ STEPS = 150
 
 
 @pytest.mark.parametrize("seed", tiers.scaled([0], [0, 1]))
-def test_every_answer_is_the_models(cluster: ForkedCluster, seed: int) -> None:
+def test_every_response_matches_the_model(cluster: ForkedCluster, seed: int) -> None:
     cluster.pin("n3", "n2")  # some sessions are relayed
     report = run_seed_on(cluster, seed, STEPS)
     assert not report.failure, "\n".join(

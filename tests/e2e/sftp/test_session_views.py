@@ -499,7 +499,8 @@ CELLS = {
 
 
 @pytest.mark.parametrize("cell", [pytest.param(cell, id=cell.__name__) for cells in CELLS.values() for cell in cells])
-def test_cell(sessions: Sessions, cell: Callable[[Views], Awaitable[None]], tmp_path: Path) -> None:
+def test_sessions_behave_as_each_cell_of_the_contract_table_specifies(
+        sessions: Sessions, cell: Callable[[Views], Awaitable[None]], tmp_path: Path) -> None:
     async def run() -> None:
         async with sessions.views() as views, asyncio.timeout(120):
             await cell(views)

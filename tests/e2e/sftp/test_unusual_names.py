@@ -23,7 +23,7 @@ NAMES, SESSIONS, ROUNDS = tiers.scaled(2_500, 10_000), 40, tiers.scaled(1, 3)
 MAX_TIMES_SLOWER, MAX_GROWTH_MIB = 8, 24
 
 
-def test_any_bytes_and_any_length(shared_cluster: Cluster, tmp_path: Path) -> None:
+def test_names_with_any_bytes_and_long_paths_survive_a_round_trip(shared_cluster: Cluster, tmp_path: Path) -> None:
     """Each byte but NUL and slash in some name, names of 255 bytes, a path of nearly 4096: there and back again."""
     there, back = tmp_path / "there", tmp_path / "back"
     there.mkdir()

@@ -139,7 +139,7 @@ def test_a_file_with_a_chunk_that_no_member_has_is_named_by_every_command(cluste
     assert json_of(cluster, "check", "sync")["lacking"] == json_of(cluster, "file", "list", "--damaged") == []
 
 
-def test_what_is_found_damaged_at_a_start_is_copied_again(cluster: Cluster, tmp_path: Path) -> None:
+def test_chunks_found_damaged_at_startup_are_copied_again(cluster: Cluster, tmp_path: Path) -> None:
     cluster.store_plain()
     content = os.urandom(6 * MIB)
     (tmp_path / "s").write_bytes(content)
@@ -156,7 +156,7 @@ def test_what_is_found_damaged_at_a_start_is_copied_again(cluster: Cluster, tmp_
     wait_for("every copy", lambda: is_everywhere(cluster, "hurt"))
 
 
-def test_what_vanished_while_a_member_was_away_is_copied_again(cluster: Cluster, tmp_path: Path) -> None:
+def test_chunks_deleted_while_a_member_was_down_are_copied_again(cluster: Cluster, tmp_path: Path) -> None:
     (tmp_path / "s").write_bytes(os.urandom(3 * MIB))
     cluster.sftp(cluster.names[0], f"put {tmp_path}/s vanished\n")
     hurt = cluster.names[2]

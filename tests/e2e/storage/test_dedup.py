@@ -39,7 +39,7 @@ def everywhere(cluster: Cluster, name: str, content: bytes, folder: Path, user: 
         assert (folder / "got").read_bytes() == content
 
 
-def test_what_the_home_has_is_stored_and_sent_once(cluster: Cluster, dump: Path, tmp_path: Path) -> None:
+def test_duplicate_content_within_a_home_is_stored_once(cluster: Cluster, dump: Path, tmp_path: Path) -> None:
     one, two, three = cluster.names
     start = stored(cluster)
     cluster.sftp(one, f"mkdir dd\nput {dump} dd/monday\n")
@@ -57,7 +57,7 @@ def test_what_the_home_has_is_stored_and_sent_once(cluster: Cluster, dump: Path,
     assert_added(cluster, before, 1)  # the chunk that changed
 
 
-def test_what_only_another_home_has_is_stored_again_unless_the_setting_says_otherwise(
+def test_content_is_deduplicated_across_homes_only_with_cluster_scope(
         cluster: Cluster, dump: Path, tmp_path: Path) -> None:
     one, two, three = cluster.names
     public = Path(cluster.about["users"][0]["key"] + ".pub")

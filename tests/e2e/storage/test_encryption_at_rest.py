@@ -19,7 +19,7 @@ def copies(cluster: Cluster, needle: bytes) -> dict[str, int]:
     return {name: count for name, count in found.items() if count}
 
 
-def test_content_is_on_no_disk_unless_an_operator_wants_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_no_disk_has_plaintext_content_unless_encryption_is_off(cluster: Cluster, tmp_path: Path) -> None:
     one, other, third = cluster.names
     assert cluster.run("config", "get", "content.encryption").stdout.strip() == b"on", "the default of new clusters"
     for number, size in enumerate((900, MIB, 3 * MIB + 17)):

@@ -21,7 +21,8 @@ MAX_STEP_S = 8.0
 
 
 @pytest.mark.timed
-def test_a_file_of_1_tib(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_of_1_tib_needs_bounded_memory_and_time(
+        shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.transfer.huge_file.PING_S", tiers.scaled(0.1, PING_S))  # the lag is not asserted
     user = "anysize"
     key = shared_cluster.about["users"][0]["key"]
@@ -31,7 +32,7 @@ def test_a_file_of_1_tib(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatc
         tiers.assert_within(row["ms"] / 1000, MAX_STEP_S, row["step"])
 
 
-def test_an_upload_with_index_chunks_goes_on_through_another_node(shared_cluster: Cluster) -> None:
+def test_an_upload_with_index_chunks_resumes_through_another_node(shared_cluster: Cluster) -> None:
     first, other = shared_cluster.names[:2]
     key = shared_cluster.about["users"][0]["key"]
     shared_cluster.run("user", "add", "grows", "--key", key + ".pub")

@@ -110,7 +110,7 @@ def test_a_small_upload_is_one_entry(shared_cluster, source, name, put, keeps_ti
 
 @pytest.mark.parametrize("size, entries", [(0, 1), (MAX_INLINE_BYTES, 1), (MAX_STAGED_BYTES, 1),
                                            (MAX_STAGED_BYTES + 1, 2)])
-def test_the_size_decides(shared_cluster, source, size, entries):
+def test_the_file_size_determines_the_number_of_log_entries(shared_cluster, source, size, entries):
     source.write_bytes(data := os.urandom(size))
     shared_cluster.sftp(shared_cluster.names[0], f"put {source} size-{size}-\n")
     assert entries_of_upload(shared_cluster, f"size-{size}-") == entries
@@ -142,7 +142,7 @@ def test_a_lost_connection_leaves_a_partial_upload(shared_cluster):
 
 @pytest.mark.promise(5)
 @pytest.mark.timings({"files.inline.MAX_AGE_S": 0.1})
-def test_an_open_that_lasts_is_audited_and_blocks_an_exclusive_create(lone):
+def test_an_upload_that_stays_open_is_audited_and_blocks_an_exclusive_create(lone):
     async def scenario():
         one, other = [await connect(lone, lone.names[0]) for _ in range(2)]
         handle = await one.open_file("slow", PUT)
@@ -158,7 +158,7 @@ def test_an_open_that_lasts_is_audited_and_blocks_an_exclusive_create(lone):
     assert entries_of_upload(lone, "slow") == 2
 
 
-def test_refusals_come_where_they_do_for_any_upload_and_rules_and_retention_see_the_file(lone, source):
+def test_limits_rules_and_retention_apply_to_inline_uploads_as_to_others(lone, source):
     async def refused_at(name, data):
         sftp, step = await connect(lone, lone.names[0]), "OPEN"
         try:
@@ -189,7 +189,7 @@ def test_refusals_come_where_they_do_for_any_upload_and_rules_and_retention_see_
 
 
 @pytest.mark.timings({"node.members.leader.LOOK_EVERY_S": 0.5})
-def test_a_user_that_is_added_while_a_new_cluster_starts_does_not_turn_them_off(hosts):
+def test_adding_a_user_during_the_first_start_does_not_disable_inline_uploads(hosts):
     host = hosts.init("a", "--name", "a")
     hosts.start(host)
 

@@ -136,7 +136,7 @@ def test_a_slow_owner_slows_the_client_and_fills_no_memory(cluster: Cluster, tmp
 
 
 @pytest.mark.timed
-def test_a_holder_that_dies_under_a_read_costs_a_retry_and_not_the_read(five: Cluster, tmp_path: Path) -> None:
+def test_a_download_survives_the_failure_of_members_that_store_its_chunks(five: Cluster, tmp_path: Path) -> None:
     content = os.urandom(24 * MIB)
     (tmp_path / "s").write_bytes(content)
     five.sftp(five.names[0], f"put {tmp_path}/s s\n")

@@ -66,7 +66,7 @@ async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
 
 
 @pytest.mark.timings({"files.inline.MAX_AGE_S": 60.0})
-def test_a_put_is_one_entry_or_two_and_a_get_is_one_beside_its_share_of_a_batch(cluster: Cluster) -> None:
+def test_a_put_costs_one_or_two_log_entries_and_a_get_about_one(cluster: Cluster) -> None:
     """Without inline uploads, OPEN for writing and CLOSE are an entry each. So is an OPEN for reading, and the ends of
     reads are batched, at most four times a second. The cheaper of two rounds counts, because background work adds
     entries too.

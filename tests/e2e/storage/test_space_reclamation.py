@@ -25,7 +25,7 @@ def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:
     tiers.assert_within(time.monotonic() - began, PROMISED_S, what)
 
 
-def test_space_is_back_on_every_node_within_two_minutes(cluster: Cluster, tmp_path: Path) -> None:
+def test_space_is_reclaimed_on_every_node_within_two_minutes(cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     before = max(on_disk(cluster))
     kept = tmp_path / "kept"
@@ -44,7 +44,7 @@ def test_space_is_back_on_every_node_within_two_minutes(cluster: Cluster, tmp_pa
         assert (tmp_path / "got").read_bytes() == kept.read_bytes()
 
 
-def test_a_node_that_is_killed_while_it_gives_space_back_goes_on_afterwards(cluster: Cluster, tmp_path: Path) -> None:
+def test_space_reclamation_resumes_after_the_node_is_killed(cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     before = max(on_disk(cluster))
     folder = tmp_path / "many"

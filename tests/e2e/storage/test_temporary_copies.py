@@ -17,7 +17,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.timings(FAST_REPAIR, FAST_SWEEP)
-def test_the_share_of_a_dead_member_is_copied_until_it_is_back(clusters: Clusters, tmp_path: Path) -> None:
+def test_the_chunks_of_a_dead_member_get_temporary_copies_until_it_returns(clusters: Clusters, tmp_path: Path) -> None:
     four = clusters(4, replicas=2)
     file = tmp_path / "file"
     file.write_bytes(os.urandom(16 * MIB))

@@ -57,7 +57,7 @@ def test_a_zone_is_killed_and_every_file_can_be_read_and_written(five: Cluster, 
     assert (tmp_path / "back").read_bytes() == content["large"]
 
 
-def test_a_fourth_member_gets_its_share_of_old_files_and_more_by_more_weight(hosts: Hosts) -> None:
+def test_a_new_member_receives_existing_chunks_according_to_its_weight(hosts: Hosts) -> None:
     first = hosts.init("n1", "--name", "n1", "--zone", "rack-1")
     hosts.start(first)
     hosts.wait_ready(first)

@@ -102,7 +102,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
 @needs_release(RELEASED)
 @pytest.mark.timed
 @pytest.mark.timings(FAST_SWEEP, {"node.chunks.sweep.LOOK_EVERY_S": 1.0})
-def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_path):
+def test_data_of_the_first_release_stays_intact_during_and_after_the_upgrade(old, tmp_path):
     old.start_release(RELEASED, NODES)
     for name, data in (FILES | {"refuse": os.urandom(REFUSE_BYTES)}).items():
         (tmp_path / name).write_bytes(data)

@@ -133,7 +133,7 @@ def test_members_are_upgraded_one_by_one_under_load(
     cluster.settle()
 
 
-def test_an_upgrade_that_was_begun_can_be_taken_back(cluster: ForkedCluster, newer: dict[str, str]) -> None:
+def test_a_partial_upgrade_can_be_rolled_back(cluster: ForkedCluster, newer: dict[str, str]) -> None:
     name = max(set(cluster.names) - {cluster.leader()})
     before = {m["version"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)}
     for env, words in ((newer, f"feature level {BEFORE}, and {NEXT} once "), (dict(os.environ), "")):
