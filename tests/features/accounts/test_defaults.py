@@ -44,7 +44,7 @@ async def test_effective_settings_have_their_origin_and_defaults_are_not_exporte
     assert (await cluster.apply_file(exported, prune=True))["changes"] == []
 
 
-async def test_only_a_group_that_is_added_with_a_requirement_keeps_managers_by_itself(tmp_path: Path) -> None:
+async def test_keeps_managers_is_set_automatically_only_for_a_group_created_with_a_requirement(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     await cluster.apply_file(FILE)
     await cluster.do("POST", "/groups", name="everyone", totp_required=True)

@@ -110,7 +110,7 @@ async def test_a_wrong_document_gets_one_line_and_changes_nothing(tmp_path, text
 
 
 @pytest.mark.parametrize("text", ["", "users:\n  a:\n  a:\n", "names: *.csv", "a: &a [*a]", "a: !!set {b}"])
-def test_what_is_no_document_is_refused(text):
+def test_a_malformed_document_is_refused(text):
     with pytest.raises(click.UsageError):
         body(text)
 
@@ -124,7 +124,7 @@ async def test_a_rule_for_a_path_goes_to_the_mount_that_the_user_has(tmp_path):
         ("/in/x", [], []), ("/in", ["write", "mkdir"], ["partners"])]
 
 
-async def test_roles_keep_to_their_parts(tmp_path):
+async def test_managers_and_operators_are_limited_to_the_rights_of_their_roles(tmp_path):
     world, client = cluster(tmp_path)
     await apply(client)
     world.ok(c.AdminTokenAdd("eve", "manager", "0" * 64))

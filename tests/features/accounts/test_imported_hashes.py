@@ -11,7 +11,7 @@ from tests.support.accounts.password_hashes import HASHES, PASSWORD
 
 
 @pytest.mark.parametrize("scheme", HASHES)
-def test_only_the_password_fits(scheme: str) -> None:
+def test_only_the_correct_password_matches(scheme: str) -> None:
     stored = HASHES[scheme]
     assert problem_of(stored) is None and password_matches(stored, PASSWORD)
     for wrong in ("", "old password", PASSWORD + "\0more", "\ud800", "x" * 1000, stored):
@@ -19,7 +19,7 @@ def test_only_the_password_fits(scheme: str) -> None:
 
 
 @pytest.mark.parametrize("scheme", HASHES)
-def test_a_hash_without_its_result_is_damaged(scheme: str) -> None:
+def test_a_hash_without_its_digest_is_reported_as_damaged(scheme: str) -> None:
     stored = HASHES[scheme].rpartition("$")[0] + "$"
     assert "damaged" in str(problem_of(stored)) and not password_matches(stored, PASSWORD)
 
@@ -39,10 +39,10 @@ def test_a_hash_beyond_a_bound_is_not_computed(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("stored", ["", "*", "*0", "!" + HASHES["md5"], "abJnggxhB/yWI", "$apr1$a$b", PASSWORD])
-def test_nothing_fits_an_unknown_scheme(stored: str) -> None:
+def test_no_password_matches_an_unknown_hash_scheme(stored: str) -> None:
     assert "is not one of" in str(problem_of(stored))
     assert not password_matches(stored, PASSWORD) and not password_matches(stored, "")
 
 
-def test_a_long_password_fits_bcrypt_as_it_did_on_the_old_server() -> None:
+def test_bcrypt_truncates_a_long_password_as_the_old_server_did() -> None:
     assert password_matches(bcrypt.hashpw(b"x" * 72, bcrypt.gensalt(4)).decode(), "x" * 80)

@@ -66,7 +66,7 @@ def test_openssh_lines(keys: Path, kind: str, form: str) -> None:
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_other_formats(keys: Path, kind: str, tmp_path: Path) -> None:
+def test_rfc4716_pem_and_putty_keys_are_read(keys: Path, kind: str, tmp_path: Path) -> None:
     file, ppk = keys / f"{kind}.pub", tmp_path / "key.ppk"
     made = [subprocess.run(["ssh-keygen", "-e", "-m", "RFC4716", "-f", file], check=True, capture_output=True).stdout]
     if kind != "ed25519":  # ssh-keygen writes no PEM of these
@@ -101,7 +101,7 @@ def test_a_private_key_is_named_and_not_shown(keys: Path, private: str, tmp_path
         assert "\n" not in line and not any(word in line for word in file.read_text().split() if len(word) > 20)
 
 
-def test_authorized_keys_with_several(keys: Path) -> None:
+def test_all_keys_of_an_authorized_keys_file_are_read(keys: Path) -> None:
     lines = [(keys / f"{kind}.pub").read_text() for kind in TYPES]
     text = f'# of acme\n\nfrom="10.0.0.0/8",no-pty {lines[0]}\n# second\n{wrapped(lines[1])}\n{lines[2]}'
     found = read_public_keys(text)
@@ -120,7 +120,7 @@ def test_authorized_keys_with_several(keys: Path) -> None:
     (lambda line: "---- BEGIN SSH2 PUBLIC KEY ----\nAAAA\n---- END SSH2 PUBLIC KEY ----", "damaged"),
     (lambda line: "-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----", "damaged"),
 ])
-def test_nothing_is_passed_over_that_could_be_a_key_or_its_limit(
+def test_unreadable_keys_and_key_options_are_refused_instead_of_skipped(
         keys: Path, change: Callable[[str], str], said: str) -> None:
     with pytest.raises(ValueError, match=said) as refusal:
         read_public_keys(change((keys / "ed25519.pub").read_text()))

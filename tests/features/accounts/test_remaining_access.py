@@ -87,7 +87,7 @@ async def test_a_revocation_returns_the_keys_and_says_what_became_of_the_passwor
     assert remaining(removed) == {} and "needs a new password, key or invitation" in said(removed)
 
 
-async def test_what_a_revocation_cannot_end_is_named(tmp_path):
+async def test_a_revocation_lists_the_access_that_it_cannot_end(tmp_path):
     world, client = site(tmp_path)
     for command in (c.UserCaAdd("staff", key_line(1)), c.UserProviderSet("https://id.example", "client"),
                     c.UserTotp("ann", b"seed"), change("set user ann", directory="corp", protocols="all")):

@@ -168,7 +168,7 @@ async def test_a_partner_follows_its_user_and_is_not_inherited(site):
     assert "may not use AS2" in (await site.do("PATCH", ACME, user="anna"))["problems"][0]
 
 
-async def test_what_is_in_use_is_removed_only_together(site):
+async def test_a_profile_in_use_is_removed_only_together_with_its_dependents(site):
     assert "used by partner acme" in await refusal(site, "DELETE", US)
     assert "used by connection out" in await site.refusal("as2_partners: {}", prune=True)
     assert "no AS2 partner" in await site.refusal("connections: {b: {url: 'https://192.0.2.7', as2_partner: nobody}}")
@@ -176,7 +176,7 @@ async def test_what_is_in_use_is_removed_only_together(site):
     assert await site.do("GET", "/as2/identities") == {"identities": []}
 
 
-async def test_bad_requests_get_their_cause(site, tmp_path):
+async def test_bad_requests_are_refused_with_their_cause(site, tmp_path):
     weak = pem_of(key_files.generated("weak", 1024, 1)[0])
     for fields, cause in (({"id": "ACME"}, "same pair"), ({"id": "a\r\nb"}, "printable"), ({"user": "x"}, "no user x"),
                           ({"directory": "/a/../b"}, "directory"), ({"mdn_url": "mailto:a"}, "mdn_url"),

@@ -78,7 +78,7 @@ def run(line, into=None):
 
 
 @pytest.mark.parametrize("begin", ["", "--after 0"])
-def test_query_says_how_to_go_on_until_all_was_shown(world, begin):
+def test_query_prints_the_options_for_the_next_page_until_the_last(world, begin):
     pages = [run(f"query -o json --limit 2 {begin}")]
     while pages[-1].stderr:
         assert "continue with" in pages[-1].stderr
@@ -86,11 +86,11 @@ def test_query_says_how_to_go_on_until_all_was_shown(world, begin):
     assert "".join(page.stdout for page in (pages if begin else pages[::-1])) == run("query -o json").stdout
 
 
-def test_yesterday_is_a_date():
+def test_the_word_yesterday_is_parsed_as_a_date():
     assert moment_of("Yesterday", datetime(2027, 3, 1, 8, tzinfo=UTC), back=True) == datetime(2027, 2, 28, tzinfo=UTC)
 
 
-def test_no_name_breaks_out_of_an_export(world):
+def test_names_are_escaped_in_csv_and_cef_exports(world):
     table = run("export --format csv").stdout
     assert table.startswith('\ufeff"index"') and '"\'=ann"' in table and '"=ann' not in table
     assert r" act=login suser=\=ann " in run("export --format cef").stdout
@@ -98,7 +98,7 @@ def test_no_name_breaks_out_of_an_export(world):
     assert run("export --since 1h").stdout == ""
 
 
-def test_a_proof_holds_only_unchanged_and_by_its_key(world):
+def test_a_proof_verifies_only_if_unmodified_and_with_its_signing_key(world):
     (record,) = world.machine.audit.query(kind="publish")
     run("key", "key")
     proof = run(f"prove {record['index']}", "proof").stdout
@@ -116,7 +116,7 @@ def test_a_proof_holds_only_unchanged_and_by_its_key(world):
         run("prove 9999")
 
 
-def test_a_checkpoint_fits_later_logs_and_no_shorter_one(world):
+def test_a_checkpoint_verifies_later_logs_but_not_a_shorter_one(world):
     run("export --file short")
     run("key", "key")
     run("checkpoint", "signed")
@@ -128,7 +128,7 @@ def test_a_checkpoint_fits_later_logs_and_no_shorter_one(world):
         run("verify --file short --checkpoint signed --key key")
 
 
-def test_who_may_read_a_folder_and_who_did(world):
+def test_the_access_report_lists_permitted_and_actual_readers_of_a_folder(world):
     def grants(rights, path="/"):
         return {"grants": [{"folder": "f", "at": "/in", "path": path, "rights": rights}]}
 

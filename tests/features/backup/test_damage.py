@@ -155,7 +155,8 @@ async def test_a_run_and_a_plain_verification_read_what_a_restore_needs_first(me
     assert member.restores(previous) and previous not in member.target.damaged
 
 
-async def test_a_large_state_is_read_in_turns(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_large_state_is_verified_in_parts_over_several_runs(
+        member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     def note(repository: object, new: object, reused: list[bytes], start: int) -> int:
         everything.update(reused)
         return read_essential(repository, new, reused, start)
@@ -195,7 +196,7 @@ async def test_content_is_read_once_per_period_by_any_member_and_only_if_that_is
     assert run.result["read_bytes"] + (await member.perform("run", 0)).result["read_bytes"] == stored
 
 
-def test_a_share_that_runs_out_of_time_is_continued(member: Member) -> None:
+def test_a_verification_that_runs_out_of_time_continues_where_it_stopped(member: Member) -> None:
     with closing(repository_in(member.storage, member.cache)) as repository:
         period_ms, since_ms, sizes = 1 << 40, 0, []
         while since_ms < period_ms:

@@ -217,7 +217,7 @@ def test_a_snapshot_is_refused_if_a_pack_of_a_reused_section_goes_during_the_run
         first = site.check_run()
 
 
-def test_what_was_unavailable_is_not_remembered_as_complete(site):
+def test_unavailable_content_is_checked_again_by_the_next_run(site):
     ids = [site.store() for _ in range(70)]
     index_id = site.store(b"".join(ids))
     site.repository.write_pack([(index_id, site.chunks[index_id])])

@@ -136,7 +136,7 @@ async def test_a_user_comes_back_with_all_settings_but_disabled(w: Backed) -> No
                        for what in ("started", "finished")]
 
 
-async def test_what_is_gone_or_belongs_to_someone_else_is_left_out_and_named(w: Backed) -> None:
+async def test_removed_or_reassigned_groups_folders_and_keys_are_skipped_with_a_warning(w: Backed) -> None:
     w.change("add user twin", keys=[key_line(2)])
     w.back_up()
     for words in ("remove user acme", "remove group partners", "remove folder inbox", "add folder inbox"):
@@ -168,7 +168,7 @@ async def test_a_suggested_command_quotes_the_user_name(w: Backed) -> None:
     assert has_warning(await w.restore("user r&d"), "user totp enable 'r&d'")
 
 
-async def test_a_seed_without_its_key_admits_nobody(w: Backed) -> None:
+async def test_a_user_whose_totp_seed_cannot_be_decrypted_stays_disabled(w: Backed) -> None:
     w.ok(c.UserTotp("acme", b"\0\7sealed by another cluster"))
     w.back_up()
     w.change("remove user acme")
@@ -279,5 +279,5 @@ async def test_only_an_admin_recreates(w: Backed, role: str) -> None:
         assert (await w.restores.refused("POST", f"{V1}/recreate/{step}", subject("user acme")))[0] == 403
 
 
-async def test_it_needs_feature_level_9(tmp_path: Path) -> None:
+async def test_recreating_a_user_needs_feature_level_9(tmp_path: Path) -> None:
     assert "feature level 9" in (await Backed(tmp_path, level=SMALL_FILES).refused("user acme"))[1]

@@ -100,7 +100,8 @@ async def test_members_begin_at_different_positions_and_prefer_each_other_to_the
 
 @pytest.mark.parametrize(("name", "value", "error"), [
     ("has_space", False, "the disk is full"), ("outage", "503", "503")])
-async def test_an_obstacle_is_reported_and_is_never_taken_for_loss(world, autojump_clock, name, value, error):
+async def test_a_temporary_failure_is_reported_and_does_not_count_as_lost_content(
+        world, autojump_clock, name, value, error):
     before = getattr(world, name)
     setattr(world, name, value)
     world.start()

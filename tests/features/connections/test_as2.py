@@ -72,6 +72,6 @@ async def test_the_connection_of_a_job_cannot_become_as2(cluster: Cluster) -> No
     assert "job j" in line
 
 
-async def test_it_is_refused_until_the_cluster_is_upgraded(tmp_path: Path) -> None:
+async def test_an_as2_connection_is_refused_until_the_cluster_is_upgraded(tmp_path: Path) -> None:
     with closing((old := Cluster(tmp_path, RELEASE_0_4)).machine):
         assert "needs feature level 14" in await refusal(old)

@@ -95,7 +95,7 @@ async def waiting_event(cluster: Cluster) -> int:
     ({"url": "ftpes://acme@host.example:990"}, ("ftps", 990, "acme", "", False)),
     ({"url": "s3://bucket/a/b/", "s3_endpoint": "host.example:9000"}, ("s3", 9000, "", "a/b", False)),
 ])
-def test_the_spellings_of_urls(spec: dict[str, Any], expected: tuple[Any, ...]) -> None:
+def test_each_form_of_url_is_parsed(spec: dict[str, Any], expected: tuple[Any, ...]) -> None:
     server = connection_urls.server_of(spec)
     assert server.host == "host.example"
     assert (server.kind, server.port, server.user, server.directory, server.is_implicit_tls) == expected
@@ -349,7 +349,7 @@ async def test_apply_adds_connections_before_their_rules_and_removes_them_afterw
     assert cluster.machine.connections.all() == []
 
 
-async def test_a_secret_that_apply_lacks_weakens_nothing(cluster: Cluster) -> None:
+async def test_a_connection_applied_without_its_secret_is_unusable_until_it_is_provided(cluster: Cluster) -> None:
     (warning,) = (await cluster.apply_file(FILE))["warnings"]
     assert "provide the file bank.password" in warning
     with pytest.raises(Failed, match="its secrets are not available"):

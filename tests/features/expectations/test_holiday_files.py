@@ -63,7 +63,7 @@ REGIONS = [event("0531", "Spring Day", "DESCRIPTION:Federal Holiday - Offices\\,
     (["DTSTART:20270705", "DESCRIPTION:Observance of the national day"], ["2027-07-05"]),
     (["DTSTART:20270705", "DESCRIPTION:Closed in observance"], ["2027-07-05"]),
 ])
-def test_the_days_of_an_event(lines, expected):
+def test_each_form_of_event_gives_the_expected_days(lines, expected):
     assert list(read(lines).taken) == expected
 
 
@@ -93,7 +93,7 @@ def test_a_day_that_is_marked_as_no_day_off_is_left_out(line, reason):
     assert not file.taken and [(one.days, one.reason) for one in file.left_out] == [(["2027-02-15"], reason)]
 
 
-def test_a_calendar_that_marks_its_days_off_has_no_others():
+def test_only_marked_days_are_imported_if_a_calendar_marks_its_days_off():
     file = read(event("1001", "Week", "DURATION:P3D", "X-APPLE-SPECIAL-DAY:WORK-HOLIDAY"), event("0923", "Equinox"),
                 event("1002", "Work", "X-APPLE-SPECIAL-DAY:ALTERNATE-WORKDAY"))
     assert list(file.taken) == ["2027-10-01", "2027-10-03"]

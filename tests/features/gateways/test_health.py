@@ -43,7 +43,7 @@ async def test_a_lost_link_needs_attention_after_a_moment_and_keeps_the_counter(
     assert (await w.api.get(GATEWAYS))["gateways"][0]["detail"].endswith("(last attempt: connection refused)")
 
 
-async def test_only_live_members_that_serve_clients_are_missed(w):
+async def test_missing_links_are_reported_only_for_live_members_that_serve_clients(w):
     w.enroll(await w.add())
     w.connect(members=["n1"])
     assert reported(w) == ("degraded", ["degraded-gateways"], "warning")

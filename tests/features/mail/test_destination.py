@@ -151,7 +151,7 @@ async def test_a_quota_holds_the_queue_and_fails_nothing(w):
 @pytest.mark.parametrize(("template", "reply", "expected"), [
     ("link-share", "550 5.1.1 unknown", []), ("link-code", "550 unknown", []), ("link-share", "450 4.1.2 no MX", []),
     ("link-share", "554 5.7.1 no relay", ["delayed-mail"]), ("invitation", "550 5.1.1 unknown", ["failed-mail"])])
-async def test_only_a_users_typo_needs_no_attention(w, template, reply, expected):
+async def test_a_refused_recipient_needs_attention_unless_a_user_mistyped_it(w, template, reply, expected):
     await w.set_server()
     w.mailbox.replies["RCPT"] = reply
     number = await w.queue(template=template)

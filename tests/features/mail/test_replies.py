@@ -15,7 +15,7 @@ from raftmft.features.mail.replies import ACCOUNT, DATA, MAIL, RCPT, classify
     ([RCPT], "554 5.7.1, 454 4.7.1, 550 5.1.0, 504 5.5.2, 451 4.3.0, 452", ("", False)),
     ([DATA], "451 4.7.1, 451", ("", False)),
     ([DATA], "554 5.7.1, 552 5.3.4, 550, 554", ("", True))])
-def test_the_stage_and_the_codes_decide_whatever_the_wording(stages, replies, verdict):
+def test_replies_are_classified_by_stage_and_code_regardless_of_their_text(stages, replies, verdict):
     for stage in stages:
         for reply in replies.split(", "):
             for words in ("", " unknown user", " sender may not relay"):

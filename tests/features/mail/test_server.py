@@ -143,7 +143,7 @@ async def test_a_rule_uses_the_clusters_server_and_login_unless_it_names_its_own
         "mail to=ops@example.org user=u password=p"]}))[1]
 
 
-async def test_undelivered_mail_needs_attention_in_its_own_words(w):
+async def test_failed_and_delayed_mail_have_their_own_attention_entries(w):
     def entries(after_ms=0):
         return {one.kind: one.text for one in attention.entries(w.machine, w.vault, w.now_ms + after_ms)}
 

@@ -65,7 +65,7 @@ async def test_a_preview_warns_only_if_a_file_would_keep_returning(cluster):
 
 
 @pytest.mark.parametrize("few_jobs", [0, 100])
-async def test_whatever_closes_the_circle_gets_the_warning(cluster, monkeypatch, few_jobs):
+async def test_any_change_that_creates_a_transfer_loop_causes_a_warning(cluster, monkeypatch, few_jobs):
     monkeypatch.setattr(circulation, "FEW_JOBS", few_jobs)
     await cluster.apply_file(json.dumps({**ACCOUNTS, "jobs": {"in": JOB}}))
     direct = rule(f"push server=bank.example user=u password=x host_key={PIN} to=out/", folders=["erp"], names="*.csv")

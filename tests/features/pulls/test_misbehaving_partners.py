@@ -140,7 +140,7 @@ def test_a_rule_matches_the_name_that_the_partner_used(jobs):
         wait_for("an event for each file", lambda: jobs.call("GET", "rules/orders")["done"] == 2)
 
 
-def test_harmless_habits_do_not_keep_a_file_from_being_taken(jobs):
+def test_files_are_pulled_from_servers_that_list_wrong_sizes_or_times(jobs):
     def take(number, server, habits):
         outbox = Outbox(habits)
         offer = outbox.put("day.csv", os.urandom(5000))

@@ -101,7 +101,7 @@ async def test_a_failed_file_action_and_the_drop_of_its_event_are_recorded(w, nu
 
 
 @pytest.mark.parametrize("w", [FULL_BACKUPS], indirect=True)
-async def test_nothing_is_recorded_below_the_level(w, nursery, autojump_clock):
+async def test_attempts_are_not_recorded_below_the_feature_level(w, nursery, autojump_clock):
     await deliver(w, nursery, ["move to=b", "try"], Failed("no", final=True))
     w.ok(c.EventRetry((1,), True, "root"))
     assert not attempts(w) and [type(one) for one in w.commands] == [c.EventAction, c.EventStep]

@@ -80,7 +80,7 @@ def test_connections_that_lead_to_one_path_share_a_place():
 
 
 @pytest.mark.parametrize(("second", "is_withheld"), [("copy to=b file=result", False), ("copy to=b", True)])
-def test_a_superseded_result_is_announced_only_if_it_went_further(r, second, is_withheld):
+def test_a_superseded_result_is_announced_only_if_a_later_step_delivered_it(r, second, is_withheld):
     two_uploads(r, "zip", second, "webhook url=https://erp.example")
     for number in (2, 1):
         r.convert(number, "/:g/a", number, exists="overwrite")

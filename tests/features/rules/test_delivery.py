@@ -84,7 +84,7 @@ async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
     ("encrypt push move delete webhook", [0, 1, 0, 0, 0]), ("encrypt push encrypt command", [0, 1, 0, 3]),
     ("decrypt encrypt encrypt push", [0, 1, 1, 3]), ("copy push", [0, 0]),
     ("encrypt copy push:source move:result push:result", [0, 0, 0, 1, 1])])
-def test_which_file_each_step_gets(actions, inputs):
+def test_each_step_gets_the_expected_input_file(actions, inputs):
     steps = [(name, {"file": file}) for name, _, file in (word.partition(":") for word in actions.split())]
     assert input_steps(steps) == inputs
 
@@ -193,7 +193,7 @@ async def test_a_marker_is_not_delivered_after_its_data_was_given_up(w, nursery,
     assert "marker of event 1" in w.machine.events.get(2).error
 
 
-def test_no_name_leads_a_target_elsewhere():
+def test_placeholder_values_cannot_escape_the_target_directory():
     facts = dict.fromkeys(PLACEHOLDERS, "") | {"file": "/ann/d/x", "name": "{{user}}", "detail": "../a", "stem": ".."}
     assert target_of("{{detail}}/", facts) == "/ann/d/.._a/{{user}}"
     assert target_of("/{{folder}}/bob/x", facts) == "/_/bob/x"
@@ -253,7 +253,7 @@ async def test_a_bug_fails_only_its_event(w, nursery, autojump_clock, monkeypatc
     assert (w.machine.rules.counts()["failed"], w.machine.rules.counts()["done"]) == (1, 1)
 
 
-async def test_successive_leaders_report_once(w):
+async def test_leader_changes_do_not_duplicate_schedule_expiry_or_member_down_events(w):
     await rule(w, on=["schedule", "expiry", "member-down"], schedule="30 6 * * * Europe/Berlin")
     w.ok(Arrange(encode([Change("set", "user", "ann", {"expires": "2023-12-01T00:00:00Z"})])))
     driver = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))

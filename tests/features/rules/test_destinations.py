@@ -231,7 +231,7 @@ async def test_a_member_without_a_route_does_not_stop_the_others(w, autojump_clo
 
 
 @pytest.mark.parametrize(("path", "files"), [("", 1), ("slow", 30)])
-async def test_one_file_or_url_that_hangs_holds_no_other(w, autojump_clock, path, files):
+async def test_a_hanging_file_or_url_does_not_block_other_deliveries(w, autojump_clock, path, files):
     await w.rule(HOOK + path, users=["ann"])
     await w.rule(HOOK, name="other", users=["bob"])
     w.behave = lambda options, job: (hangs if job.facts["user"] == "ann" else works)(options, job)

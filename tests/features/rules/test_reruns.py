@@ -141,7 +141,7 @@ async def test_a_run_skips_unfinished_files_their_markers_and_the_rules_own_resu
         ("/:f/result", "the rule itself has "), ("/:f/marker", "it may be the marker")]
 
 
-async def test_a_run_is_no_arrival_of_an_expected_file():
+async def test_a_manual_rule_run_does_not_count_as_the_arrival_of_an_expected_file():
     w = Expecting()
     await w.expect()
     await w.send("01 01:00", "/g/a")

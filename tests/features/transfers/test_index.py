@@ -45,7 +45,7 @@ def names(count):
 
 
 # --- searching -------------------------------------------------------------------------------------------------------
-def test_a_glob_matches_what_the_shell_would_and_the_name_that_equals_it():
+def test_a_glob_matches_like_a_shell_pattern_or_as_a_literal_name():
     rng = random.Random(1)
     lines = ["".join(rng.choices("ab.[]-é\\", k=rng.randrange(6))) for _ in range(150)]
     text = "\n" + "\n".join(lines) + "\n"

@@ -63,7 +63,7 @@ async def test_a_visitors_transfer_is_not_attributed_to_the_links_owner(w, tmp_p
     assert "A visitor of link 17 of acme" in page and "a visitor of link 17 of acme uploaded /a" in done.output
 
 
-async def test_mail_may_change_the_encoding_but_nobody_the_text(w):
+async def test_a_receipt_verifies_after_reencoding_but_not_after_a_text_change(w):
     _, page, key = await issued(w, w.upload(w.acme, "ä.csv".encode()))
     windows = page.replace("\n", "\r\n")
     for harmless in (windows.encode(), codecs.BOM_UTF8 + windows.encode(), windows.encode("utf-16"),

@@ -72,7 +72,7 @@ async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(
     assert token not in repr(site.machine.audit.query())
 
 
-async def test_of_two_simultaneous_uses_only_one_succeeds(site: Site) -> None:
+async def test_only_one_of_two_simultaneous_uses_of_a_link_succeeds(site: Site) -> None:
     token, replies = await reset_token(site), {}
 
     async def use(password: str) -> None:
@@ -86,7 +86,7 @@ async def test_of_two_simultaneous_uses_only_one_succeeds(site: Site) -> None:
     assert verify(site.machine.users.get("ann").password_hash, winner)
 
 
-async def test_a_reset_ends_what_the_old_password_began_and_lists_the_rest(site: Site) -> None:
+async def test_a_reset_ends_password_sessions_and_lists_the_remaining_access(site: Site) -> None:
     cookie = await site.ask(SignInByPassword("ann", ADDRESS, "old", "", None))
     site.ok(c.UserKeyAdd("ann", key_line()))
     site.ok(c.ApiKeyAdd("ann", "nightly", "0" * 64, 0))

@@ -31,7 +31,7 @@ async def script(work: Job, text: str, words: str = "") -> None:
     await do("command", work, run=f"/bin/sh -c {shlex.quote(text)} sh {words}")
 
 
-async def test_it_gets_the_file_and_the_facts_and_nothing_of_the_node(tmp_path: Path) -> None:
+async def test_a_program_gets_the_file_and_event_variables_but_not_the_nodes_environment(tmp_path: Path) -> None:
     await script(allowed(data=(data := os.urandom(3 << 20))), f"cat > {tmp_path}/in; env > {tmp_path}/env")
     env = (tmp_path / "env").read_text()
     assert (tmp_path / "in").read_bytes() == data and "PYTEST" not in env
@@ -40,20 +40,20 @@ async def test_it_gets_the_file_and_the_facts_and_nothing_of_the_node(tmp_path: 
 
 
 @pytest.mark.parametrize("name", NAMES)
-async def test_a_name_is_one_argument_and_no_option(tmp_path: Path, name: bytes) -> None:
+async def test_a_file_name_is_passed_as_one_argument_and_never_as_an_option(tmp_path: Path, name: bytes) -> None:
     await script(allowed(name), f'printf "%s\\n" "$@" > {tmp_path}/words', "{{ name }} --name={{name}}")
     text = text_of(name)
     assert (tmp_path / "words").read_text().splitlines() == ["./" * (text[0] == "-") + text, f"--name={text}"]
 
 
 @pytest.mark.parametrize("commands", [(), ("/bin/tru",), ("/bin",), ("/",)])
-async def test_only_what_the_host_allows_is_run(commands: tuple[str, ...]) -> None:
+async def test_a_program_that_the_host_does_not_allow_is_not_run(commands: tuple[str, ...]) -> None:
     with pytest.raises(Failed, match="does not allow.*raftmft.toml"):
         await do("command", job(commands=commands), run="/bin/true")
 
 
 @pytest.mark.parametrize("run", ["", "true", "/bin/../bin/true", "/bin/{{name}}", "/bin/true '", "/bin/true {{no}}"])
-def test_a_wrong_line_is_refused_when_the_rule_is_set(run: str) -> None:
+def test_an_invalid_command_line_is_refused_when_the_rule_is_set(run: str) -> None:
     with pytest.raises(ValueError):
         checked("command", run=run)
 
@@ -73,7 +73,7 @@ async def test_a_missing_program_is_reported() -> None:
 
 
 @pytest.mark.parametrize("end", ["wait", "exit"])
-async def test_its_children_end_with_it_or_at_the_time_limit(end: str) -> None:
+async def test_child_processes_are_killed_when_the_program_exits_or_is_cancelled(end: str) -> None:
     pids: list[int] = []
 
     async def hear(line: bytes) -> None:
@@ -89,7 +89,7 @@ async def test_its_children_end_with_it_or_at_the_time_limit(end: str) -> None:
     assert len(pids) == 2
 
 
-async def test_half_a_file_never_looks_whole(tmp_path: Path) -> None:
+async def test_a_program_never_sees_end_of_file_on_incomplete_input(tmp_path: Path) -> None:
     async def torn() -> AsyncGenerator[bytes, None]:
         yield bytes(1 << 20)
         raise Failed("a chunk is away")
@@ -99,15 +99,15 @@ async def test_half_a_file_never_looks_whole(tmp_path: Path) -> None:
     assert not (tmp_path / "whole").exists()
 
 
-async def test_it_runs_as_its_own_user_or_not_at_all() -> None:
+async def test_a_program_runs_only_as_the_configured_user() -> None:
     with pytest.raises(Failed, match="nobody content" if os.geteuid() == 0 else "cannot switch to nobody"):
         await script(allowed(user="nobody"), "echo $(id -un) $(cat /dev/stdin); false")
     with pytest.raises(Failed, match="there-is-none"):
         await script(allowed(user="there-is-none"), "true")
 
 
-async def test_without_privilege_it_asks_systemd(nursery: trio.Nursery, tmp_path: Path,
-                                                 monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_unprivileged_node_starts_programs_through_systemd(
+        nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def activate() -> None:
         with (await listener.accept())[0] as connection:
             await trio.run_process(running.SUPERVISOR, stdin=connection)
@@ -124,7 +124,7 @@ async def test_without_privilege_it_asks_systemd(nursery: trio.Nursery, tmp_path
         await script(work, "grep content")
 
 
-def test_the_host_s_settings_name_them() -> None:
+def test_allowed_commands_are_a_list_of_absolute_paths_in_the_host_settings() -> None:
     assert parse(render(allowed().settings), "f") == allowed().settings and "command" not in render(job().settings)
     for wrong in ('"/bin/true"', '["true"]', "[1]"):
         with pytest.raises(ConfigError, match="list of absolute paths"):

@@ -88,7 +88,7 @@ async def inspect(name, work, raised, why, **given):
     ("http", b"HTTP/1.1 422 No\r\n\r\nno header\nmore", Objection, "^no header$"),
     *(("http", b"HTTP/1.1 %d So\r\n\r\n" % status, Failed, "not a verdict")
       for status in (202, 302, 401, 403, 404, 407, 413, 429, 500))])
-def test_what_servers_answer(name, answer, raised, why):
+def test_scanner_responses_are_mapped_to_verdicts(name, answer, raised, why):
     async def handle(stream):
         asked = b""
         async for piece in stream:
@@ -111,6 +111,6 @@ def test_what_servers_answer(name, answer, raised, why):
     ("echo no; kill -9 $$", Failed, "signal 9"),
     ("echo stream: Heuristics.Limits.Exceeded.MaxScanSize FOUND; exit 1", Failed, "could not scan"),
     ("echo stream: Heuristics.Encrypted.Zip FOUND; echo stream: Flu FOUND; exit 1", Objection, "FOUND")])
-def test_how_commands_end(script, raised, why):
+def test_the_exit_status_of_a_command_is_mapped_to_a_verdict(script, raised, why):
     work = job(commands=("/bin/sh",), command_user=str(os.geteuid()))
     trio.run(lambda: inspect("command", work, raised, why, run=f"/bin/sh -c '{script}'"))

@@ -17,7 +17,7 @@ from tests.support.rules.smtp_server import Post
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:Session.login_data")]
 
 
-async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: Any) -> None:
+async def test_file_names_cannot_inject_headers_and_all_attempts_share_a_message_id(listen: Any) -> None:
     post = Post(listen)
     for name in (*NAMES, b"long" * 60):
         await post.send(name, subject="{{name}}", body="name: {{name}}\n")
@@ -28,7 +28,7 @@ async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: An
 
 
 @pytest.mark.parametrize("tls", ["starttls", "implicit"])
-async def test_it_logs_in_where_it_trusts_the_certificate(listen: Any, tls: str) -> None:
+async def test_the_smtp_login_needs_a_trusted_certificate_and_the_correct_password(listen: Any, tls: str) -> None:
     post = Post(listen, tls)
     await post.send(ca=CA_PEM, user="u", password="sesame\n")
     with pytest.raises(Failed, match="535") as refused:
@@ -39,7 +39,7 @@ async def test_it_logs_in_where_it_trusts_the_certificate(listen: Any, tls: str)
     assert len(post.got) == 1
 
 
-async def test_it_never_falls_back_to_plain_text(listen: Any) -> None:
+async def test_starttls_never_falls_back_to_plain_text(listen: Any) -> None:
     with pytest.raises(Failed, match="STARTTLS"):
         await Post(listen).send(tls="starttls")
 
@@ -120,6 +120,6 @@ async def test_saving_progress_is_retried_and_its_failure_reported(listen: Any, 
 
 @pytest.mark.parametrize("given", [{"to": "{{user}}@b"}, {"from": "a@b\nBcc: c@d"}, {"server": "smtp://h"},
                                    {"tls": "maybe"}, {"password": "p", "user": "u", "tls": "no"}])
-def test_what_is_wrong_is_named_when_the_rule_is_set(given: dict[str, str]) -> None:
+def test_an_invalid_option_is_named_when_the_rule_is_set(given: dict[str, str]) -> None:
     with pytest.raises(ValueError, match=next(iter(given))):
         checked("mail", **{"server": "h", "from": "a@b", "to": "c@d", **given})

@@ -136,7 +136,7 @@ def test_text_from_other_programs_keeps_its_line_ends(gpg, packets):
 
 
 @soak
-def test_sizes_around_a_block_boundary(gpg):
+def test_files_with_sizes_around_a_block_boundary_are_decrypted(gpg):
     for size in [(1 << 18) - less for less in (*range(4, 9), *range(45, 50))]:
         data = os.urandom(size)
         assert gpg.decrypt(gpg("-z0 -r ours -e", data)) == data

@@ -83,7 +83,7 @@ def partner(listen: Any, tmp_path: Path) -> dict[str, str]:
         sftp_factory=lambda channel: asyncssh.SFTPServer(channel, chroot=bytes(tmp_path))))}
 
 
-async def test_a_file_appears_whole_however_often_it_is_tried(partner: dict[str, str], tmp_path: Path) -> None:
+async def test_repeated_attempts_deliver_exactly_one_complete_file(partner: dict[str, str], tmp_path: Path) -> None:
     async def torn() -> AsyncGenerator[bytes, None]:
         yield data
         raise Failed("a chunk is away")
@@ -106,7 +106,8 @@ async def test_another_file_is_replaced_only_if_asked(partner: dict[str, str], t
     assert file.read_text() == ""
 
 
-async def test_only_the_pinned_server_hears_the_password(partner: dict[str, str], tmp_path: Path) -> None:
+async def test_the_password_is_sent_only_to_the_server_with_the_pinned_host_key(
+        partner: dict[str, str], tmp_path: Path) -> None:
     partner |= {"key": "", "password": "heard"}
     with pytest.raises(Failed, match="not the pinned one") as failure:
         await do("push", job(), **partner | {"host_key": USER.export_public_key().decode()})
@@ -115,7 +116,7 @@ async def test_only_the_pinned_server_hears_the_password(partner: dict[str, str]
     assert sorted(os.listdir(tmp_path)) == ["a.csv", "heard"]
 
 
-def test_no_fact_leads_out_of_the_directory() -> None:
+def test_placeholder_values_cannot_escape_the_target_directory() -> None:
     def told(to: str, **facts: str) -> str:
         return KINDS["push"].describe(checked("push", **LOGIN, server="h", to=to), {**job().facts, **facts}).split()[3]
 

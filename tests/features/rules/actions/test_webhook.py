@@ -29,7 +29,7 @@ BODY = {name: value for name, value in job().facts.items() if name not in FAILUR
 
 
 @pytest.mark.parametrize("secret", ["sesame\n", "whsec_c2VzYW1l"])
-async def test_the_facts_come_signed_and_with_their_key(nursery: trio.Nursery, secret: str) -> None:
+async def test_the_request_has_the_event_a_signature_and_an_idempotency_key(nursery: trio.Nursery, secret: str) -> None:
     url, got = await receiver(nursery)
     assert await do("webhook", job(), url=url, secret=secret) == "HTTP 204 OK"
     [(_, headers, body)] = got
@@ -84,7 +84,7 @@ def test_without_a_date_header_retry_after_is_relative_to_the_local_clock() -> N
 
 
 @pytest.mark.parametrize("name", NAMES)
-async def test_a_name_is_quoted_where_it_lands(nursery: trio.Nursery, name: bytes) -> None:
+async def test_a_file_name_is_escaped_for_urls_headers_and_each_body_format(nursery: trio.Nursery, name: bytes) -> None:
     def body(media_type: str, template: str) -> str:
         return bodies.body({"type": media_type, "template": template}, job(name).facts).decode()
 
@@ -99,7 +99,7 @@ async def test_a_name_is_quoted_where_it_lands(nursery: trio.Nursery, name: byte
     assert list(csv.reader([body("text/csv", "{{name}}")])) == [["'" * (text[0] in "=-") + text]]
 
 
-async def test_dots_lead_to_no_other_path(nursery: trio.Nursery) -> None:
+async def test_a_file_name_of_dots_cannot_change_the_url_path(nursery: trio.Nursery) -> None:
     with pytest.raises(Failed, match="only of dots"):
         await do("webhook", job(b".."), url=(await receiver(nursery))[0] + "/in/{{name}}/x")
 
@@ -116,7 +116,7 @@ async def test_other_answers_fail_and_no_redirect_or_proxy_is_used(nursery: trio
     assert failure.value.bad_input == (status == 422)
 
 
-async def test_of_100_mb_only_the_beginning_is_read(nursery: trio.Nursery) -> None:
+async def test_only_the_beginning_of_a_huge_response_is_read(nursery: trio.Nursery) -> None:
     url, got = await receiver(nursery, "200 OK\r\nContent-Length: 100000000", bytes(1 << 16))
     await do("webhook", work := job(), url=url)
     answer = await http.request(work.machine, work.settings, "PUT", url, {}, work.content())
@@ -124,12 +124,12 @@ async def test_of_100_mb_only_the_beginning_is_read(nursery: trio.Nursery) -> No
 
 
 @pytest.mark.parametrize("endless", [b"x" * 9000, b"HTTP/1.1 100 %s\r\n\r\n" % (b"x" * 9000)], ids=["head", "heads"])
-async def test_an_answer_that_never_gets_to_its_status_fails(nursery: trio.Nursery, endless: bytes) -> None:
+async def test_a_response_without_a_final_status_fails(nursery: trio.Nursery, endless: bytes) -> None:
     with pytest.raises(Failed, match="incomplete or invalid HTTP response"):
         await do("webhook", job(), url=(await receiver(nursery, "100 Continue", endless))[0])
 
 
-async def test_tls_wants_a_known_authority_and_the_right_name(nursery: trio.Nursery) -> None:
+async def test_tls_requires_a_trusted_ca_and_a_matching_host_name(nursery: trio.Nursery) -> None:
     url, got = await receiver(nursery, tls=server_tls())
     await do("webhook", job(), url=url, ca=CA_PEM)
     for wrong, ca in ((url, ""), ((await receiver(nursery, tls=server_tls("other.example")))[0], CA_PEM)):
@@ -142,7 +142,7 @@ async def test_tls_wants_a_known_authority_and_the_right_name(nursery: trio.Nurs
     ("url", "ftp://h/"), ("url", "https://{{user}}.example/"), ("url", "https://h{{path}}"), ("url", "https://a:b@h/"),
     ("url", "https://h:99999/"), ("template", '{"a": {{name}}}'), ("type", "image/png"), ("type", "text/plain"),
     ("headers", "Host: h"), ("headers", "word"), ("secret", "whsec_!"), ("ca", "nothing")])
-def test_what_is_wrong_is_named_when_the_rule_is_set(option: str, value: str) -> None:
+def test_an_invalid_option_is_named_when_the_rule_is_set(option: str, value: str) -> None:
     with pytest.raises(ValueError, match=option):
         checked("webhook", **{"url": "https://h/", option: value})
 

@@ -28,7 +28,7 @@ async def test_names_are_understood(items, encoding, paths):
 
 @pytest.mark.parametrize("is_seekable", [True, False], ids=["sizes in headers", "data descriptors"])
 @pytest.mark.parametrize("zip64_limit", [zipfile.ZIP64_LIMIT, 100])
-async def test_what_another_program_writes_is_read(monkeypatch, is_seekable, zip64_limit):
+async def test_archives_created_by_zipfile_are_read(monkeypatch, is_seekable, zip64_limit):
     monkeypatch.setattr(zipfile, "ZIP64_LIMIT", zip64_limit)
     files = {"zeros": bytes(2 * CHUNK_SIZE), "stored": random.randbytes(CHUNK_SIZE + 1), "d/é": b"x", "empty": b""}
     output = io.BytesIO() if is_seekable else type("Pipe", (io.BytesIO,), {"tell": lambda self: open("")})()

@@ -19,7 +19,7 @@ FILES = {"distant": _RANDOM[:50_000] * 3, "hex": _RANDOM.hex().encode(), "zeros"
 
 @pytest.mark.parametrize("options", ["-mm=Deflate64", "-mm=Deflate64 -mem=AES256 -psesame", "-mem=AES192 -psesame",
                                      "-mm=Copy -mem=AES128 -psesame"])
-async def test_what_7_zip_writes_is_read(options):
+async def test_archives_created_by_7_zip_are_read(options):
     assert await unpacked(seven_zip(FILES, options), password="sesame\r\n" * ("-p" in options)) == FILES
 
 
