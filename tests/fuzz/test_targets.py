@@ -36,7 +36,7 @@ def house() -> Iterator[None]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS.values(), ids=list(TARGETS))
-def test_no_input_breaks_its_contract(target: Target) -> None:
+def test_mutated_inputs_cause_no_unexpected_error_slowdown_or_leak(target: Target) -> None:
     before, slowest_s = {}, 0.0
     count = COUNTS.get(target.name, 4000)
     for number, data in enumerate(mutants(target.seeds(), count, 6)):
@@ -69,7 +69,7 @@ def test_earlier_findings_stay_fixed(name: str, value: list[object]) -> None:
     TARGETS[name].run(for_choice(1, msgpack.packb(value)))
 
 
-def test_a_page_of_names_has_a_limit_whatever_a_worker_asks_for() -> None:
+def test_a_directory_page_is_bounded_even_if_a_worker_sends_a_negative_limit() -> None:
     node = links.Node(links.fresh_folder())
     for name in (b"x", b"y", b"z"):
         node.world.ok(Mkdir(SESSION, (name,), None))
