@@ -32,7 +32,7 @@ ECHO = Operation("POST", "/api/v1/echo/{id}", "Echo", echo, where=(Field("id", "
     Field("lines", "texts", ""), Field("kind", "text", "", choices=("a", "b"))))
 
 
-async def test_a_good_request_arrives_typed() -> None:
+async def test_a_valid_request_reaches_its_handler_with_typed_values() -> None:
     answer = await Client([ECHO]).do("POST", "/api/v1/echo/7?at=2026-01-31T08:00:00Z&loud=true&many=5",
                                      {"name": "x", "count": 4, "on": False, "lines": ["a"], "kind": "b"})
     assert answer == {"path": {"id": 7}, "query": {"at": 1769846400000, "loud": True, "many": 5}, "actor": LOCAL.actor,
@@ -63,7 +63,7 @@ async def test_a_bad_request_gets_one_line(target: str, body: Any, says: str) ->
     assert status == 400 and says in line and "\x1b" not in line
 
 
-async def test_wrong_methods_and_paths_get_the_same_shape() -> None:
+async def test_wrong_methods_and_paths_get_the_standard_error_format() -> None:
     client = Client([ECHO, Operation("GET", ECHO.path, "Get", echo, where=ECHO.where)])
     status, _ = await client.refused("DELETE", "/api/v1/echo/7")
     assert status == 405
@@ -90,7 +90,7 @@ async def test_every_error_has_its_status(trouble: Exception, status: int, code:
     assert (await client.ask("GET", "/x")).json["code"] == code
 
 
-async def test_our_own_bugs_are_an_answer_too_and_are_raised_for_the_log() -> None:
+async def test_an_internal_error_returns_500_and_is_raised_for_logging() -> None:
     async def fail(_: Call) -> Any:
         raise ZeroDivisionError
 
@@ -113,7 +113,7 @@ async def test_our_own_bugs_are_an_answer_too_and_are_raised_for_the_log() -> No
 
 @pytest.mark.parametrize("needs", ROLES)
 @pytest.mark.parametrize("has", ROLES)
-async def test_a_role_may_do_what_it_may_and_no_more(has: str, needs: str) -> None:
+async def test_an_operation_requires_its_role_or_a_higher_one(has: str, needs: str) -> None:
     operation = Operation("POST", "/x", "", echo, role=needs)
     client = Client([operation], bearer(has))
     client.token = "secret"
@@ -121,12 +121,12 @@ async def test_a_role_may_do_what_it_may_and_no_more(has: str, needs: str) -> No
     assert status == (200 if ROLES.index(has) >= ROLES.index(needs) else 403)
 
 
-def test_whoever_may_look_may_change_nothing() -> None:
+def test_reads_default_to_the_viewer_role_and_changes_to_the_admin_role() -> None:
     assert Operation("GET", "/x", "", echo).needs == VIEWER
     assert all(Operation(method, "/x", "", echo).needs == ADMIN for method in ("POST", "PUT", "PATCH", "DELETE"))
 
 
-async def test_without_a_token_nothing_is_to_be_had() -> None:
+async def test_every_path_returns_401_without_a_valid_token() -> None:
     client = Client([ECHO], bearer(ADMIN))
     for token in ("", "wrong", "se cret"):
         client.token = token
@@ -134,7 +134,7 @@ async def test_without_a_token_nothing_is_to_be_had() -> None:
             assert (await client.refused("POST", path))[0] == 401
 
 
-async def test_users(tmp_path: Path) -> None:
+async def test_users_and_their_keys_are_added_changed_and_removed(tmp_path: Path) -> None:
     world = World(tmp_path)
     client = Client(UsersApi(world.state, world).operations())  # type: ignore[arg-type]
     assert await client.get("/api/v1/users") == {"users": []}
@@ -164,7 +164,7 @@ async def test_users(tmp_path: Path) -> None:
     assert {record["user"] for record in world.machine.audit.query(kind="admin")} == {None, LOCAL.actor}
 
 
-async def test_config(tmp_path: Path) -> None:
+async def test_config_options_are_read_set_and_validated(tmp_path: Path) -> None:
     world = World(tmp_path)
     client = Client(ConfigApi(world.state, world).operations())  # type: ignore[arg-type]
     assert {row["key"]: row["value"] for row in (await client.get("/api/v1/config"))["options"]}["replicas"] == "3"
@@ -178,7 +178,7 @@ async def test_config(tmp_path: Path) -> None:
         assert status == 404 and "login.limit_s" in line
 
 
-async def test_audit(tmp_path: Path) -> None:
+async def test_audit_records_are_filtered_and_paged(tmp_path: Path) -> None:
     world = World(tmp_path)
     users = Client(UsersApi(world.state, world).operations())  # type: ignore[arg-type]
     for name in ("ann", "bob"):
@@ -197,11 +197,11 @@ async def test_audit(tmp_path: Path) -> None:
     assert await client.refused("GET", "/api/v1/audit") == (503, "no quorum")
 
 
-def test_any_time_of_the_state_can_be_written() -> None:
+def test_extreme_timestamps_can_be_formatted() -> None:
     assert iso(0) == "1970-01-01T00:00:00.000Z" and iso(1 << 53) == "9999-12-31T23:59:59.000Z"
 
 
-def test_an_operation_is_declared_once() -> None:
+def test_a_duplicate_operation_is_refused() -> None:
     with pytest.raises(AssertionError, match="twice"):
         build([ECHO, ECHO])
     assert OPERATOR in ROLES

@@ -10,7 +10,7 @@ from raftmft.node.api.priority import MAX_PRIORITY_S, PAUSE_S, prioritized
 NAMES = [str(number) for number in range(1000)]
 
 
-async def test_a_walk_slows_down_for_a_request_until_that_has_run_for_long(autojump_clock, nursery):
+async def test_a_request_slows_background_checks_only_for_a_limited_time(autojump_clock, nursery):
     checked = []
     state = SimpleNamespace(subscribe=lambda *_: None, on_installed=lambda _: None)
     with prioritized():

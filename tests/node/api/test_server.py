@@ -93,8 +93,7 @@ async def ask(make: Callable[[], Client]) -> Any:
     return await trio.to_thread.run_sync(lambda: make().get("/api/x"))
 
 
-async def test_tls_with_the_clusters_authority_and_no_other(
-        host: Host, token: str, tmp_path: Path) -> None:
+async def test_the_admin_port_verifies_only_with_the_ca_of_its_cluster(host: Host, token: str, tmp_path: Path) -> None:
     async with serving(host.tls()) as port:
         url = f"https://127.0.0.1:{port}"
         assert await ask(lambda: Client(None, url, token, str(host.authority))) == {"actor": "someone"}
@@ -138,7 +137,7 @@ async def test_the_certificate_names_the_host_and_is_kept_over_a_restart(host: H
             assert await is_believed(port, host.signer.certificate, name), name
 
 
-async def test_a_renewed_certificate_is_taken_into_use(host: Host) -> None:
+async def test_a_renewed_certificate_is_served_without_a_restart(host: Host) -> None:
     async with serving(host.tls()) as port:
         assert await is_believed(port, host.signer.certificate)
         host.renew()
@@ -155,7 +154,7 @@ async def test_a_bundle_verifies_the_port_before_and_after_a_rotation_of_the_ca(
         assert await is_believed(port, bundle) and not await is_believed(port, old.certificate)
 
 
-async def test_the_sites_files_are_followed_and_half_a_renewal_breaks_nothing(
+async def test_custom_certificate_files_are_reloaded_only_when_key_and_certificate_match(
         host: Host, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async with serving(host.tls(admin_certificate="site.crt", admin_key="site.key")) as port:
         assert "site.crt cannot be read" in caplog.text and await is_believed(port, host.signer.certificate)
@@ -174,7 +173,8 @@ async def test_the_sites_files_are_followed_and_half_a_renewal_breaks_nothing(
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-async def test_one_file_with_all_in_any_order(host: Host, tmp_path: Path, token: str, encoding: str) -> None:
+async def test_one_pem_file_may_contain_the_key_and_the_chain_in_any_order(
+        host: Host, tmp_path: Path, token: str, encoding: str) -> None:
     site = trustme.CA()
     made = site.create_child_ca().issue_cert("localhost")
     text = b"Bag Attributes\n".join(part.bytes() for part in [*made.cert_chain_pems[::-1], made.private_key_pem])
@@ -221,7 +221,7 @@ async def test_loopback_speaks_plain_http(token: str) -> None:
 
 @pytest.mark.parametrize(("bound", "wanted"), [("127.0.0.1", False), ("127.0.0.9", False), ("::1", False),
                                            ("0.0.0.0", True), ("::", True), ("10.0.0.1", True), ("fe80::1%eth0", True)])
-def test_only_what_stays_on_the_host_goes_in_the_clear(bound: str, wanted: bool) -> None:
+def test_only_local_addresses_are_served_without_tls(bound: str, wanted: bool) -> None:
     assert tls.needs_tls(bound) is wanted
 
 
@@ -230,7 +230,7 @@ def test_only_what_stays_on_the_host_goes_in_the_clear(bound: str, wanted: bool)
     ("ftp://127.0.0.1", "must be a URL"), ("127.0.0.1:7480", "must be a URL"), ("http://", "must be a URL"),
     ("http://127.0.0.1:x", "must be a URL"), ("http://127.0.0.1:99999", "must be a URL"), ("", "must be a URL"),
     ("http://[::1", "must be a URL"), ("http://127.0.0.1:0", "must be a URL")])
-def test_urls_that_would_betray_the_token_or_lead_nowhere(url: str, says: str) -> None:
+def test_insecure_and_malformed_admin_urls_are_refused(url: str, says: str) -> None:
     with pytest.raises(click.UsageError, match=says):
         Client(None, url)
 
@@ -256,7 +256,8 @@ def test_a_wrong_token_file_gets_one_line(tmp_path: Path) -> None:
 @pytest.mark.parametrize("form", [
     str.encode, "{}\r\n\r\n".format, "'{}'".format, "Bearer {}".format, lambda token: token.encode("utf-16"),
     lambda token: f"> {token[:40]}\n> {token[40:]}\n", "Hi,\nyour token is {}\nRegards".format])
-def test_a_token_file_as_it_came_by_mail(tmp_path: Path, form: Callable[[str], str | bytes]) -> None:
+def test_a_token_file_is_accepted_after_reformatting_by_mail_programs(
+        tmp_path: Path, form: Callable[[str], str | bytes]) -> None:
     token = render(4711, make_secret()[0])
     data = form(token)
     (tmp_path / "token").write_bytes(data if isinstance(data, bytes) else data.encode("utf-8-sig"))
@@ -268,7 +269,8 @@ def test_a_token_file_as_it_came_by_mail(tmp_path: Path, form: Callable[[str], s
     (b"HTTP/1.1 200 OK\r\ncontent-length: 50\r\n\r\n{}", NodeUnreachable, OutcomeUnknown),
     (b"HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\n<html>", RaftmftError, RaftmftError),
     (b"HTTP/1.1 500 X\r\ncontent-length: 4\r\n\r\na\n\nb", RaftmftError, RaftmftError)])
-async def test_what_no_node_would_answer(answer: bytes, get: type[Exception], post: type[Exception]) -> None:
+async def test_the_client_reports_an_invalid_response_in_one_line(
+        answer: bytes, get: type[Exception], post: type[Exception]) -> None:
     sock, port = listen()
     sock.settimeout(60)
     client = Client(None, f"http://127.0.0.1:{port}")
@@ -295,7 +297,7 @@ async def test_what_no_node_would_answer(answer: bytes, get: type[Exception], po
         client.call("POST", "/api/v1/x")
 
 
-async def test_other_protocols_are_not_spoken(token: str) -> None:
+async def test_websocket_and_http2_are_not_served(token: str) -> None:
     async with serving() as port:
         for request, status in (
                 (b"GET /api/x HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n"
@@ -378,7 +380,7 @@ async def test_garbage_at_the_port_is_survived(token: str, end: str) -> None:
 
 
 @pytest.mark.parametrize("rest", [b"content-length: 50\r\n\r\nabc", b"connection: close\r\n\r\nGET / HTTP"])
-async def test_an_answer_that_meets_the_end_of_its_connection_is_no_error(
+async def test_a_connection_that_closes_during_the_response_logs_no_error(
         token: str, rest: bytes, caplog: pytest.LogCaptureFixture) -> None:
     async with serving() as port:
         for _ in range(60):

@@ -77,9 +77,8 @@ async def test_the_right_password_commits_a_login_against_its_credential() -> No
 @pytest.mark.parametrize(
     "row", [None, user(), user(enabled=False), user(password_hash=None), user(password_hash="junk")]
 )
-async def test_everyone_else_gets_the_same_refusal_at_the_same_cost(
-    row: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_all_failed_password_logins_get_the_same_refusal_and_cost_one_hash(
+        row: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     verified: list[str] = []
 
     def counting(stored: str, password: str) -> bool:
@@ -106,7 +105,7 @@ async def test_a_password_changed_meanwhile_is_checked_again() -> None:
     assert len(epoch.answers) == 9 - logins.CREDENTIAL_ATTEMPTS, "not for ever"
 
 
-async def test_refusals_are_folded_and_bounded_and_survive_a_lost_quorum() -> None:
+async def test_refusals_are_aggregated_and_bounded_and_survive_a_lost_quorum() -> None:
     service, epoch = make({})
     for number in range(1000):
         service.refused("root", f"1.2.3.4:{number}", "unknown user")
@@ -175,7 +174,7 @@ def test_a_user_without_a_password_is_checked_at_the_same_cost() -> None:
     assert not HASHER.check_needs_rehash(DUMMY_HASH)
 
 
-def test_long_and_unusual_passwords_are_only_wrong() -> None:
+def test_long_and_unusual_wrong_passwords_are_refused_without_an_exception() -> None:
     for password in ("", "\0", "x" * 5000, "\ud800", "\U0001f600" * 100):
         assert not verify(HASH, password)
     assert verify(HASH, "right") and not verify("not a hash", "right")
@@ -191,7 +190,7 @@ def test_a_password_is_right_however_it_is_typed(stored: str, typed: str) -> Non
 
 @pytest.mark.parametrize(("stored", "typed"), [
     ("gehµeim", "gehµeim"), ("geh\u03bceim", "gehµeim"), ("Ju\u0308rgen", "Ju\u0308rgen"), ("qm2x", "qm²x")])
-def test_hashes_from_before_there_was_one_form_go_on(stored: str, typed: str) -> None:
+def test_hashes_from_before_password_normalization_still_verify(stored: str, typed: str) -> None:
     """They are of what was given; of what was typed to log in, one method of two had made something else."""
     assert verify(HASHER.hash(stored), typed)
 
@@ -206,7 +205,7 @@ def test_how_many_hashes_a_password_costs_does_not_depend_on_the_user(monkeypatc
         assert tried == ["gehµeim", "geh\u03bceim"]
 
 
-def test_a_name_kept_as_it_was_typed_is_found() -> None:
+def test_a_user_name_stored_without_normalization_is_found() -> None:
     service, _ = make({"Ju\u0308rgen": user(), "René": user(), "Rene\u0301": user()})
     assert service.known_as("Jürgen") == "Ju\u0308rgen"
     assert service.known_as("anna") == "anna" and service.known_as("Zoë") == "Zoë"
@@ -242,7 +241,7 @@ class Judge:
     ([KeyDecision("")], "", 0), ([KeyDecision("no key of this user")], "no key of this user", 0),
     ([KeyDecision("not valid yet", is_timed=True), KeyDecision("", is_timed=True)], "", 1),
     ([KeyDecision("", is_timed=True), KeyDecision("an expired key", is_timed=True)], "an expired key", 1)])
-async def test_a_key_whose_time_counts_is_judged_by_the_present_one(
+async def test_a_time_limited_key_is_checked_against_the_current_time(
         verdicts: list[KeyDecision], problem: str, timed: int) -> None:
     service, epoch = make({"anna": user(uid=1000)})
     service._state.machine.sessions = SimpleNamespace(proofs=Judge(epoch, *verdicts))  # type: ignore[assignment]
@@ -250,7 +249,7 @@ async def test_a_key_whose_time_counts_is_judged_by_the_present_one(
     assert epoch.timed_barriers == timed and not epoch.commands
 
 
-async def test_a_key_of_nobody_is_refused_and_a_refusal_at_the_commit_says_why() -> None:
+async def test_keys_of_unknown_or_disabled_users_and_rejected_commits_give_their_reason() -> None:
     service, epoch = make({"bert": user(enabled=False)})
     service._state.machine.sessions = SimpleNamespace(proofs=None)  # type: ignore[assignment]
     assert (await service.offered("anna", b"key", "a:1")).problem == "unknown user"

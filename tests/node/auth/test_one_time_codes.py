@@ -79,13 +79,13 @@ def codes() -> dict[int, str]:
 
 
 @pytest.mark.parametrize(("time_s", "code"), RFC_CODES)
-def test_codes_are_those_of_the_rfc(time_s: int, code: str) -> None:
+def test_codes_match_the_rfc_test_vectors(time_s: int, code: str) -> None:
     step = time_s // 30
     assert [step_of(RFC_SEED, code, step + late) for late in (-2, -1, 0, 1, 2)] == [0, step, step, step, 0]
     assert step_of(RFC_SEED, code[:5] + str((int(code[5]) + 1) % 10), step) == 0
 
 
-def test_seeds_are_taken_as_people_and_programs_write_them() -> None:
+def test_seeds_are_accepted_in_common_notations() -> None:
     assert seed_of(RFC_SECRET) == seed_of("GEZDGNBV-GY3TQOJQ-GEZDGNBV-GY3TQOJQ") == RFC_SEED
     assert seed_of(base64.b32encode(b"x" * 16).decode()) == seed_of(base64.b32encode(b"x" * 16).decode()[:26])
     for wrong in ("", "18", "\u00e9", "A" * 8, "A" * 200, "otpauth://totp/x"):
@@ -93,7 +93,7 @@ def test_seeds_are_taken_as_people_and_programs_write_them() -> None:
             seed_of(wrong)
 
 
-def test_seeds_in_the_uri_that_apps_read() -> None:
+def test_seeds_are_read_from_otpauth_uris_with_supported_parameters() -> None:
     secret = "".join(RFC_SECRET.split())
     plain = f"otpauth://totp/files:ann?secret={secret}&issuer=files"
     for text in (plain, f"{plain}&algorithm=sha1&digits=6&period=30\n", f"'{plain}'\n{secret}\n",
@@ -106,7 +106,8 @@ def test_seeds_in_the_uri_that_apps_read() -> None:
         seed_of(plain.replace("totp", "hotp"))
 
 
-async def test_a_code_beside_the_first_factor_gets_in_once(member: Member, codes: dict[int, str]) -> None:
+async def test_a_code_is_required_after_the_first_factor_and_works_only_once(
+        member: Member, codes: dict[int, str]) -> None:
     await member.codes_on()
     row = member.world.machine.users.get("ann")
     assert row is not None
@@ -132,7 +133,7 @@ async def test_clients_that_know_only_passwords_append_the_code(member: Member, 
     assert await member.logins.password("bob", "right", ADDRESS), "who needs none gives none"
 
 
-async def test_a_wrong_password_is_asked_for_a_code_and_goes_the_same_way(
+async def test_the_code_prompt_does_not_reveal_whether_the_password_was_correct(
         member: Member, codes: dict[int, str], monkeypatch: pytest.MonkeyPatch) -> None:
     check = member.logins.check
     assert await check("ann", "wrong", ADDRESS) == Verdict(0, False), "nobody needs codes yet"
@@ -157,7 +158,7 @@ async def test_a_wrong_password_is_asked_for_a_code_and_goes_the_same_way(
     assert len(verified) == 8, "one hash for each password"
 
 
-async def test_wrong_codes_run_out_but_not_for_strangers_nor_for_typing_nothing(
+async def test_only_well_formed_codes_after_a_valid_first_factor_use_up_attempts(
         member: Member, codes: dict[int, str]) -> None:
     await member.codes_on()
     row = member.world.machine.users.get("ann")

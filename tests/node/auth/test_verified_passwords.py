@@ -89,7 +89,7 @@ async def test_a_daily_poll_stays_cached_and_an_unused_password_expires(node, ha
     assert await logs_in(node) and len(hashed) == 2
 
 
-async def test_a_guess_that_is_abandoned_before_its_hash_ends_the_quick_answers():
+async def test_a_cancelled_guess_invalidates_the_cached_password():
     cache = VerifiedPasswords(lambda: HOUR_S)
     cache.remember("ann", ("right",), b"value")
     with trio.CancelScope() as scope:

@@ -72,14 +72,14 @@ class Cluster:
                 self.held[owner].add(chunk_id)
 
 
-async def test_what_a_quorum_of_the_owners_holds_is_not_copied() -> None:
+async def test_chunks_on_a_quorum_of_their_owners_are_not_copied() -> None:
     cluster = Cluster()
     cluster.spread(IDS, 2)
     assert await cluster.coverage.ensure(manifest(IDS)) == 7
     assert cluster.puts == []
 
 
-async def test_what_too_few_owners_hold_is_put_to_a_quorum() -> None:
+async def test_chunks_on_too_few_owners_are_copied_to_a_quorum() -> None:
     cluster = Cluster()
     cluster.spread(IDS[:4], 2)
     cluster.spread(IDS[4:], 1)
@@ -108,7 +108,7 @@ async def test_a_chunk_that_occurs_many_times_in_a_file_is_asked_for_once() -> N
     assert cluster.asked and max(len(ids) for ids in cluster.asked) <= 2
 
 
-async def test_a_checkpoints_last_chunks_are_asked_for_beside_its_index_chunks() -> None:
+async def test_the_trailing_chunks_of_a_checkpoint_are_checked_with_its_index_chunks() -> None:
     cluster = Cluster()
     cluster.spread(IDS[:2], 3)
     for member in cluster.held:
@@ -132,19 +132,19 @@ async def test_a_member_that_does_not_answer_is_not_counted() -> None:
     assert {put[0] for put in cluster.puts} == set(IDS)
 
 
-async def test_a_chunk_that_nobody_has_fails_it() -> None:
+async def test_the_check_fails_if_no_member_has_a_chunk() -> None:
     cluster = Cluster()
     with pytest.raises(RaftmftError, match="nobody has it"):
         await cluster.coverage.ensure(manifest(IDS[:1]))
 
 
 @pytest.mark.parametrize("ids", [None, [b"short"], [IDS[0]] * (MAX_IDS + 1), ["x" * 32]])
-async def test_a_malformed_question_is_refused(ids: Any) -> None:
+async def test_a_malformed_request_is_refused(ids: Any) -> None:
     with pytest.raises(ValueError):
         await Cluster().answer("b", {"ids": ids})  # type: ignore[attr-defined]
 
 
-async def test_an_upload_is_covered_again_when_members_changed_and_only_then() -> None:
+async def test_the_copies_of_an_upload_are_rechecked_only_after_a_placement_change() -> None:
     cluster = Cluster()
     chunks = Chunks("a", None, None, None, None, lambda: STORING, lambda: 3, cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
                     InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]

@@ -108,8 +108,7 @@ async def begun(cluster: Cluster, user: str) -> int:
 
 
 # --- who may know ------------------------------------------------------------------------------------------------
-async def test_a_chunk_of_ones_own_published_file_is_a_hit_and_nobody_is_asked_about_another_homes(
-        cluster: Cluster) -> None:
+async def test_deduplication_is_limited_to_the_users_home_unless_the_scope_is_cluster(cluster: Cluster) -> None:
     cluster.world.put(cluster.world.login("ann"), "file", 3 * MIB)
     ids = ids_of(3 * MIB, 1)
     cluster.everywhere(ids)
@@ -127,7 +126,7 @@ async def test_a_chunk_of_ones_own_published_file_is_a_hit_and_nobody_is_asked_a
 
 
 @pytest.mark.parametrize("change", ["removed", "replaced"])
-async def test_what_is_no_longer_in_a_published_file_is_no_hit(cluster: Cluster, change: str) -> None:
+async def test_chunks_of_removed_or_overwritten_files_are_not_deduplicated(cluster: Cluster, change: str) -> None:
     world = cluster.world
     session = world.login("ann")
     world.put(session, "file", 2 * MIB)
@@ -143,7 +142,7 @@ async def test_what_is_no_longer_in_a_published_file_is_no_hit(cluster: Cluster,
     assert await cluster.hits.hit(ann, ids_of(2 * MIB, 2)[0], OWNERS, 2)
 
 
-async def test_an_upload_knows_what_was_published_before_it_began_through_whichever_node(cluster: Cluster) -> None:
+async def test_an_upload_is_deduplicated_against_all_previously_published_files(cluster: Cluster) -> None:
     session = cluster.world.login("ann")
     for seed in range(1, 6):
         cluster.world.put(session, f"file{seed}", 2 * MIB, seed=seed)
@@ -157,7 +156,7 @@ async def test_an_upload_knows_what_was_published_before_it_began_through_whiche
 @pytest.mark.parametrize(("holders", "down", "is_hit"), [
     ("abc", "", True), ("ab", "", True), ("bc", "", False), ("a", "", False), ("abc", "c", True), ("abc", "bc", False),
     ("abc", "a", True), ("ab", "a", False)])
-async def test_only_a_write_quorum_of_owners_that_say_so_is_a_hit(
+async def test_a_hit_needs_confirmation_from_a_write_quorum_of_owners(
         cluster: Cluster, holders: str, down: str, is_hit: bool) -> None:
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
     (chunk_id,) = ids_of(MIB, 1)
@@ -167,8 +166,7 @@ async def test_only_a_write_quorum_of_owners_that_say_so_is_a_hit(
     assert await cluster.hits.hit(await begun(cluster, "ann"), chunk_id, OWNERS, 2) is is_hit
 
 
-async def test_a_hit_waits_for_a_sync_here_and_for_as_many_answers_as_bytes_would(
-        cluster: Cluster, nursery: trio.Nursery) -> None:
+async def test_a_hit_waits_for_a_local_sync_and_a_write_quorum(cluster: Cluster, nursery: trio.Nursery) -> None:
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
     (chunk_id,) = ids_of(MIB, 1)
     cluster.everywhere([chunk_id])
@@ -186,7 +184,7 @@ async def test_a_hit_waits_for_a_sync_here_and_for_as_many_answers_as_bytes_woul
     assert answers == [True], "the slowest owner is not waited for"
 
 
-async def test_a_member_that_is_asked_touches_and_reports_what_it_holds(cluster: Cluster) -> None:
+async def test_a_queried_member_syncs_and_reports_the_chunks_that_it_stores(cluster: Cluster) -> None:
     ids = ids_of(3 * MIB, 1)
     cluster.held["a"] = {ids[0], ids[2]}
     assert await cluster.answer("b", {"ids": ids}) == [True, False, True]  # type: ignore[attr-defined]
@@ -200,8 +198,7 @@ async def test_a_member_that_is_asked_touches_and_reports_what_it_holds(cluster:
             await cluster.answer("b", {"ids": wrong})  # type: ignore[attr-defined]
 
 
-async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum_is_asked_again(
-        cluster: Cluster) -> None:
+async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_quorum(cluster: Cluster) -> None:
     quorum, epoch = 2, 7
     coverage = SimpleNamespace(epoch=lambda: epoch)
     chunks = Chunks("a", None, None, None, None, lambda: [StorageMember(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
@@ -234,7 +231,7 @@ def homes_of(world: World, nursery: trio.Nursery, cluster: Cluster, **bounds: in
                      load_limit_s=LOAD_LIMIT_S, **bounds)
 
 
-async def test_large_files_are_known_by_their_index_chunks_and_a_lost_one_only_costs_space(
+async def test_large_files_are_indexed_except_below_an_unreadable_index_chunk(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + 3 * SLICE)]
     contents = [b"".join(rows[:IDS_PER_INDEX]), b"".join(rows[IDS_PER_INDEX:])]
@@ -252,7 +249,7 @@ async def test_large_files_are_known_by_their_index_chunks_and_a_lost_one_only_c
     assert not homes.refers(uid(state, "ann"), b"z" * 32) and not homes.refers(uid(state, "bob"), rows[-1])
 
 
-async def test_a_sparse_file_takes_a_few_entries_of_its_homes_set(
+async def test_a_sparse_file_uses_few_entries_of_the_home_index(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     hole, last = b"h" * 32, b"l" * 32
     contents = {b"i" * 32: hole * IDS_PER_INDEX, b"j" * 32: hole * (IDS_PER_INDEX - 1) + last}
@@ -267,7 +264,7 @@ async def test_a_sparse_file_takes_a_few_entries_of_its_homes_set(
     assert homes.refers(uid(state, "ann"), hole) and homes.refers(uid(state, "ann"), last) and homes.chunks == 3
 
 
-async def test_memory_is_bounded_and_the_latest_files_are_known(
+async def test_the_home_index_is_bounded_and_keeps_the_newest_files(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     homes = homes_of(state, nursery, cluster, home_chunks=40, most_chunks=60)
     await nursery.start(homes.run)
@@ -282,7 +279,7 @@ async def test_memory_is_bounded_and_the_latest_files_are_known(
     assert not homes.refers(uid(state, "ann"), ids_of(4 * MIB, 20)[0]), "the home that was used last has the room"
 
 
-async def test_files_of_a_single_home_that_is_too_large_are_known_in_part(
+async def test_at_least_one_slice_of_a_file_is_indexed_even_beyond_the_limit(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     state.put(state.login("ann"), "file", 60 * MIB)
     homes = homes_of(state, nursery, cluster, home_chunks=16, most_chunks=32)
@@ -291,7 +288,7 @@ async def test_files_of_a_single_home_that_is_too_large_are_known_in_part(
     assert homes.chunks == 60, "of one version no less than a slice is read"
 
 
-async def test_an_upload_waits_for_its_set_and_others_share_the_reading(
+async def test_concurrent_uploads_share_one_index_load_and_wait_a_limited_time(
         state: World, cluster: Cluster, nursery: trio.Nursery, mock_clock: Any) -> None:
     session = state.login("ann")
     upload = state.begin(session, "large")["upload"]

@@ -43,7 +43,7 @@ def world() -> World:
     return World()
 
 
-async def test_an_upload_uses_what_it_continues_from_and_stores_until_the_state_does_not_list_it(world):
+async def test_the_chunks_of_an_upload_are_in_use_until_it_leaves_the_state(world):
     world.in_use.begun(1, content(1, 2))
     for chunk_id in ids_of(3, 4):
         world.in_use.stores(1, chunk_id)
@@ -54,7 +54,7 @@ async def test_an_upload_uses_what_it_continues_from_and_stores_until_the_state_
     assert await world.uses(1, 3, 5) == []
 
 
-async def test_an_upload_that_was_synced_uses_its_new_version_and_what_it_stored_since(world):
+async def test_a_synced_upload_uses_only_its_new_version_and_later_chunks(world):
     world.in_use.begun(1, content(1))
     world.in_use.stores(1, ids_of(2)[0])
     stored = world.in_use.stored(1)
@@ -63,7 +63,7 @@ async def test_an_upload_that_was_synced_uses_its_new_version_and_what_it_stored
     assert await world.uses(1, 2, 3, 4) == [3, 4]
 
 
-async def test_a_version_that_is_open_is_used_once_the_state_names_it_no_more(world):
+async def test_an_open_version_is_in_use_after_it_leaves_the_state(world):
     world.current.add((7, 70))
     world.in_use.opened(5, -1, 7, 70, content(1))
     assert await world.uses(1) == []
@@ -76,7 +76,7 @@ async def test_a_version_that_is_open_is_used_once_the_state_names_it_no_more(wo
     assert await world.uses(1) == []
 
 
-async def test_index_chunks_are_looked_into_and_what_cannot_be_read_counts_as_used(world):
+async def test_index_chunks_are_expanded_and_an_unreadable_one_keeps_all_chunks_in_use(world):
     (index_id,) = ids_of(99)
     world.indexes[index_id] = b"".join(ids_of(1, 2))
     world.in_use.opened(5, 9, 7, 70, Manifest((INLINE_IDS + 1) * CHUNK_SIZE, 1, index_id))
@@ -100,7 +100,7 @@ async def test_an_answer_waits_for_requests_that_may_give_content_to_a_worker(wo
     assert answers == [[1]]
 
 
-def test_keys_survive_the_way_to_another_member():
+def test_chunk_keys_survive_encoding_and_malformed_ones_are_refused():
     ids = ids_of(1, 2, 3)
     keys = keys_of(b"".join(ids))
     assert keys == [key_of(chunk_id) for chunk_id in ids] and keys_of(b"") == []

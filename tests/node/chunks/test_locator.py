@@ -15,7 +15,7 @@ async def find_many(ids):
     return ["a place" if chunk_id == IDS[1] else None for chunk_id in ids]
 
 
-async def test_each_member_is_asked_and_this_one_looks_for_itself() -> None:
+async def test_peers_are_queried_and_local_chunks_are_looked_up_directly() -> None:
     links = FakeLinks({"b": [True, False, True], "c": PeerUnreachable("gone"), "d": [True], "e": "yes",
                        "f": [1, None, True]})
     holders = ChunkLocator("a", links, find_many)  # type: ignore[arg-type]
@@ -33,7 +33,7 @@ async def test_a_presumed_copy_counts_without_a_request_unless_its_member_is_abs
     assert links.asked == [("b", ASK_LIMIT_S)]
 
 
-async def test_what_peers_may_ask() -> None:
+async def test_peer_queries_are_answered_and_malformed_ones_refused() -> None:
     links = FakeLinks({})
     ChunkLocator("a", links, find_many)  # type: ignore[arg-type]
     assert await links.handler("b", {"ids": IDS}) == [False, True, False]

@@ -14,7 +14,7 @@ def ids_of(first: int, count: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("count", [1, 20_000])
-def test_every_turn_keeps_what_is_marked_and_a_few_turns_find_the_rest(count):
+def test_marked_chunks_are_always_kept_and_unmarked_ones_are_found_within_a_few_passes(count):
     marked, others = ids_of(0, count), ids_of(count, 2000)
     left = set(others)
     for turn in range(12):

@@ -43,13 +43,13 @@ def members():
 
 
 @pytest.mark.parametrize("manifest", [Manifest(0), SMALL, LARGE])
-async def test_nobody_is_asked_for_content_that_is_here(members, manifest):
+async def test_no_peer_is_queried_for_local_content(members, manifest):
     await members.require(manifest, "x")
     assert members.asked == 0
 
 
 @pytest.mark.parametrize(("manifest", "chunk"), [(SMALL, 2), (LARGE, 99), (LARGE, 100)])
-async def test_lost_content_is_told_apart_from_an_unreachable_holder(members, manifest, chunk):
+async def test_lost_content_is_distinguished_from_unreachable_content(members, manifest, chunk):
     members.held["a"].remove(IDS[chunk])
     with pytest.raises(ContentLost, match=r"the content of x is lost.*file list --damaged"):
         await members.require(manifest, "x")

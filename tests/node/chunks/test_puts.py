@@ -51,7 +51,7 @@ class Member:
 
 
 @pytest.mark.parametrize("size", [10, CHUNK_SIZE - 1, MAX_STORED])
-async def test_exactly_the_chunk_is_replicated(tmp_path: Path, size: int) -> None:
+async def test_a_put_replicates_exactly_the_bytes_of_its_chunk(tmp_path: Path, size: int) -> None:
     member = Member(tmp_path, "abc", size)
     await member.chunks.put(WORKER, member.request)
     assert member.sent == [member.data] and member.store.find(member.id) == member.place

@@ -57,7 +57,7 @@ def world(tmp_path):
     worker.writer.close()
 
 
-async def test_space_of_open_segments_comes_back_once_nothing_is_stored_any_more(world):
+async def test_space_in_open_segments_is_reclaimed_once_writes_stop(world):
     store, worker = world.store, world.worker
     chunks = []
     for n in range(12):
@@ -78,7 +78,7 @@ async def test_space_of_open_segments_comes_back_once_nothing_is_stored_any_more
         nursery.cancel_scope.cancel()
 
 
-async def test_what_was_allocated_ahead_is_given_back_and_then_nobody_is_woken(world, monkeypatch):
+async def test_preallocated_space_is_released_without_closing_the_segment(world, monkeypatch):
     store, worker = world.store, world.worker
     chunk_id, data = content(1, 1000)
     store.index.add(chunk_id, worker.writer.append(chunk_id, data))
@@ -95,7 +95,7 @@ async def test_what_was_allocated_ahead_is_given_back_and_then_nobody_is_woken(w
         nursery.cancel_scope.cancel()
 
 
-async def test_what_an_upload_never_reported_is_deleted_once_it_has_ended(world):
+async def test_unreported_chunks_are_deleted_after_their_upload_ends(world):
     """A session that is cut off leaves chunks that were appended, and of which the node hears nothing."""
     store, worker, uploads = world.store, world.worker, world.uploads
     uploads.add(7)
@@ -131,7 +131,7 @@ async def test_damaged_chunks_are_reported_to_the_repairer(world):
         nursery.cancel_scope.cancel()
 
 
-async def test_the_rate_is_bounded_and_a_stop_is_heard_at_once(monkeypatch):
+async def test_reclaiming_is_rate_limited_and_can_be_cancelled(monkeypatch):
     slept = []
     clock = SimpleNamespace(now=100.0)
     monkeypatch.setattr(module, "time", SimpleNamespace(

@@ -13,7 +13,7 @@ from tests.support.node.api_world import World
 IDS = [bytes([n]) * 32 for n in range(200)]
 
 
-async def test_chunks_lead_to_a_file(tmp_path: Path) -> None:
+async def test_chunk_ids_are_mapped_to_the_paths_of_their_files(tmp_path: Path) -> None:
     world = World(tmp_path)
     world.ok(c.UserAdd("ann"))
     session = world.login("ann")

@@ -108,7 +108,7 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
     world.store.close()
 
 
-async def test_a_round_that_was_asked_for_reads_all_and_has_what_is_bad_repaired(
+async def test_a_requested_scrub_reads_all_chunks_and_repairs_damaged_ones(
         world: World, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture) -> None:
     bad = [world.damage(3), world.damage(10)]
     await nursery.start(world.scrubber.run)
@@ -135,7 +135,7 @@ async def test_damage_that_nobody_can_repair_is_reported_as_such(world: World, n
     assert (world.last()["bad"], world.last()["repaired"], world.scrubber.standing()["missing"]) == (2, 1, 1)
 
 
-async def test_a_restart_does_not_bring_back_what_was_lost(world: World) -> None:
+async def test_a_lost_chunk_is_dropped_from_the_index_again_after_a_restart(world: World) -> None:
     lost = world.damage(2)
     world.repairer.lost = {lost}
     async with trio.open_nursery() as life:
@@ -155,7 +155,7 @@ async def test_a_restart_does_not_bring_back_what_was_lost(world: World) -> None
     assert world.repairer.asked == [lost]
 
 
-async def test_a_place_that_was_given_up_meanwhile_is_no_damage(
+async def test_a_copy_that_is_dropped_during_the_scrub_does_not_count_as_damaged(
         world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     chunk_id, real = world.damage(0), module.SegmentWalk.step
 
@@ -185,7 +185,7 @@ async def test_a_full_disk_is_reported_once_and_stops_nothing(
     assert caplog.text.count("No space left") == 1 and world.last()["copies"] == 12
 
 
-async def test_a_segment_that_is_gone_is_missed(world: World, nursery: trio.Nursery) -> None:
+async def test_the_chunks_of_a_deleted_segment_are_repaired(world: World, nursery: trio.Nursery) -> None:
     first = next(iter(world.places.values())).segment
     for path in (world.folder / "chunks").glob(first.replace(".seg", "*")):
         path.unlink()
@@ -196,7 +196,7 @@ async def test_a_segment_that_is_gone_is_missed(world: World, nursery: trio.Nurs
     assert world.repairer.asked == gone and world.last()["repaired"] == len(gone) >= 7
 
 
-async def test_the_pace_is_even_and_a_restart_goes_on(
+async def test_a_scrub_is_paced_evenly_and_resumes_after_a_restart(
         world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "BURST_BYTES", 3 * MIB)
     world.max_sleep_s = world.scrubber.max_sleep_s = 0.01
@@ -220,7 +220,7 @@ async def test_the_pace_is_even_and_a_restart_goes_on(
     assert world.now()["began_ms"] == BEGIN_MS + world.days * DAY_MS, "the next round follows"
 
 
-async def test_a_node_that_is_often_restarted_is_checked_in_time_all_the_same(world: World) -> None:
+async def test_frequent_restarts_do_not_postpone_the_scrub(world: World) -> None:
     for _ in range(3):
         async with trio.open_nursery() as life:
             await life.start(world.make().run)
@@ -230,7 +230,7 @@ async def test_a_node_that_is_often_restarted_is_checked_in_time_all_the_same(wo
     assert world.make().standing()["now"]["began_ms"] == BEGIN_MS
 
 
-async def test_it_can_be_switched_off_and_asked_all_the_same(world: World, nursery: trio.Nursery) -> None:
+async def test_a_manual_scrub_runs_even_if_scheduled_scrubs_are_off(world: World, nursery: trio.Nursery) -> None:
     world.max_sleep_s = world.scrubber.max_sleep_s = 0.01
     world.days = 0
     await nursery.start(world.scrubber.run)
@@ -241,7 +241,7 @@ async def test_it_can_be_switched_off_and_asked_all_the_same(world: World, nurse
     await until(lambda: world.last()["copies"] == 12)
 
 
-def test_a_mark_comes_back_as_it_was_and_a_damaged_one_costs_a_round(tmp_path: Path) -> None:
+def test_saved_progress_is_read_back_and_a_damaged_file_resets_it(tmp_path: Path) -> None:
     file = MarkFile(tmp_path / "mark")
     assert file.read() == Mark()
     mark = Mark(Round(5, 0, 7, 8, 2, 1), Round(1, 2, 3, 4, 5, 6), True, 77, "node1-000003.seg",

@@ -44,7 +44,7 @@ async def member(tmp_path, nursery):
     return member
 
 
-async def test_an_empty_queue_counts_only_after_a_pass_as_an_owner(member):
+async def test_a_share_is_complete_only_after_a_repair_pass_as_an_owner(member):
     assert not member.repairer.lacking and member.share() is Share.UNCHECKED
     assert await member.checked("bcd") is Share.UNCHECKED
     member.placement += 1
@@ -52,7 +52,7 @@ async def test_an_empty_queue_counts_only_after_a_pass_as_an_owner(member):
     assert await member.checked() is Share.COMPLETE
 
 
-async def test_each_loss_needs_another_pass(member):
+async def test_a_share_needs_another_repair_pass_after_each_loss(member):
     for lose in (member.repairer._marker.reset, lambda: member.repairer.damaged(member.chunk)):
         assert await member.checked() is Share.COMPLETE
         lose()
@@ -60,7 +60,7 @@ async def test_each_loss_needs_another_pass(member):
     assert await member.checked() is Share.COMPLETE
 
 
-async def test_a_new_chunk_is_lost_only_if_it_could_have_been_fetched_from_anywhere(member):
+async def test_a_new_chunk_counts_as_lost_only_with_free_space_and_all_members_reachable(member):
     await member.checked()
     del member.remote[member.publish_small()[0]]
     assert [await member.checked(), await member.checked()] == [Share.TRAILING, Share.LOST]
@@ -77,7 +77,7 @@ async def test_a_new_chunk_is_lost_only_if_it_could_have_been_fetched_from_anywh
     (("abcd", 3), ("abc", 3), "", Share.UNCHECKED, Share.UNCHECKED),
     (("abcd", 1), ("abcd", 3), "", Share.COMPLETE, Share.UNCHECKED)],
     ids=["join", "owned everything", "leaving", "forced removal", "leaving with an empty disk", "more replicas"])
-async def test_what_remains_known_after_a_change_of_placement(member, before, after, failed, others, share):
+async def test_a_share_is_reassessed_after_a_placement_change(member, before, after, failed, others, share):
     member.others = others
     await member.checked(*before)
     member.placement += 1
@@ -116,7 +116,7 @@ async def test_only_a_link_that_stays_down_is_reported(member):
     assert not assured.has_broken_link
 
 
-async def test_a_put_is_reported_before_it_gives_up_its_extra_copy(autojump_clock):
+async def test_a_put_warns_before_it_stops_waiting_for_its_extra_copy(autojump_clock):
     extra, began = ExtraCopies("a", lambda: 3, lambda: storing("abcde")), trio.current_time()
     for waited_s, expected in ((0, (3, False)), (WARN_S, (3, True)), (PATIENCE_S, (2, True))):
         await trio.sleep_until(began + waited_s)

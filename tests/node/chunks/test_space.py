@@ -64,7 +64,7 @@ def test_the_reserve_is_small_on_small_disks() -> None:
 
 
 @given(st.lists(st.integers(0, 12), min_size=1, max_size=5), st.integers(1, 4))
-def test_what_fits_with_all_copies(rooms: list[int], replicas: int) -> None:
+def test_cluster_capacity_accounts_for_all_replicas(rooms: list[int], replicas: int) -> None:
     """Against filling the members by hand, one unit after the other, always where most is free."""
     copies = min(replicas, len(rooms))
     left, units = sorted(rooms), 0
@@ -88,11 +88,11 @@ def test_the_cluster_has_as_much_space_as_its_members_together(monkeypatch: pyte
     assert disk.volume([], 3) == (0, 0)
 
 
-def test_without_space_for_a_write_quorum_there_is_none() -> None:
+def test_capacity_is_zero_unless_a_write_quorum_has_space() -> None:
     assert [files_bytes(rooms, 3) for rooms in ([9, 9, 9], [9, 9, 0], [9, 0, 0], [9, 9, 9, 9], [])] == [9, 9, 0, 12, 0]
 
 
-def test_the_present_pace() -> None:
+def test_the_growth_rate_is_computed_from_recent_samples() -> None:
     pace = GrowthRate()
     assert pace.per_s(0.0, 0) == 0
     assert [pace.per_s(float(at), 10 * at) for at in (1, 15, 30, 60)] == [10] * 3 + [0]
@@ -100,7 +100,7 @@ def test_the_present_pace() -> None:
     assert [pace.per_s(at, count) for at, count in enumerate([0, 0, 0, 10, 10, 30])] == [0, 0, 0, 10, 5, 10]
 
 
-def test_a_disk_that_cannot_be_asked_changes_nothing(tmp_path: Path) -> None:
+def test_a_failed_free_space_query_leaves_the_disk_state_unchanged(tmp_path: Path) -> None:
     disk = DiskSpace("n1", str(tmp_path), 1 << 20, lambda member: None, lambda: 0.0, lambda: Usage(0, 0))
     disk._directory = str(tmp_path / "gone")
     assert disk.look() is Disk.FINE

@@ -82,7 +82,7 @@ async def test_a_walk_visits_each_chunk_once_despite_restarts_and_keeps_index_ch
 
 
 @pytest.mark.parametrize("count", [10, 100])
-async def test_strays_wait_for_their_owners_and_only_too_many_need_a_walk(member, count):
+async def test_surplus_copies_stay_until_owners_confirm_and_only_an_overflow_causes_a_walk(member, count):
     ids, member.confirms = member.add(count), False
     await member.restarted().consider(ids)
     await member.settle()

@@ -129,7 +129,7 @@ def told(pages: list[dict[str, Any]]) -> list[tuple[str, str, int, list[str]]]:
             for page in pages for row in page["lacking"]]
 
 
-async def test_files_that_lack_copies_are_named_and_few_questions_are_asked(cluster: Cluster) -> None:
+async def test_files_with_missing_copies_are_reported_using_few_requests(cluster: Cluster) -> None:
     for number in range(300):
         cluster.put(f"f{number}", number, 1000 + number)
     assert told(await cluster.check()) == [] and cluster.asked == 1
@@ -142,7 +142,7 @@ async def test_files_that_lack_copies_are_named_and_few_questions_are_asked(clus
     assert cluster.repairer.told == [ident(7), ident(1200)]
 
 
-async def test_what_arrives_once_its_member_is_notified_is_not_named(cluster: Cluster) -> None:
+async def test_a_copy_that_is_repaired_during_the_survey_is_not_reported(cluster: Cluster) -> None:
     cluster.put("f", 1, 2)
     cluster.lose(1, "id-n2")
     cluster.repairs = {"id-n2"}
@@ -164,7 +164,7 @@ async def test_a_page_may_end_anywhere_even_within_a_file(cluster: Cluster, monk
     assert sum(page["files"] for page in pages) == 3 and told(pages) == told([whole])
 
 
-async def test_an_unreadable_index_and_silent_members(cluster: Cluster) -> None:
+async def test_an_unreadable_index_counts_as_lost_only_if_all_members_respond(cluster: Cluster) -> None:
     cluster.put_large("b", range(100, 300), 500)
     cluster.index.clear()
     assert told(await cluster.check()) == [("/b", "lost", 0, [])]
@@ -173,7 +173,7 @@ async def test_an_unreadable_index_and_silent_members(cluster: Cluster) -> None:
     assert told([page]) == [("/b", "degraded", 1, ["n3"]), ("/b", "unknown", 0, [])] and page["silent"] == ["n3"]
 
 
-async def test_only_what_members_owe_is_looked_at_unless_one_does_not_say(cluster: Cluster) -> None:
+async def test_a_survey_of_known_gaps_checks_all_files_if_a_member_does_not_report(cluster: Cluster) -> None:
     versions = [cluster.put(f"f{number}", number) for number in range(5)]
     cluster.lose(1, "id-n2")
     cluster.lose(3, *ALL)
@@ -185,7 +185,7 @@ async def test_only_what_members_owe_is_looked_at_unless_one_does_not_say(cluste
     assert (await cluster.check(known="true"))[0]["files"] == 5
 
 
-async def test_what_was_published_later_is_left_out_and_what_was_removed_is_not_named(cluster: Cluster) -> None:
+async def test_files_published_during_a_survey_are_skipped_and_invalid_positions_refused(cluster: Cluster) -> None:
     cluster.put("f", 1)
     position = cluster.survey.begin()
     cluster.put("g", 2)

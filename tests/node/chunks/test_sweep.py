@@ -72,7 +72,7 @@ def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: 
 
 
 @pytest.mark.parametrize("seed", range(2, SEEDS + 2))
-def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
+def test_the_sweep_deletes_all_garbage_and_nothing_reachable(tmp_path, seed):
     """Odd seeds use full sweeps, and even ones the queue."""
     cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else RELEASE_0_4)
     assert surplus_and_missing(cluster) == ([], [])
@@ -81,7 +81,7 @@ def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 12))])
-def test_staged_chunks_are_neither_lost_nor_left(tmp_path, seed):
+def test_staged_chunks_are_neither_lost_nor_leaked(tmp_path, seed):
     cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=RELEASE_0_5)
     assert surplus_and_missing(cluster) == ([], [])
     assert cluster.counts["stage"]
@@ -114,7 +114,7 @@ def test_content_of_every_kind_survives_while_members_are_replaced(tmp_path, see
 
 @pytest.mark.parametrize("only_in_walks", [False, pytest.param(True, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("kind", content_registry.KINDS, ids=lambda kind: kind.name)
-def test_each_kind_in_the_registry_is_needed(tmp_path, monkeypatch, kind, only_in_walks):
+def test_omitting_any_kind_from_the_content_registry_loses_content(tmp_path, monkeypatch, kind, only_in_walks):
     """Without it a full sweep deletes the content. If only the walks lack it, the content leaves with its members."""
     others = tuple(one for one in content_registry.KINDS if one is not kind)
     walk = content_registry.ContentIndex.manifests_since
@@ -157,7 +157,7 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
 
 @pytest.mark.soak
 @pytest.mark.parametrize("mutant", MUTANTS)
-def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
+def test_the_simulation_detects_each_mutant_of_the_sweep(tmp_path, monkeypatch, mutant):
     likely, *change = MUTANTS[mutant]
     sound = getattr(*change[:2])
     monkeypatch.setattr(*change)
@@ -315,7 +315,7 @@ RARE = {
 
 @pytest.mark.parametrize("is_broken", [False, True])
 @pytest.mark.parametrize("story", RARE)
-def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, story, is_broken):
+def test_each_safeguard_for_a_rare_case_prevents_a_loss(tmp_path, monkeypatch, story, is_broken):
     if is_broken:
         monkeypatch.setattr(*RARE[story])
     cluster = Cluster(tmp_path, 1, 1, RELEASE_0_5)
@@ -333,7 +333,7 @@ def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, s
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
-def test_garbage_that_a_look_up_saved_is_deleted_later_without_another_entry(tmp_path):
+def test_garbage_spared_by_a_lookup_is_deleted_later_without_a_new_log_entry(tmp_path):
     """A peer's look-up saves a condemned chunk, and no entry tells when the look-ups have ended."""
     cluster = Cluster(tmp_path, 1, 1)
     cluster.random.random = lambda: 0.5  # nothing fails
@@ -363,7 +363,7 @@ def test_garbage_that_a_look_up_saved_is_deleted_later_without_another_entry(tmp
     assert surplus_and_missing(cluster) == ([], [])
 
 
-def test_an_owner_vouches_for_its_copy_only_under_the_same_placement(tmp_path):
+def test_an_owner_confirms_its_copy_only_under_the_same_placement(tmp_path):
     """Else a former owner and a new one, each relying on the other, could both let go."""
     cluster = Cluster(tmp_path, 1, 1)
 

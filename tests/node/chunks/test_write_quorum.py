@@ -32,7 +32,7 @@ def view(modes: str, away: str = "", quorum: bool = True, zones: str = "") -> An
     ("ssw", "", True, 2), ("ssw", "c", True, 2), ("ssw", "b", True, 1), ("ssw", "b", False, 2),
     ("sssww", "bc", True, 1), ("sssww", "b", True, 2), ("ssl", "b", True, 2), ("s", "", True, 1), ("sww", "", True, 1),
 ])
-def test_only_where_witnesses_vote_may_fewer_than_a_quorum_keep_a_chunk(
+def test_the_write_quorum_is_reduced_only_in_clusters_with_witnesses(
         modes: str, away: str, quorum: bool, expected: int) -> None:
     assert view(modes, away, quorum).write_quorum() == expected
 
@@ -64,7 +64,8 @@ def test_an_active_link_overrides_gossip() -> None:
 
 @pytest.mark.parametrize(("storing", "voters", "least"),
                          [(3, 3, 2), (5, 5, 3), (2, 3, 1), (1, 3, 1), (2, 2, 2), (4, 5, 2)])
-def test_what_is_left_when_any_minority_is_gone(storing: int, voters: int, least: int) -> None:
+def test_least_holders_counts_the_storing_members_left_after_a_minority_fails(
+        storing: int, voters: int, least: int) -> None:
     assert least_holders(storing, voters) == least
 
 

@@ -30,7 +30,7 @@ def lost(places: str, replicas: int = 3, dead: Sequence[str] = (), to_copy: int 
 VOTES = "the remaining voters would have no quorum"
 
 
-def test_where_no_zone_is_set_there_is_nothing_to_say() -> None:
+def test_nothing_is_reported_without_zones() -> None:
     assert lost("-1 -2 -3") == {} and describe_zones([]) == []
 
 
@@ -40,7 +40,7 @@ def test_any_one_of_three_zones_can_be_lost() -> None:
     assert lost("a1 -2 -3") == {"a": ""}
 
 
-def test_a_majority_of_votes_must_be_left() -> None:
+def test_a_zone_loss_is_tolerated_only_if_a_majority_of_voters_remains() -> None:
     assert lost("a1 a2 b1") == {"a": VOTES, "b": ""}
     assert lost("a1 b1 c1", dead=["c1"]) == {"a": VOTES, "b": VOTES, "c": ""}
     assert lost("a1 b1 C1") == {"a": "", "b": "", "c": ""}, "a witness has a vote, too"
@@ -55,7 +55,7 @@ def test_each_chunk_must_have_a_copy_elsewhere() -> None:
 
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 4])
-def test_what_is_said_of_content_is_what_the_placement_does(replicas: int) -> None:
+def test_the_reported_zone_tolerance_matches_the_actual_placement(replicas: int) -> None:
     for sizes in product(range(4), repeat=3):
         places = [f"{zone}{n}" for zone, size in zip("abc", sizes, strict=True) for n in range(size)]
         if len(places) < replicas:
@@ -68,7 +68,7 @@ def test_what_is_said_of_content_is_what_the_placement_does(replicas: int) -> No
                 assert bool(why_not) == any({place[0] for place in owning} == {zone} for owning in held), places
 
 
-def test_the_lines_for_people() -> None:
+def test_zone_tolerance_is_described_in_readable_lines() -> None:
     def lines(places: str, replicas: int = 3) -> list[str]:
         rows = members(places)
         return describe_zones(zones(rows, [row.id for row in rows], (), replicas, 0))

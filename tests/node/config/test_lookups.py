@@ -132,7 +132,7 @@ async def test_references_managers_and_totals_survive_the_upgrade(site):
     assert machine.catalog.totals() == (2, 4) and not any(machine.rules.counts().values())
 
 
-async def test_only_so_many_items_can_have_the_same_key(site, monkeypatch):
+async def test_the_number_of_items_with_the_same_lookup_key_is_limited(site, monkeypatch):
     upgrade(site)
     for module, name in ((registry, "MAX_ALIKE"), (expectation_store, "MAX_ALIKE"), (jobs, "MAX_JOBS_PER_CONNECTION")):
         monkeypatch.setattr(module, name, 1)

@@ -66,7 +66,7 @@ def w(tmp_path, monkeypatch, request):
     world.machine.close()
 
 
-async def test_no_entry_makes_more_than_its_share_and_a_short_list_is_one_entry(w):
+async def test_a_long_plan_is_split_into_bounded_entries_and_a_short_one_is_not(w):
     seen = []
     w.between = lambda: seen.append(len(w.users()))
     await w.run(USERS)
@@ -90,7 +90,7 @@ async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expir
     assert len(w.users()) == 40 and not w.rows("SELECT * FROM staged")
 
 
-async def test_commands_are_steps_too(w):
+async def test_a_plan_can_contain_commands_as_steps(w):
     await w.run([Change("add", "folder", "f", {}), RetentionSet("/:f", trash_s=60), RuleSet("a", RULE, 0),
                  RuleSet("b", RULE, 0), USERS[0], c.UserTotp("u00", b"\x00sealed"), c.BanAdd("192.0.2.0/24")])
     assert list(w.machine.rules.all) == ["a", "b"] and w.machine.retention.policies.all()[0].trash_s == 60
@@ -101,7 +101,7 @@ async def test_commands_are_steps_too(w):
 @pytest.mark.parametrize(("last", "text"), [
     (USERS[0], "user u00: the user u00 exists already"),
     (RetentionSet("/u00", write_once_s=60), "/u00: .*keepers.*")])
-async def test_a_wrong_last_step_is_found_before_the_first_is_made(w, last, text, dry_run):
+async def test_an_invalid_last_step_is_refused_before_any_step_is_applied(w, last, text, dry_run):
     with pytest.raises(Rejected, match=f"^{text}$") as refusal:
         await w.run([*USERS, last], dry_run=dry_run)
     assert "concurrent" not in str(refusal.value) and w.commands == []
@@ -113,7 +113,7 @@ async def test_a_dry_run_changes_nothing(w):
 
 
 @pytest.mark.parametrize("w", [SAFE_TRASH, RELEASE_0_4], indirect=True)
-async def test_a_concurrent_change_stops_the_plan_and_says_how_far_it_came(w):
+async def test_a_concurrent_change_stops_the_plan_and_the_error_names_the_step(w):
     w.between = lambda: w.apply(c.UserAdd("u25"))
     with pytest.raises(Rejected, match="u25 exists already.*concurrent change.*stopped in step 3 of 4"):
         await w.run(USERS)
@@ -156,7 +156,7 @@ async def test_a_second_plan_is_rehearsed_after_the_first_has_finished(w):
 
 
 @pytest.mark.parametrize("w", [EVENT_ORDER], indirect=True)
-async def test_below_the_level_nothing_that_older_members_do_not_know_is_proposed(w):
+async def test_new_kinds_of_step_are_refused_below_their_feature_level(w):
     grant = {"folder": "f", "at": "/f", "path": "/", "rights": "all", "subdirectory": "/{user}"}
     for step in (RuleSet("a", RULE, 0), Change("grant", "user", "u00", grant),
                  Change("set", "user", "u00", {"grants": [grant]}),
@@ -235,7 +235,7 @@ async def test_a_policy_that_is_set_meanwhile_stops_the_removal_at_once(large):
 
 
 @pytest.mark.parametrize("large", ["user"], indirect=True)
-async def test_what_is_not_deleted_yet_has_names_that_clients_can_use(large):
+async def test_a_partly_removed_tree_has_only_valid_file_names(large):
     def check():
         for name, in large.rows("SELECT name FROM dentries"):
             check_path((name,))
@@ -250,7 +250,7 @@ async def test_what_is_not_deleted_yet_has_names_that_clients_can_use(large):
 
 
 @pytest.mark.parametrize("large", ["user", "folder"], indirect=True)
-async def test_nothing_of_it_is_deleted_if_its_removal_or_a_later_step_would_be_refused(large):
+async def test_a_tree_is_untouched_if_its_removal_or_a_later_step_would_be_refused(large):
     with pytest.raises(Rejected, match="has a retention policy"):
         await large.run([large.removal])
     large.ok(RetentionSet(large.tree, trash_s=0))

@@ -30,27 +30,29 @@ def answer_once(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
         real(host, *rest, **more) if host in ("127.0.0.1", b"127.0.0.1") else answers.pop()))
 
 
-def test_what_only_this_host_can_reach_is_refused() -> None:
+def test_loopback_link_local_metadata_and_multicast_addresses_are_refused() -> None:
     refused = ("127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "0.0.0.0", "::", "169.254.1.1", "fe80::1%eth0",
                "64:ff9b::a9fe:101", "fd00:ec2::254", "224.0.0.1")
     assert tuple(filter(allowed_addresses.objection, (*refused, "10.0.0.1", "192.0.2.1", "2001:db8::1"))) == refused
 
 
 @pytest.mark.parametrize("allowed", ["", "hook.test:81", "127.0.0.1", "test"])
-async def test_a_name_is_judged_by_all_its_addresses(monkeypatch: pytest.MonkeyPatch, allowed: str) -> None:
+async def test_a_name_is_refused_if_any_of_its_addresses_is_refused(
+        monkeypatch: pytest.MonkeyPatch, allowed: str) -> None:
     answer_once(monkeypatch, "192.0.2.1", "127.0.0.1")
     with pytest.raises(Failed, match="hook.test:80 is a loopback address.*rules.allowed_hosts"):
         await allowed_addresses.resolve(machine(allowed), SETTINGS, "hook.test", 80)
 
 
-async def test_what_was_judged_is_dialled(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_checked_address_is_dialed_without_a_second_lookup(
+        nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     port = await serve(nursery, lambda stream: stream.send_all(b"!"))
     answer_once(monkeypatch, "127.0.0.1")
     async with await allowed_addresses.connect(machine(f"HOOK.test:{port}"), SETTINGS, "hook.test.", port) as stream:
         assert await stream.receive_some() == b"!"
 
 
-async def test_of_a_member_only_its_own_ports_are_refused() -> None:
+async def test_only_the_cluster_ports_of_a_members_address_are_refused() -> None:
     cluster = machine("", SimpleNamespace(host="192.0.2.7", sftp_port=22, peer_port=7401))
     for port in (22, 7401, SETTINGS.admin_port):
         with pytest.raises(Failed, match="member's own port"):
@@ -58,7 +60,7 @@ async def test_of_a_member_only_its_own_ports_are_refused() -> None:
     assert await allowed_addresses.resolve(cluster, SETTINGS, "192.0.2.7", 443) == ["192.0.2.7"]
 
 
-def test_allowed_hosts_have_one_form() -> None:
+def test_allowed_hosts_are_normalized_and_validated() -> None:
     assert hosts_of(" A.b., [::1], ::1,[0::1]:80, h:080,") == ("a.b", "::1", "[::1]:80", "h:80")
     for wrong in ("*", "http://h", "h:0", "10.0.0.0/8"):
         with pytest.raises(ValueError):
@@ -66,7 +68,8 @@ def test_allowed_hosts_have_one_form() -> None:
 
 
 @pytest.mark.parametrize("kind", ["webhook", "mail", "push", "amqp", "kafka"])
-async def test_each_kind_asks_first_and_lets_go_of_a_server_that_hangs(nursery: trio.Nursery, kind: str) -> None:
+async def test_each_action_checks_allowed_hosts_and_disconnects_when_cancelled(
+        nursery: trio.Nursery, kind: str) -> None:
     limit, left = trio.CancelScope(), trio.Event()
 
     async def hang(stream: trio.SocketStream) -> None:
@@ -89,7 +92,7 @@ async def test_each_kind_asks_first_and_lets_go_of_a_server_that_hangs(nursery: 
 
 
 @pytest.mark.parametrize("kind", ["mail", "amqp", "kafka"])
-async def test_a_server_that_sends_without_end_is_left(nursery: trio.Nursery, kind: str) -> None:
+async def test_an_endless_response_fails_the_action(nursery: trio.Nursery, kind: str) -> None:
     async def flood(stream: trio.SocketStream) -> None:
         while True:
             await stream.send_all(b"220-%s\r\n" % (b"x" * 4000) * 16)

@@ -25,7 +25,7 @@ def make(path: Path) -> DataDir:
     return DataDir(path)
 
 
-def test_a_new_cluster_of_one(tmp_path: Path) -> None:
+def test_a_new_data_directory_has_its_seed_and_private_permissions(tmp_path: Path) -> None:
     data_dir = make(tmp_path / "d")
     seed = data_dir.read_seed()
     assert load(data_dir.path).name == "a" and seed.member(seed.me).name == "a"
@@ -61,7 +61,7 @@ def everything(path: Path) -> list[tuple[str, int]]:
 
 
 @pytest.mark.parametrize("existing", [True, False])
-def test_what_fails_halfway_leaves_the_directory_as_it_was(tmp_path: Path, existing: bool) -> None:
+def test_a_failed_setup_leaves_the_directory_unchanged(tmp_path: Path, existing: bool) -> None:
     path = tmp_path / "a" / "b"
     if existing:
         (path / "lost+found").mkdir(parents=True)
@@ -76,7 +76,7 @@ def test_what_fails_halfway_leaves_the_directory_as_it_was(tmp_path: Path, exist
     assert (path.stat().st_mode & 0o777, DataDir(path).read_seed().cluster) == (0o700, "c")
 
 
-def test_two_at_once_do_not_fill_one_directory(tmp_path: Path) -> None:
+def test_a_concurrent_setup_of_the_same_directory_is_refused(tmp_path: Path) -> None:
     with DataDir(tmp_path / "d").made():
         with pytest.raises(ConfigError, match="being set up|not empty"):
             make(tmp_path / "d")
@@ -128,7 +128,7 @@ def test_foreign_and_open_directories_are_refused(tmp_path: Path) -> None:
             data_dir.check_owner()
 
 
-def test_one_process_has_it_at_a_time(tmp_path: Path) -> None:
+def test_only_one_process_can_lock_the_directory(tmp_path: Path) -> None:
     data_dir = make(tmp_path / "d")
     data_dir.lock()
     data_dir.pid_file.write_text("4711")
@@ -149,7 +149,7 @@ def test_a_damaged_seed_gets_one_line(tmp_path: Path, damage: bytes) -> None:
         data_dir.read_seed()
 
 
-def test_the_clean_mark_serves_once(tmp_path: Path) -> None:
+def test_the_clean_stop_mark_is_valid_for_only_one_start(tmp_path: Path) -> None:
     data_dir = make(tmp_path / "d")
     assert not data_dir.take_clean_mark()
     data_dir.state.write_bytes(b"state")

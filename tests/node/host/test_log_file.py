@@ -20,7 +20,7 @@ def _root_logger():
     root.setLevel(level)
 
 
-def test_only_its_owner_reads_it_and_lines_follow_the_name(tmp_path):
+def test_the_log_file_is_private_and_is_reopened_after_rotation(tmp_path):
     path = tmp_path / "node.log"
     file = LogFile(path)
     set_up("info", "text", file)
@@ -45,7 +45,7 @@ def test_a_file_that_cannot_be_opened_again_loses_no_line(tmp_path):
     assert "cannot be reopened" in text and "goes on" in text
 
 
-def test_what_cannot_be_a_log_file_is_refused_in_one_line(tmp_path):
+def test_an_unusable_log_path_gets_a_one_line_error(tmp_path):
     os.mkfifo(tmp_path / "pipe")
     for path in (tmp_path, tmp_path / "pipe", tmp_path / "missing" / "log", "/dev/null"):
         with pytest.raises(ConfigError, match=f"log_file {path} cannot be opened: [^\n]+$"):

@@ -14,7 +14,7 @@ from raftmft.node.host.settings import FILE_NAME, Settings, load, parse, render
 GOOD = 'name = "a"\nadvertise = "10.0.0.1"\n'
 
 
-def test_defaults() -> None:
+def test_omitted_settings_get_their_defaults() -> None:
     settings = parse(GOOD, "f")
     assert (settings.sftp_port, settings.peer_port, settings.gossip_port, settings.admin_port) == (
         2222,
@@ -44,7 +44,7 @@ def test_defaults() -> None:
         (GOOD + GOOD, "TOML"),
     ],
 )
-def test_everything_else_gets_one_line_that_names_file_and_key(text: str, says: str) -> None:
+def test_invalid_settings_get_a_one_line_error_with_the_file_and_key(text: str, says: str) -> None:
     with pytest.raises(ConfigError) as trouble:
         parse(text, "/x/raftmft.toml")
     assert says in str(trouble.value) and "/x/raftmft.toml" in str(trouble.value)
@@ -52,7 +52,7 @@ def test_everything_else_gets_one_line_that_names_file_and_key(text: str, says: 
 
 
 @given(st.text(min_size=1, alphabet=st.characters(codec="utf-8")), st.integers(1, 65535))
-def test_what_is_rendered_is_read_back(name: str, port: int) -> None:
+def test_rendered_settings_parse_to_the_same_values(name: str, port: int) -> None:
     if port in (7400, 7480):
         port += 1
     settings = Settings(name=name, advertise="h", sftp_port=port)
@@ -71,6 +71,6 @@ def test_another_code_page_is_reported_with_its_line(tmp_path: Path) -> None:
         load(tmp_path)
 
 
-def test_spellings_that_can_mean_one_thing_only() -> None:
+def test_uppercase_values_and_non_breaking_spaces_are_accepted() -> None:
     settings = parse(GOOD.replace(" =", "\u00a0=") + 'log_level = "INFO"\nlog_format = "JSON"\n', "f")
     assert (settings.log_level, settings.log_format) == ("info", "json")

@@ -12,7 +12,8 @@ import trio
 from raftmft.node.host.systemd import notify_systemd
 
 
-async def test_a_state_arrives(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_notification_reaches_path_and_abstract_sockets(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for address, path in ((str(tmp_path / "notify"), str(tmp_path / "notify")),
                           (f"\0{tmp_path}/notify", f"@{tmp_path}/notify")):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
@@ -23,9 +24,8 @@ async def test_a_state_arrives(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("kind", ["missing", "full", "no socket", "too long", "a stream"])
-async def test_a_socket_that_does_not_answer_is_one_line(
-    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_an_unusable_notification_socket_logs_one_warning(
+        kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     path = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM if kind == "a stream" else socket.SOCK_DGRAM) as systemd:
         if kind in ("full", "a stream"):

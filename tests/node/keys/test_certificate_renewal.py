@@ -62,7 +62,7 @@ async def test_a_commit_that_fails_leaves_the_old_pair_in_use(tmp_path: Path, mo
 
 
 @pytest.mark.parametrize("how", ["revoked", "removed", "another key", "unlisted", "another member"])
-async def test_which_members_may_not_renew(tmp_path: Path, how: str) -> None:
+async def test_a_renewal_needs_the_listed_certificate_and_key_of_the_member(tmp_path: Path, how: str) -> None:
     world = World(tmp_path, timedelta(days=100))
     await world.make()
     old, name = world.issued["b"], "b"
@@ -86,7 +86,7 @@ async def test_which_members_may_not_renew(tmp_path: Path, how: str) -> None:
     assert world.state.machine.certificates.listed() == before
 
 
-async def test_a_look_in_the_middle_of_a_renewal_leaves_the_new_certificate_listed(tmp_path: Path) -> None:
+async def test_a_periodic_check_during_a_renewal_does_not_retire_the_new_certificate(tmp_path: Path) -> None:
     """Listed and not yet in use, it looks like one to retire."""
     world = World(tmp_path, timedelta(days=10))
     await world.make()

@@ -35,7 +35,7 @@ PASSPHRASE = "open sesame"
     ["-t", "ed25519"], ["-t", "ecdsa", "-b", "384"], ["-t", "rsa", "-b", "2048"],
     ["-t", "rsa", "-b", "2048", "-m", "PEM"], ["-t", "ecdsa", "-m", "PKCS8"]], ids=" ".join)
 @pytest.mark.parametrize("passphrase", ["", PASSPHRASE], ids=["open", "encrypted"])
-def test_what_ssh_keygen_writes_is_read(tmp_path: Path, options: list[str], passphrase: str) -> None:
+def test_keys_generated_by_ssh_keygen_are_read(tmp_path: Path, options: list[str], passphrase: str) -> None:
     path = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", *options, "-N", passphrase, "-f", path], check=True)
     given = passphrase.encode() or None
@@ -49,7 +49,7 @@ def test_what_ssh_keygen_writes_is_read(tmp_path: Path, options: list[str], pass
 
 @pytest.mark.parametrize(("options", "told"), [
     (["-t", "rsa", "-b", "1024"], "2048"), (["-t", "dsa"], "Ed25519, ECDSA or RSA")], ids=["short", "dsa"])
-def test_what_no_client_should_trust_is_refused(tmp_path: Path, options: list[str], told: str) -> None:
+def test_weak_and_malformed_host_keys_are_refused(tmp_path: Path, options: list[str], told: str) -> None:
     path = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", *options, "-N", "", "-f", path], check=True)
     with pytest.raises(ConfigError, match=told):
@@ -59,7 +59,7 @@ def test_what_no_client_should_trust_is_refused(tmp_path: Path, options: list[st
             read_ssh_key(wrong)
 
 
-def test_several_keys_are_one_value() -> None:
+def test_several_keys_are_joined_into_one_value_and_split_again() -> None:
     keys = [make_ssh_key(kind) for kind in ("ssh-ed25519", "ecdsa-sha2-nistp521", "ssh-ed25519")]
     assert list(split_keys(join_keys(data for data, _ in keys)).items()) == [(line, data) for data, line in keys]
     for wrong in (b"", keys[0][0][1:], keys[0][0] + b"x", b"-----BEGIN OPENSSH PRIVATE KEY-----\nAAAA\n"
@@ -137,7 +137,7 @@ async def test_two_changes_at_once_lose_no_key(cluster: Cluster) -> None:
         "ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384"}
 
 
-async def test_the_leader_lists_what_the_cluster_was_made_with(cluster: Cluster, autojump_clock: Any) -> None:
+async def test_the_leader_records_all_initial_host_keys_in_the_state(cluster: Cluster, autojump_clock: Any) -> None:
     """The first entry names one key; those sealed beside it are in use and shown from the start."""
     keys = make_host_keys()
     cluster.machine._db.execute("UPDATE host_keys SET line = ?", (keys[0][1],))
@@ -192,7 +192,8 @@ class Worker:
         self.told.append((settings.algorithms, len(settings.host_keys), len(settings.next_host_keys)))
 
 
-async def test_every_worker_hears_of_each_change(cluster: Cluster, autojump_clock: Any) -> None:
+async def test_every_worker_receives_each_change_of_host_keys_and_algorithms(
+        cluster: Cluster, autojump_clock: Any) -> None:
     steady, late = Worker(), Worker(trouble=3)
     workers = SimpleNamespace(live={1: steady, 2: late})
     missing = False

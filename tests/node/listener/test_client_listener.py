@@ -86,7 +86,7 @@ async def no_relay(*_: Any) -> None:
     raise AssertionError("nothing is to be relayed")
 
 
-async def test_a_connection_for_us_goes_to_a_worker_with_the_clients_address() -> None:
+async def test_a_locally_served_connection_reaches_a_worker_with_the_client_address() -> None:
     workers = FakeWorkers()
     assert await knock(make(workers), everything) == b""
     assert len(workers.taken) == 1 and workers.taken[0].startswith("127.0.0.1:")
@@ -140,7 +140,7 @@ async def test_a_relay_that_fails_before_the_first_byte_is_served_here() -> None
     assert asked == ["other", "third"] and len(workers.taken) == 1
 
 
-async def test_a_relayed_client_keeps_the_time_it_has_used_and_is_not_cut_here() -> None:
+async def test_a_relay_passes_on_the_remaining_login_time_instead_of_enforcing_it() -> None:
     answers, left = [None, None, None, None, "other"], []
 
     async def relay(connection: socket.socket, address: str, target: str, left_s: Callable[[], float]) -> None:
@@ -159,7 +159,7 @@ async def test_a_relayed_client_keeps_the_time_it_has_used_and_is_not_cut_here()
     assert 0 < left[0] <= 0.4 - 4 * client_listener.LOOK_AGAIN_S and door.counts["slow"] == 0
 
 
-async def test_a_relay_that_does_not_come_to_be_counts_in_the_limit() -> None:
+async def test_the_login_timeout_applies_while_a_relay_is_being_established() -> None:
     async def relay(connection: socket.socket, address: str, target: str, left_s: Callable[[], float]) -> None:
         try:
             await trio.sleep_forever()
@@ -187,7 +187,7 @@ async def test_a_relayed_client_has_its_remaining_time_but_never_more_than_the_l
     near.close()
 
 
-async def test_an_election_is_waited_out() -> None:
+async def test_a_connection_waits_for_the_end_of_an_election() -> None:
     answers = [None, None, "me"]
     workers = FakeWorkers()
     door = make(workers, lambda _: answers.pop(0))
@@ -241,7 +241,7 @@ def has_socket_filters() -> bool:
 
 
 @pytest.mark.skipif(not has_socket_filters(), reason="socket filters need root on this kernel")
-async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refused(nursery: trio.Nursery) -> None:
+async def test_a_connection_attempt_is_refused_while_the_port_closes(nursery: trio.Nursery) -> None:
     door, listening = make(FakeWorkers()), socket.create_server(("127.0.0.1", 0))
     address = listening.getsockname()
     nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
@@ -294,7 +294,8 @@ V2_LOCAL = V2_SIGNATURE + struct.pack(">BBH", 0x20, 0, 0)
     (b"PROXY TCP6 2001:db8::9 2001:db8::1 4711 22\r\n", "[2001:db8::9]:4711"),
     (V2_LOCAL, None), (b"PROXY UNKNOWN\r\n", None),
 ])
-async def test_a_trusted_balancer_says_whose_connection_it_is(header: bytes, client: str | None) -> None:
+async def test_the_proxy_header_of_a_trusted_balancer_sets_the_client_address(
+        header: bytes, client: str | None) -> None:
     workers = FakeWorkers()
     door = make(workers, networks=(LOOPBACK,))
     await knock(door, saying(header))
@@ -311,21 +312,21 @@ async def test_a_trusted_balancer_without_a_good_header_is_closed_unanswered(hea
     assert "PROXY header" in caplog.text
 
 
-async def test_a_trusted_balancer_has_a_limit_for_its_header() -> None:
+async def test_an_incomplete_proxy_header_times_out() -> None:
     workers = FakeWorkers()
     door = make(workers, networks=(LOOPBACK,), timings={"proxy_limit_s": 0.1})
     assert await knock(door, saying(V2[:-1], b"")) == b""
     assert not workers.taken and door.counts["proxy"] == 1
 
 
-async def test_a_header_of_others_is_never_looked_for() -> None:
+async def test_a_proxy_header_from_an_untrusted_address_is_not_parsed() -> None:
     workers = FakeWorkers()
     door = make(workers, networks=(parse_network("127.9.0.0/16"),))
     await knock(door, saying(b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n"))
     assert workers.taken[0].startswith("127.0.0.1:") and workers.got.startswith(b"P")
 
 
-async def test_what_the_balancer_said_counts_for_bans_rates_and_relays() -> None:
+async def test_bans_rate_limits_and_relays_use_the_address_in_the_proxy_header() -> None:
     header = b"PROXY TCP4 203.0.113.9 10.0.0.1 4711 22\r\n"
     client = parse_network("203.0.113.0/24")
     door = make(FakeWorkers(), networks=(LOOPBACK,), banned=(client,))
@@ -367,7 +368,7 @@ async def test_a_banned_client_that_was_relayed_is_closed_too() -> None:
     assert workers.taken == ["203.0.113.8:4711"]
 
 
-async def test_a_new_ban_cuts_what_is_held_and_relayed_for_its_addresses() -> None:
+async def test_a_new_ban_closes_the_relayed_connections_of_its_network() -> None:
     relaying = trio.Event()
 
     async def relay(connection: socket.socket, address: str, target: str, left_s: Any) -> None:
@@ -416,7 +417,7 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(mock_clock: An
     assert not door.admission.rate.queue.waiting
 
 
-async def test_a_connection_that_never_logs_in_is_cut_in_time() -> None:
+async def test_a_connection_that_never_logs_in_times_out() -> None:
     door = make(FakeWorkers(), lambda _: None, limit=0.2)
 
     async def talk(stream: trio.SocketStream) -> bytes:
@@ -425,7 +426,7 @@ async def test_a_connection_that_never_logs_in_is_cut_in_time() -> None:
     assert await knock(door, talk) == b"" and door.counts["slow"] == 1
 
 
-async def test_thousands_of_refusals_are_a_line_or_two(caplog: Any) -> None:
+async def test_thousands_of_refusals_log_at_most_two_lines(caplog: Any) -> None:
     caplog.set_level("INFO")
     door = make(FakeWorkers(), banned=(parse_network("203.0.113.0/24"),))
     for i in range(2000):
@@ -440,5 +441,5 @@ async def test_thousands_of_refusals_are_a_line_or_two(caplog: Any) -> None:
     (("192.0.2.7", 5), "192.0.2.7:5"), (("2001:db8::1", 5), "[2001:db8::1]:5"),
     (("::ffff:192.0.2.7", 5), "192.0.2.7:5"),
     (("fe80::1%eth0", 5), "[fe80::1]:5")])
-def test_addresses_have_one_form(address: tuple[str, int], text: str) -> None:
+def test_addresses_are_formatted_canonically(address: tuple[str, int], text: str) -> None:
     assert format_address(address) == text

@@ -15,7 +15,7 @@ from raftmft.node.listener.throttle import AddressRates
 ONE, TWO = ipaddress.ip_address("192.0.2.1"), ipaddress.ip_address("192.0.2.2")
 
 
-def test_a_quiet_address_has_its_burst_then_waits_then_is_refused():
+def test_connections_beyond_the_burst_are_delayed_and_then_refused():
     rates = AddressRates()
     waits = [rates.take(ONE, 30, 100.0) for _ in range(200)]
     assert waits[:60] == [0.0] * 60
@@ -26,7 +26,7 @@ def test_a_quiet_address_has_its_burst_then_waits_then_is_refused():
 
 
 @given(st.lists(st.floats(0, 3), min_size=1, max_size=300), st.integers(1, 50))
-def test_never_more_than_burst_and_rate_go_on(gaps, rate):
+def test_admitted_connections_never_exceed_the_burst_and_rate(gaps, rate):
     rates, now, gone = AddressRates(), 1000.0, []
     for gap in gaps:
         now += gap
@@ -61,7 +61,7 @@ def test_memory_is_bounded_and_quiet_addresses_are_forgotten(monkeypatch):
     assert len(rates) == 1
 
 
-def test_an_ipv6_customer_is_one_address_and_no_ipv4_one():
+def test_an_ipv6_subnet_shares_one_limit_that_is_separate_from_ipv4():
     rates = AddressRates()
     for i in range(6):
         rates.take(ipaddress.ip_address(f"2001:db8::{i:x}"), 1, 0.0)

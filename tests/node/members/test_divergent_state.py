@@ -116,7 +116,7 @@ async def until_all_know(group: Group, point: int, *, rows: bool) -> None:
         await trio.sleep(0.01)
 
 
-async def test_equal_members_go_on(group: Group, caplog: pytest.LogCaptureFixture) -> None:
+async def test_members_with_equal_states_keep_running(group: Group, caplog: pytest.LogCaptureFixture) -> None:
     for at in range(1, 5):
         group.apply(EVERY)
         await until_all_know(group, at * EVERY, rows=at == 1)
@@ -147,7 +147,8 @@ async def test_a_member_that_catches_up_checks_its_rows_only_at_the_end(group: G
     assert not claims[EVERY].rows
 
 
-async def test_the_one_whose_apply_differs_stops_and_says_so(group: Group, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_member_whose_outcomes_differ_from_the_majority_stops_with_an_error(
+        group: Group, caplog: pytest.LogCaptureFixture) -> None:
     group.apply(EVERY)
     group.damage_apply("m1")
     group.apply(EVERY)
@@ -176,7 +177,8 @@ async def test_a_damaged_row_that_no_outcome_shows_is_found(group: Group) -> Non
 
 
 @pytest.mark.parametrize("group", [4], indirect=True)
-async def test_of_two_against_two_all_go_on_and_all_say_so(group: Group, caplog: pytest.LogCaptureFixture) -> None:
+async def test_all_members_keep_running_and_report_an_even_split(
+        group: Group, caplog: pytest.LogCaptureFixture) -> None:
     for name in ("m0", "m3"):
         group.damage_apply(name)
     group.apply(EVERY)

@@ -160,7 +160,7 @@ def test_a_revert_is_still_detected_after_the_log_has_grown_again() -> None:
     assert has_gone_back(history.account(b""), seen)
 
 
-def test_evidence_that_is_too_old_to_be_listed_accuses_nobody() -> None:
+def test_expired_history_causes_no_false_report_of_a_revert_or_fork() -> None:
     history = new_history(replica := new_replica())
     seen = Sighting(history.record.runs[0], Position(0, 1))
     marks = [b""]
@@ -172,7 +172,7 @@ def test_evidence_that_is_too_old_to_be_listed_accuses_nobody() -> None:
     assert len(msgpack.packb(history.account(b"")._replace(timeline=marks[-1]))) < peer.MAX_HELLO // 2
 
 
-def test_accounts_are_decoded_strictly_but_may_be_extended() -> None:
+def test_history_messages_are_decoded_strictly_but_may_have_extra_fields() -> None:
     account = new_history(new_replica()).account(b"nonce")
     value = unpack(msgpack.packb(account))
     assert decode_account([*value, "later"]) == account

@@ -31,7 +31,8 @@ async def test_a_change_through_another_node_is_seen_at_once(row) -> None:
     assert await weights(row, catch_up) == [50]
 
 
-async def test_a_node_without_a_quorum_or_that_stops_reports_what_it_knows(row, autojump_clock) -> None:
+async def test_a_node_that_is_stopping_or_lacks_a_quorum_lists_members_from_its_local_state(
+        row, autojump_clock) -> None:
     async def stops() -> None:
         raise NotApplied("this node stops")
 

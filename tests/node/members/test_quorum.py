@@ -22,7 +22,7 @@ class FakeEpoch:
         return self.begins
 
 
-async def test_five_seconds_without_quorum(autojump_clock: MockClock) -> None:
+async def test_sessions_end_after_five_seconds_without_a_quorum(autojump_clock: MockClock) -> None:
     ended: list[tuple[float, str]] = []
     quorum = True
 
@@ -50,7 +50,7 @@ async def test_five_seconds_without_quorum(autojump_clock: MockClock) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_an_epoch_that_is_over_begins_again(autojump_clock: MockClock) -> None:
+async def test_sessions_end_before_an_expired_epoch_is_replaced(autojump_clock: MockClock) -> None:
     epoch = FakeEpoch()
     reasons: list[str] = []
 

@@ -67,7 +67,7 @@ async def returning(tmp_path: Path) -> AsyncIterator[tuple[Returning, RejoinReco
             yield world, await world.begin(int(address.rpartition(":")[2]))
 
 
-async def test_a_damaged_member_comes_back_as_another_one_with_its_content(tmp_path: Path) -> None:
+async def test_a_damaged_member_rejoins_with_a_new_identity_and_keeps_its_content(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
         await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         data_dir = world.data_dir
@@ -81,7 +81,7 @@ async def test_a_damaged_member_comes_back_as_another_one_with_its_content(tmp_p
         assert not list(data_dir.journal.parent.iterdir())
 
 
-async def test_the_same_ticket_gives_the_same_member(tmp_path: Path) -> None:
+async def test_repeating_a_rejoin_gives_the_same_identity(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
         await rejoin_cluster(world.data_dir, SETTINGS, ticket)
         first = world.data_dir.read_seed().me
@@ -89,7 +89,7 @@ async def test_the_same_ticket_gives_the_same_member(tmp_path: Path) -> None:
         assert world.data_dir.read_seed().me == first and world.ids() == {"a", first}
 
 
-async def test_a_ticket_that_a_power_cut_brought_back_is_over(tmp_path: Path) -> None:
+async def test_a_used_rejoin_record_that_reappears_after_a_power_cut_is_discarded(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
         whole = world.data_dir.rejoin_record.read_bytes()
         await rejoin_cluster(world.data_dir, SETTINGS, ticket)
@@ -98,7 +98,7 @@ async def test_a_ticket_that_a_power_cut_brought_back_is_over(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("how", ["removed", "revoked"])
-async def test_a_removed_member_stays_out(tmp_path: Path, how: str) -> None:
+async def test_a_removed_or_revoked_member_cannot_rejoin(tmp_path: Path, how: str) -> None:
     async with returning(tmp_path) as (world, ticket):
         old = world.issued["b"].fingerprint
         await world.epoch.value(c.CertRevoke(old) if how == "revoked" else c.MemberRemove("b"))
@@ -108,7 +108,7 @@ async def test_a_removed_member_stays_out(tmp_path: Path, how: str) -> None:
         assert world.ids() == before and (world.data_dir.path / "raft" / "journal.00000001").exists()
 
 
-async def test_only_a_member_is_asked(tmp_path: Path) -> None:
+async def test_a_node_rejoins_only_through_an_authenticated_member(tmp_path: Path) -> None:
     async with returning(tmp_path) as (world, ticket):
         KeyRing.make_empty(world.data_dir.cluster_key)
         stranger = replace(ticket, others=(Other("f" * 64, "127.0.0.1", ticket.others[0].port),))
@@ -120,7 +120,7 @@ async def test_only_a_member_is_asked(tmp_path: Path) -> None:
         assert "b" not in world.ids()
 
 
-def test_a_member_that_knows_no_others_has_no_ticket(tmp_path: Path) -> None:
+def test_a_member_without_peers_writes_no_rejoin_record(tmp_path: Path) -> None:
     world = Returning(tmp_path)
     spec = c.MemberSpec("b", "b", "127.0.0.1", 1, 1, 1, world.issued["b"].fingerprint)
     world.data_dir.write_seed(Seed("files", CLUSTER, "b", (spec,), 3, "ssh-ed25519 AAAA", "00", "00"))
@@ -143,7 +143,7 @@ def signed(request: joining.ReturnRequest, old: bytes, new: bytes) -> joining.Re
     (lambda world, r, old, new: signed(replace(r, member="a"), old, new), NOT_LISTED),
     (lambda world, r, old, new: signed(replace(r, clock_ms=5), old, new), "clock differs"),
 ], ids=["passed on", "another key", "not its new key", "changed on the way", "another member", "old"])
-async def test_what_a_request_must_prove(tmp_path: Path, change: Change, why: str) -> None:
+async def test_an_invalid_rejoin_request_is_refused(tmp_path: Path, change: Change, why: str) -> None:
     world = Returning(tmp_path)
     await world.begin(1)
     admitting = world.admitting()

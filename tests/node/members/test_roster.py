@@ -76,13 +76,13 @@ def test_only_a_removed_member_gets_a_removal_notice_whatever_its_certificate(wo
     assert "no certificate that" in world.roster.endorsed("id-n9", certs.der_of_pem(stranger.certificate), ())
 
 
-def test_a_revoked_certificate_is_gone_though_its_member_stays(world: World) -> None:
+def test_a_revoked_certificate_is_unlisted_but_its_member_remains(world: World) -> None:
     world.ok(c.CertRevoke(MEMBERS[1].fingerprint))
     assert MEMBERS[1].fingerprint not in world.roster.directory() and world.gone[-1] == {MEMBERS[1].id}
     assert len(world.roster.rows()) == 3
 
 
-def test_introductions_add_until_the_own_state_is_as_new(world: World, tmp_path: Path) -> None:
+def test_introductions_add_certificates_until_the_local_state_catches_up(world: World, tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     other = World(tmp_path / "other")
     other.ok(BOOTSTRAP)
@@ -97,7 +97,7 @@ def test_introductions_add_until_the_own_state_is_as_new(world: World, tmp_path:
     assert "4" * 64 not in world.roster.directory(), "the own state is as new now and does not list it"
 
 
-def test_an_introduction_older_than_the_own_state_is_passed_over(world: World, tmp_path: Path) -> None:
+def test_an_introduction_older_than_the_local_state_is_ignored(world: World, tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
     other = World(tmp_path / "other")
     other.ok(BOOTSTRAP)
@@ -118,13 +118,13 @@ def test_a_malformed_introduction_drops_the_link(world: World, body: bytes) -> N
         world.roster.introduced("id-n2", body)
 
 
-def test_an_introduction_of_a_later_format_is_passed_over(world: World) -> None:
+def test_an_introduction_in_a_newer_format_is_ignored(world: World) -> None:
     before = world.roster.directory()
     world.roster.introduced("id-n2", msgpack.packb([2, {"index": 99}, "anything", 4]))
     assert world.roster.directory() == before
 
 
-def test_what_a_member_runs_is_as_of_its_last_boot(world: World) -> None:
+def test_the_version_of_a_member_comes_from_its_last_boot(world: World) -> None:
     assert {row.version for row in world.roster.rows()} == {""}
     world.ok(c.MemberBoot(ME.id, b"nonce", "7.1", 3))
     row = next(row for row in world.roster.rows() if row.id == ME.id)
@@ -159,7 +159,7 @@ class Line:
         return self.world.roster.endorsed(member or self.member, certs.der_of_pem(certificate), chain_of(certificate))
 
 
-def test_an_endorsed_certificate_counts_for_contact_until_the_own_state_lists_it(world: World) -> None:
+def test_an_endorsed_certificate_is_trusted_before_the_local_state_lists_it(world: World) -> None:
     line = Line(world, 3)
     first, second, third = line.fingerprints
     world.gone.clear()
@@ -176,7 +176,7 @@ def test_an_endorsed_certificate_counts_for_contact_until_the_own_state_lists_it
 
 
 @pytest.mark.parametrize("how", ["revoked", "retired", "removed", "one between revoked", "itself revoked"])
-def test_a_member_that_is_known_to_be_gone_vouches_for_nobody_before_or_after(tmp_path: Path, how: str) -> None:
+def test_revocation_retirement_and_removal_invalidate_endorsements(tmp_path: Path, how: str) -> None:
     for before in (True, False):
         folder = tmp_path / str(before)
         folder.mkdir()
@@ -205,7 +205,7 @@ def test_a_member_that_is_known_to_be_gone_vouches_for_nobody_before_or_after(tm
         assert third not in world.roster.directory()
 
 
-def test_a_member_vouches_for_itself_alone(world: World) -> None:
+def test_a_member_can_endorse_only_its_own_certificates(world: World) -> None:
     line = Line(world, 2)
     assert "another member" in line.show(member=MEMBERS[2].id) and "another member" in line.show(member="id-n9")
     thief = Line(world, 1, MEMBERS[2].id).held[0]

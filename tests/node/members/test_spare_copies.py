@@ -43,7 +43,7 @@ def flip(path: Path, at: int = 200, count: int = 20) -> None:
 
 
 @pytest.mark.parametrize("name", COPIED)
-def test_a_damaged_file_is_taken_from_the_copy(member: DataDir, name: str) -> None:
+def test_a_damaged_file_is_restored_from_its_spare_copy(member: DataDir, name: str) -> None:
     before = contents(member)
     for damage in (lambda path: flip(path), lambda path: path.write_bytes(b"")):
         damage(member.path / name)
@@ -57,7 +57,7 @@ def test_a_damaged_file_is_taken_from_the_copy(member: DataDir, name: str) -> No
     assert bool(kept) == (name != "keys/node.key"), "private keys are not kept aside"
 
 
-def test_one_bit_that_leaves_the_seed_readable_is_found(member: DataDir) -> None:
+def test_a_bit_flip_that_leaves_the_seed_readable_is_repaired(member: DataDir) -> None:
     seed = member.read_seed()
     before = member.seed.read_bytes()
     flipped = format(int(seed.cluster_id[0], 16) ^ 1, "x") + seed.cluster_id[1:]
@@ -67,7 +67,7 @@ def test_one_bit_that_leaves_the_seed_readable_is_found(member: DataDir) -> None
     assert member.seed.read_bytes() == before
 
 
-def test_what_was_rewritten_or_written_by_another_version_is_left(member: DataDir) -> None:
+def test_a_rewritten_seed_or_one_in_a_newer_format_is_not_replaced(member: DataDir) -> None:
     cluster_id = member.read_seed().cluster_id.encode()
     member.seed.write_bytes(member.seed.read_bytes().replace(cluster_id, b"0123456789abcdef"))
     before = contents(member)
@@ -79,13 +79,13 @@ def test_what_was_rewritten_or_written_by_another_version_is_left(member: DataDi
         member.read_seed()
 
 
-def test_a_lost_cluster_key_is_asked_for_if_there_is_anybody_to_ask(member: DataDir) -> None:
+def test_a_damaged_cluster_key_is_cleared_if_peers_can_supply_it(member: DataDir) -> None:
     flip(member.cluster_key, 20)
     restore_identity_files(member)
     assert KeyRing.load(member.cluster_key).names() == []
 
 
-def test_alone_a_damaged_cluster_key_is_left(member: DataDir) -> None:
+def test_a_member_without_peers_keeps_its_damaged_cluster_key(member: DataDir) -> None:
     assert write_spare(member, ())
     flip(member.cluster_key, 20)
     before = member.cluster_key.read_bytes()
@@ -93,7 +93,7 @@ def test_alone_a_damaged_cluster_key_is_left(member: DataDir) -> None:
     assert member.cluster_key.read_bytes() == before
 
 
-def test_a_damaged_copy_is_none_and_damage_is_not_copied(member: DataDir) -> None:
+def test_a_damaged_spare_is_ignored_and_damaged_files_are_not_copied_to_it(member: DataDir) -> None:
     flip(member.spare)
     assert read_spare(member) is None
     restore_identity_files(member)
@@ -101,7 +101,7 @@ def test_a_damaged_copy_is_none_and_damage_is_not_copied(member: DataDir) -> Non
     assert not write_spare(member, OTHERS) and read_spare(member) is None
 
 
-def test_what_is_kept_aside_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_folder_of_damaged_files_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(damaged_files, "MAX_ASIDE_BYTES", 100)
     monkeypatch.setattr(damaged_files, "MAX_ASIDE_FILES", 5)
     folder = tmp_path / "damaged"

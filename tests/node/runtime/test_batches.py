@@ -32,7 +32,7 @@ async def test_items_go_out_in_order_and_in_batches(autojump_clock: MockClock) -
     assert [number for batch in sent for number in batch] == list(range(25))
 
 
-async def test_what_cannot_be_sent_stays_and_the_oldest_go_beyond_the_bound() -> None:
+async def test_unsent_items_are_kept_and_the_oldest_are_dropped_at_the_limit() -> None:
     sent: list[int] = []
     reachable = False
 
@@ -51,7 +51,7 @@ async def test_what_cannot_be_sent_stays_and_the_oldest_go_beyond_the_bound() ->
     assert sent == [3, 4, 5, 6, 7]
 
 
-async def test_what_is_added_while_sending_is_sent_too(autojump_clock: MockClock) -> None:
+async def test_items_added_during_a_flush_are_also_sent(autojump_clock: MockClock) -> None:
     sent: list[int] = []
 
     async def flush(batch: list[int]) -> None:
@@ -71,7 +71,7 @@ async def test_what_is_added_while_sending_is_sent_too(autojump_clock: MockClock
         nursery.cancel_scope.cancel()
 
 
-async def test_a_steady_stream_is_sent_once_a_delay_however_slow_the_sending_is(autojump_clock: MockClock) -> None:
+async def test_a_steady_stream_is_flushed_once_per_interval_even_if_flushes_are_slow(autojump_clock: MockClock) -> None:
     """Else strangers could write a record with each commit, and each read would cost an entry more."""
     batches: list[tuple[float, list[float]]] = []
 
@@ -92,7 +92,7 @@ async def test_a_steady_stream_is_sent_once_a_delay_however_slow_the_sending_is(
     assert all(at - batch[0] == 1 for at, batch in batches), "the oldest waits for the delay, and no longer"
 
 
-async def test_finishing_does_not_wait_for_what_others_go_on_adding() -> None:
+async def test_finish_does_not_wait_for_items_that_are_added_later() -> None:
     sent: list[int] = []
 
     async def flush(batch: list[int]) -> None:

@@ -52,7 +52,7 @@ async def test_a_boot_is_repeated_until_the_old_sessions_have_ended() -> None:
     assert await epoch.begin() == 7 and boots == boots[:1] * 3
 
 
-async def test_a_stale_epoch_is_over() -> None:
+async def test_a_stale_epoch_rejection_ends_the_epoch() -> None:
     epoch = Epoch(FakeDriver(STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()
     assert await epoch.execute(NoOp()) == STALE and epoch.over.is_set()
@@ -72,7 +72,7 @@ async def test_a_command_waits_for_the_first_boot_within_its_deadline(
     assert await epoch.execute(NoOp()) == Outcome(4)
 
 
-async def test_a_command_of_a_level_that_is_not_in_force_is_not_even_proposed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_command_above_the_current_feature_level_is_not_proposed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(levels, "CURRENT", FEATURES)
     level = NEXT - 1
     done = Outcome(4)
@@ -84,7 +84,8 @@ async def test_a_command_of_a_level_that_is_not_in_force_is_not_even_proposed(mo
     assert await epoch.execute(MarkedMkdir(1, (b"d",), None, "m")) == done
 
 
-async def test_an_epoch_is_over_also_when_the_outcome_is_unknown(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_stale_epoch_ends_even_if_the_outcome_of_the_command_is_unknown(
+        autojump_clock: trio.testing.MockClock) -> None:
     epoch = Epoch(FakeDriver(OutcomeUnknown("?"), STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()
     with pytest.raises(OutcomeUnknown):
@@ -92,7 +93,7 @@ async def test_an_epoch_is_over_also_when_the_outcome_is_unknown(autojump_clock:
     assert epoch.over.is_set()
 
 
-async def test_a_node_invites_no_clients_between_two_epochs() -> None:
+async def test_a_node_is_not_ready_between_two_epochs() -> None:
     epoch = Epoch(FakeDriver(STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()
     node = SimpleNamespace(

@@ -44,7 +44,7 @@ async def apply(index: int, value: Any = None, error: Exception | None = None) -
     return value
 
 
-async def test_a_line_has_the_id_who_what_and_the_index(caplog):
+async def test_a_line_has_the_operation_id_user_path_and_raft_index(caplog):
     caplog.set_level(logging.INFO)
     begun = Begun(9, 0, 0o644, Base(0, EMPTY, []))
     assert await told(apply(1234, begun), BeginUpload(41, (b"a", b"b\n"))) is begun
@@ -59,7 +59,7 @@ async def test_a_line_has_the_id_who_what_and_the_index(caplog):
 @pytest.mark.parametrize(("error", "outcome"), [
     (Rejected(Code.EXISTS, "x"), "exists"), (NoQuorum("x"), "no quorum"), (OutcomeUnknown("x"), "outcome unknown"),
     (RaftmftError("x"), "failed"), (KeyError("x"), "internal")])
-async def test_each_end_has_its_word(error, outcome, caplog):
+async def test_each_kind_of_error_is_logged_with_its_outcome(error, outcome, caplog):
     caplog.set_level(logging.INFO)
     with pytest.raises(type(error)):
         await told(apply(7, error=error))
@@ -80,7 +80,7 @@ async def test_a_step_reports_the_index_of_its_command(caplog):
     assert [(r.levelname, r.fields["outcome"], r.fields["index"]) for r in caplog.records] == [("INFO", "exists", 8)]
 
 
-async def test_two_at_once_do_not_take_each_others_index(caplog):
+async def test_concurrent_operations_log_their_own_raft_index(caplog):
     caplog.set_level(logging.INFO)
     async with trio.open_nursery() as nursery:
         for index in range(1, 20):
@@ -102,7 +102,7 @@ async def test_a_line_has_only_the_fields_of_its_request_and_a_bounded_id(messag
                              "index": 1, "outcome": "ok", **expected}
 
 
-def test_nothing_is_logged_below_the_level_or_about_reads_and_bytes(caplog):
+def test_reads_chunk_operations_and_lines_below_the_log_level_are_not_logged(caplog):
     caplog.set_level(logging.INFO)
     assert oplog.is_logged("fs.publish") and not oplog.is_logged("fs.checkpoint")
     for operation in ("chunk.put", "fs.stat", "fs.list", "read.end", "load"):

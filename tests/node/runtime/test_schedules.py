@@ -150,7 +150,7 @@ async def test_a_schedule_that_the_previous_release_cannot_parse_needs_level_13(
 
 
 @pytest.mark.parametrize("schedule", ["every 1h", "0 * * * *", "0 0 * * * * Europe/Berlin"])
-def test_a_run_is_at_or_before_its_own_time_and_not_after_it(schedule: str) -> None:
+def test_last_run_includes_the_given_time_and_run_after_excludes_it(schedule: str) -> None:
     assert [schedules.last_run(schedule, MIDNIGHT_MS + step) - MIDNIGHT_MS for step in (-1, 0)] == [-HOUR_MS, 0]
     assert [schedules.run_after(schedule, MIDNIGHT_MS + step) - MIDNIGHT_MS for step in (-1, 0)] == [0, HOUR_MS]
 
@@ -197,7 +197,7 @@ async def test_schedules_continue_after_a_clock_was_ahead(site: Site, schedule: 
     assert await site.runs(ahead_ms) == [ahead_ms]
 
 
-async def test_what_was_set_with_a_clock_that_was_ahead_runs_after_the_correction(site: Site) -> None:
+async def test_a_schedule_set_while_the_clock_was_ahead_runs_after_the_correction(site: Site) -> None:
     site.now_ms += 20 * DAY_MS
     await site.schedule_all("0 6 * * *")
     assert await site.runs(10 * HOUR_MS, DAY_MS, 30 * HOUR_MS) == [30 * HOUR_MS]

@@ -11,7 +11,7 @@ from raftmft.node.runtime.space_gate import LOGIN_BURST, LOGIN_EVERY_S, NO_SPACE
 from raftmft.node.services.failure_limits import COUNT_S, Failed, FailureLimiter
 
 
-def test_a_shortage_ends_at_more_space_than_it_begins():
+def test_the_shortage_thresholds_have_hysteresis():
     shortage = Shortage.NONE
     assert [shortage := judge(floors, shortage) for floors in (4.1, 3.9, 2.9, 3.2, 4.1, 4.6)] == [0, 1, 2, 2, 1, 0]
 

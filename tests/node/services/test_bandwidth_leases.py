@@ -63,7 +63,7 @@ def test_there_are_rounds_only_while_there_is_demand() -> None:
 
 
 @pytest.mark.parametrize("fate", ["follows", "cut off", "deposed meanwhile"])
-def test_nobody_else_leases(fate: str) -> None:
+def test_only_a_confirmed_leader_grants_leases(fate: str) -> None:
     assert leased(Raft(fate)) == []
 
 

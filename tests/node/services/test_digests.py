@@ -18,7 +18,7 @@ from tests.support.core.machine_world import World
 MD5 = "00" * 16
 
 
-def test_what_was_asked_for_last_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cache_is_bounded_and_keeps_the_most_recently_used_digests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(digests, "MAX_FILES", 3)
     kept = Digests()
     for file in range(3):
@@ -33,7 +33,7 @@ def test_what_was_asked_for_last_is_kept(monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.mark.parametrize(("algorithm", "digest"), [
     ("md5", "zz" * 16), ("md5", "00"), ("md5", "00" * 99), ("x" * 999, MD5)])
-def test_what_is_no_digest_is_refused(algorithm: str, digest: str) -> None:
+def test_an_invalid_digest_is_refused(algorithm: str, digest: str) -> None:
     kept = Digests()
     with pytest.raises(ValueError):
         kept.add(1, 1, algorithm, digest)

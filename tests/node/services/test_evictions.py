@@ -44,7 +44,8 @@ def apply(evictions: Evictions, command: Command, outcome: Outcome | None = None
 @pytest.mark.parametrize(("command", "ends"), [
     (UserRemove("ann"), [1, 3]), (UserSet("ann", enabled=False), [1, 3]), (UserSet("ann", enabled=True), []),
     (UserSet("ann", quota_bytes=1), []), (SessionKill(2), [2]), (SessionKill(7), [])])
-async def test_which_sessions_are_ended(command: Command, ends: list[int], autojump_clock: Any, caplog: Any) -> None:
+async def test_an_accepted_command_ends_exactly_the_affected_sessions(
+        command: Command, ends: list[int], autojump_clock: Any, caplog: Any) -> None:
     caplog.set_level("INFO")
     workers = FakeWorkers()
     users = dict(workers.worker.sessions)
@@ -61,7 +62,7 @@ async def test_which_sessions_are_ended(command: Command, ends: list[int], autoj
         nursery.cancel_scope.cancel()
 
 
-async def test_a_session_that_is_not_here_yet_is_looked_for_again_and_not_for_ever(autojump_clock: Any) -> None:
+async def test_the_eviction_of_an_unknown_session_is_retried_for_a_limited_time(autojump_clock: Any) -> None:
     workers = FakeWorkers()
     evictions = Evictions(workers, lambda network: None)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
@@ -77,7 +78,7 @@ async def test_a_session_that_is_not_here_yet_is_looked_for_again_and_not_for_ev
         nursery.cancel_scope.cancel()
 
 
-async def test_a_ban_ends_the_sessions_that_the_state_ended_and_what_has_not_logged_in(autojump_clock: Any) -> None:
+async def test_a_ban_ends_matching_sessions_and_unauthenticated_connections(autojump_clock: Any) -> None:
     workers, cut, killed = FakeWorkers(), [], []
     workers.worker.half_open = {5: ("192.0.2.7:1", 0.0), 6: ("192.0.3.7:1", 0.0), 7: ("[::ffff:192.0.2.8]:1", 0.0)}
 

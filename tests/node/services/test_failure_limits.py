@@ -40,7 +40,7 @@ def test_identical_failures_are_counted_and_do_not_hide_a_different_one() -> Non
     assert (limiter.ready[2].path, limiter.ready[2].detail, limiter.ready[2].times) == (path("a"), "full", 999)
 
 
-def test_the_excess_of_a_session_is_one_count_that_its_end_releases() -> None:
+def test_excess_failures_are_recorded_as_one_count_when_the_session_ends() -> None:
     limiter = FailureLimiter()
     for name in range(SESSION_RATE.burst + 50):
         limiter.add(failed(name), 0)
@@ -52,7 +52,7 @@ def test_the_excess_of_a_session_is_one_count_that_its_end_releases() -> None:
 
 
 @pytest.mark.parametrize(("users", "rate"), [(1, USER_RATE), (5000, NODE_RATE)])
-def test_reconnecting_gains_nothing_and_the_total_is_kept(users: int, rate: limits.Rate) -> None:
+def test_reconnecting_does_not_bypass_the_limit_and_all_failures_are_counted(users: int, rate: limits.Rate) -> None:
     limiter, records = FailureLimiter(), list[Failed]()
     for session in range(1, 5001):
         now_s = session / 50

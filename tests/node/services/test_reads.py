@@ -80,7 +80,7 @@ async def test_the_end_of_a_read_is_recorded_within_a_second_and_after_its_open(
 
 @pytest.mark.parametrize(("trouble", "applies"), [
     (NoQuorum("no quorum"), False), (OutcomeUnknown("outcome unknown"), False), (OutcomeUnknown("unknown"), True)])
-async def test_what_cannot_be_recorded_waits_and_is_recorded_once(
+async def test_opens_are_recorded_exactly_once_after_failed_commits(
         log: Log, reads: Reads, autojump_clock: trio.testing.MockClock, trouble: RaftmftError, applies: bool) -> None:
     relax(log)
     session = log.world.login()
@@ -100,8 +100,8 @@ async def test_what_cannot_be_recorded_waits_and_is_recorded_once(
         assert len([size for size in log.batches() if size == 3]) > 2, "proposed again and again, recorded once"
 
 
-async def test_beyond_the_bound_opens_are_strict_and_none_is_dropped(log: Log, reads: Reads,
-                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_opens_become_strict_instead_of_being_dropped_when_the_queue_is_full(
+        log: Log, reads: Reads, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "MAX_WAITING", 2)
     relax(log)
     session = log.world.login()
@@ -112,7 +112,7 @@ async def test_beyond_the_bound_opens_are_strict_and_none_is_dropped(log: Log, r
     assert len(log.records()) == 3
 
 
-async def test_many_go_at_once_in_batches_of_a_bounded_size(
+async def test_full_batches_are_committed_immediately_and_have_a_bounded_size(
         log: Log, reads: Reads, monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.testing.MockClock) -> None:
     monkeypatch.setattr(module, "RECORDS_AT_ONCE", 4)
     relax(log)
@@ -133,7 +133,7 @@ async def test_many_go_at_once_in_batches_of_a_bounded_size(
     assert log.batches()[3:] == [1, 1]
 
 
-async def test_a_switch_while_an_open_waits_for_its_barrier(log: Log, reads: Reads) -> None:
+async def test_an_open_uses_the_audit_mode_that_applies_after_its_barrier(log: Log, reads: Reads) -> None:
     relax(log)
     session = log.world.login()
     log.at_barrier = lambda: relax(log, "strict")
@@ -143,7 +143,7 @@ async def test_a_switch_while_an_open_waits_for_its_barrier(log: Log, reads: Rea
     assert (await open_file(reads, session, path("f")))["open"] == -1
 
 
-async def test_what_a_session_has_open_is_settled_before_a_command_that_refers_to_it(log: Log, reads: Reads) -> None:
+async def test_pending_opens_are_committed_before_a_command_that_refers_to_them(log: Log, reads: Reads) -> None:
     relax(log)
     one, two = log.world.login(), log.world.login()
     value = await open_file(reads, one, path("f"))
@@ -154,7 +154,7 @@ async def test_what_a_session_has_open_is_settled_before_a_command_that_refers_t
     log.world.ok(c.SetStat(one, (), c.Attrs(mode=0o600), file=value["file"]))
 
 
-async def test_refusals_are_as_the_command_gives_them_and_nothing_waits(log: Log, reads: Reads) -> None:
+async def test_a_refused_relaxed_open_has_the_usual_error_and_queues_no_record(log: Log, reads: Reads) -> None:
     relax(log)
     session = log.world.login()
     for name, code in (("none", Code.NOT_FOUND), ("", Code.IS_A_DIRECTORY)):
@@ -169,7 +169,7 @@ async def test_refusals_are_as_the_command_gives_them_and_nothing_waits(log: Log
     assert log.batches() == []
 
 
-async def test_numbers_go_on_where_the_process_before_left_them(log: Log, reads: Reads) -> None:
+async def test_open_ids_continue_after_a_restart(log: Log, reads: Reads) -> None:
     relax(log)
     await open_file(reads, log.world.login(), path("f"))
     await reads.finish()
@@ -180,7 +180,7 @@ async def test_numbers_go_on_where_the_process_before_left_them(log: Log, reads:
     assert len(log.records()) == 2
 
 
-async def test_the_state_learns_how_far_reads_have_got_and_when_there_are_none(
+async def test_a_member_reports_its_oldest_read_index_only_in_relaxed_mode(
         log: Log, reads: Reads, autojump_clock: trio.testing.MockClock) -> None:
     log.world.boot(ME)
     relax(log)

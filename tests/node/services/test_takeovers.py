@@ -35,7 +35,8 @@ def applied(takeovers: Takeovers, command: c.Command, value: dict[str, Any], no:
 BEGIN = c.BeginUpload(1, (b"f",))
 
 
-async def test_the_worker_that_writes_here_is_notified(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_local_worker_is_notified_when_its_upload_is_taken_over(
+        autojump_clock: trio.testing.MockClock) -> None:
     worker, gone = FakeWorker(), FakeWorker(trio.BrokenResourceError())
     workers: dict[int, Any] = {5: worker, 6: worker, 8: gone}
     takeovers = Takeovers(workers.get)

@@ -81,7 +81,7 @@ def test_an_unapplied_upload_blocks_its_name_its_file_and_its_directory(board: B
 
 
 @pytest.mark.parametrize("commands", [[c.Remove(1, (b"a",))], [c.UserAdd("ann")], [put(b"a")] * (MAX_UPLOADS + 1)])
-def test_anything_else_blocks_all_reads_until_it_is_applied(
+def test_other_commands_block_all_reads_until_they_are_applied(
         board: Board, reader: BoardReader, commands: list[c.Command]) -> None:
     for index, command in enumerate(commands, 1):
         board.note(index, command)

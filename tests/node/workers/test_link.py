@@ -127,7 +127,7 @@ async def test_a_malformed_request_fails_and_the_next_one_is_served(name: str, t
             nursery.cancel_scope.cancel()
 
 
-async def test_a_request_to_a_worker_that_dies_ends() -> None:
+async def test_a_request_fails_when_its_worker_dies() -> None:
     link, worker = pair()
 
     async def handler(message: Any, call: wire.Call) -> Any:
@@ -149,7 +149,7 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
 
 
 @pytest.mark.parametrize("reads", [True, False])
-async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool) -> None:
+async def test_replies_wait_a_limited_time_for_a_worker_that_does_not_read(reads: bool) -> None:
     link, worker = pair()
     link.stall_limit_s = 30 if reads else 0.01
 

@@ -41,7 +41,7 @@ async def test_a_stop_is_clean_though_a_worker_is_not_ready_yet() -> None:
     assert asked == ["drain", "drain"]
 
 
-async def test_what_was_moved_counts_on_when_workers_end() -> None:
+async def test_traffic_totals_survive_worker_restarts() -> None:
     seen: list[tuple[int, int]] = []
 
     def handle(worker: Worker, *_: object) -> None:

@@ -76,7 +76,7 @@ async def site(tmp_path: Path, slapd: Slapd) -> Site:
     return site
 
 
-async def test_only_a_proof_makes_an_account_of_the_template(site: Site, slapd: Slapd) -> None:
+async def test_only_a_successful_login_creates_an_account_from_the_template(site: Site, slapd: Slapd) -> None:
     slapd.person("Anna", sshPublicKey=KEY)
     await site.api.do("PATCH", CORP, {"template": ["quota_bytes=1KiB", "groups=all", "read_only=yes"]})
     assert not await site.by_password("anna", "wrong") and not await site.by_password("anna", "")
@@ -115,7 +115,7 @@ async def test_first_logins_at_once_share_one_account(site: Site, slapd: Slapd) 
     assert [session.user for session in site.machine.sessions.list()] == ["anna"] * 2
 
 
-async def test_groups_and_keys_follow_and_no_cache_brings_old_ones_back(site: Site, slapd: Slapd) -> None:
+async def test_group_and_key_changes_apply_and_a_stale_cache_does_not_revert_them(site: Site, slapd: Slapd) -> None:
     anna, new = slapd.person("anna", sshPublicKey=KEY), public_key()
     staff = slapd.group("staff", anna)
     await site.api.do("PATCH", CORP, {"cache_seconds": 3600, "group_map": [f"staff={staff}"]})
@@ -144,7 +144,7 @@ async def test_a_local_user_is_not_taken_over_even_if_added_during_the_login(sit
     assert site.account("anna") == before and site.machine.catalog.names("user") == ["anna"]
 
 
-async def test_an_account_ends_with_its_directory_and_no_other_takes_it(site: Site, slapd: Slapd) -> None:
+async def test_an_account_logs_in_only_through_its_own_directory(site: Site, slapd: Slapd) -> None:
     slapd.person("anna", sshPublicKey=KEY)
     for name, which in (("a", "uid=nobody"), ("z", "")):
         await site.api.do("POST", ALL, slapd.fields(name=name, bind_dn="", filter=which))
@@ -162,7 +162,7 @@ async def test_an_account_ends_with_its_directory_and_no_other_takes_it(site: Si
     assert await site.by_password("bert") and site.account("bert")["directory"] == "z"
 
 
-async def test_neither_key_nor_certificate_gets_round_the_directory(site: Site, slapd: Slapd) -> None:
+async def test_keys_and_certificates_do_not_bypass_the_directory_check(site: Site, slapd: Slapd) -> None:
     authority = asyncssh.generate_private_key("ssh-ed25519")
     certificate = authority.generate_user_certificate(
         asyncssh.import_public_key(KEY), "id", principals=["anna", "bert"]).export_certificate().decode()
@@ -179,7 +179,7 @@ async def test_neither_key_nor_certificate_gets_round_the_directory(site: Site, 
     assert await site.by_key("anna", certificate)
 
 
-async def test_a_refusal_is_a_guess_and_an_outage_is_none(site: Site, slapd: Slapd) -> None:
+async def test_a_refusal_counts_as_a_failed_attempt_but_an_outage_does_not(site: Site, slapd: Slapd) -> None:
     site.ok(c.UserAdd("local", hash_password("right")))
     slapd.stop()
     for attempt in (site.by_password, site.by_key):
@@ -227,7 +227,7 @@ async def test_only_an_administrators_decision_ends_sessions(site: Site, slapd: 
     assert [site.account(name) for name in dns] == before
 
 
-async def test_a_full_queue_is_not_the_local_users(site: Site) -> None:
+async def test_a_full_directory_queue_does_not_block_local_users(site: Site) -> None:
     site.ok(c.UserAdd("local", hash_password("right")))
     site.one.queue.directory.queue.places = site.one.queue.directory.queue.max_waiting = 0
     with pytest.raises(NotApplied, match="too many"):
@@ -235,7 +235,7 @@ async def test_a_full_queue_is_not_the_local_users(site: Site) -> None:
     assert await site.by_password("local")
 
 
-async def test_the_api_hides_the_bind_password_and_takes_back_what_it_shows(site: Site) -> None:
+async def test_the_api_hides_the_bind_password_and_accepts_its_own_output(site: Site) -> None:
     await site.api.do("PATCH", CORP, {"template": ['groups=["all", "staff"]', "read_only=yes", "quota_bytes=1k"]})
     stored, shown = site.machine.catalog.show("directory", "corp"), await site.api.get(CORP)
     assert SECRET not in repr(site.commands) and SECRET.encode() not in base64.b64decode(stored["sealed_secret"])

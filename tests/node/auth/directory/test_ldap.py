@@ -26,7 +26,7 @@ def ask(slapd: Slapd, name: str, password: str | None = "right", secret: str = S
 
 
 @pytest.mark.slow
-def test_only_the_right_password_is_a_proof_by_search_or_pattern(slapd: Slapd) -> None:
+def test_only_the_correct_password_authenticates_by_search_or_bind_pattern(slapd: Slapd) -> None:
     slapd.person("Anna", "grün²")
     for way in WAYS:
         assert ask(slapd, "anna", "grün²", **way).is_proven
@@ -67,7 +67,7 @@ def test_special_characters_in_a_name_are_literal(slapd: Slapd) -> None:
 
 
 @pytest.mark.slow
-def test_one_name_is_one_entry_and_one_entry_one_name(slapd: Slapd) -> None:
+def test_ambiguous_names_and_entries_with_several_names_are_refused(slapd: Slapd) -> None:
     slapd.person("anna")
     for twin in "ab":
         slapd.add(f"cn={twin},{PEOPLE}", "account", uid="anna", userPassword="right")
@@ -77,7 +77,7 @@ def test_one_name_is_one_entry_and_one_entry_one_name(slapd: Slapd) -> None:
 
 
 @pytest.mark.slow
-def test_groups_by_member_of_or_by_a_search_and_never_a_part_of_them(slapd: Slapd) -> None:
+def test_groups_come_from_member_of_or_a_search_and_truncated_results_are_refused(slapd: Slapd) -> None:
     anna, _ = slapd.person("anna"), slapd.person("bert")
     staff = slapd.group("staff", anna)
     unix = slapd.add(f"cn=unix,{GROUPS}", "posixGroup", gidNumber=7, memberUid="anna")
@@ -92,7 +92,7 @@ def test_groups_by_member_of_or_by_a_search_and_never_a_part_of_them(slapd: Slap
 
 
 @pytest.mark.slow
-def test_a_key_that_cannot_count_is_left_out_alone(slapd: Slapd) -> None:
+def test_unusable_keys_are_skipped_and_valid_ones_kept(slapd: Slapd) -> None:
     good = f'from="10.0.0.0/8" {public_key()}'
     slapd.person("anna", sshPublicKey=[good, "junk", f'command="ls" {public_key()}',
                                        f'expiry-time="20010101" {public_key()}'])
@@ -101,7 +101,7 @@ def test_a_key_that_cannot_count_is_left_out_alone(slapd: Slapd) -> None:
 
 
 @pytest.mark.slow
-def test_the_standing_of_an_account_is_known_without_a_bind(slapd: Slapd) -> None:
+def test_disabled_expired_and_locked_accounts_are_detected_without_a_user_bind(slapd: Slapd) -> None:
     for number, (attributes, word) in enumerate([
         ({"accountExpires": "0", "shadowExpire": "-1"}, ""), ({"accountExpires": str(2**63 - 1)}, ""),
         ({"userAccountControl": "514"}, "disabled"), ({"nsAccountLock": "TRUE"}, "disabled"),
@@ -126,7 +126,7 @@ def test_referrals_are_not_followed(slapd: Slapd) -> None:
 
 
 @pytest.mark.slow
-def test_wrong_settings_are_no_verdict_on_a_user(slapd: Slapd) -> None:
+def test_wrong_directory_settings_cause_an_error_instead_of_a_refused_login(slapd: Slapd) -> None:
     for name in ("anna", ""):
         for secret in ("wrong", ""):
             with pytest.raises(NotApplied, match="refused bind_dn"):

@@ -151,11 +151,11 @@ def test_lockouts_of_active_directory_and_389_end(slapd: Slapd) -> None:
     (0, "", {"2.16.840.1.113730.3.4.4": {"value": b"0"}}, "password must be changed"),
     (0, "", {"1.3.6.1.4.1.42.2.27.8.5.1": {"value": bytes.fromhex("308400000003810102")}}, "password must be changed"),
 ])
-def test_the_reason_for_a_refused_bind(code: int, message: str, controls: dict[str, Any], reason: str) -> None:
+def test_a_refused_bind_is_mapped_to_its_reason(code: int, message: str, controls: dict[str, Any], reason: str) -> None:
     assert reason_for({"result": code, "message": message, "controls": controls}).partition(";")[0] == reason
 
 
-def test_every_form_of_generalized_time() -> None:
+def test_every_form_of_generalized_time_is_parsed() -> None:
     expected = datetime(2030, 6, 1, 12, 30, tzinfo=UTC).timestamp()
     for text in ("20300601123000Z", "203006011230Z", "2030060112.5Z", "2030060112,50Z", "20300601123000.000Z",
                  "20300601122960Z", "2030060118+0530", "203006010730-05"):

@@ -46,7 +46,7 @@ class Pair:
             return None
 
 
-async def test_an_answer_counts_for_the_stated_time_and_no_longer(mock_clock: MockClock) -> None:
+async def test_a_cached_answer_expires_after_the_configured_time(mock_clock: MockClock) -> None:
     pair = Pair()
     assert await pair.proves(b"right")
     pair.down = "ab"
@@ -65,14 +65,15 @@ async def test_a_cached_answer_is_not_used_after_the_account_has_expired(mock_cl
 
 
 @pytest.mark.parametrize("guess", [b"wrong", b""])
-async def test_a_cached_password_cannot_be_guessed_while_nobody_counts(mock_clock: MockClock, guess: bytes) -> None:
+async def test_a_wrong_guess_during_an_outage_invalidates_the_cached_password(
+        mock_clock: MockClock, guess: bytes) -> None:
     pair = Pair()
     assert await pair.proves(b"right")
     pair.down = "ab"
     assert await pair.proves(guess) is None and await pair.proves(b"right") is None
 
 
-async def test_a_server_that_failed_is_asked_last_for_a_while_and_a_no_is_final(mock_clock: MockClock) -> None:
+async def test_a_failed_server_is_temporarily_tried_last_and_a_refusal_is_final(mock_clock: MockClock) -> None:
     pair = Pair(0)
     pair.down = "a"
     assert await pair.proves(b"right") and await pair.proves(b"wrong") is False and pair.asked == "abb"
