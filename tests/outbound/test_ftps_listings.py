@@ -107,7 +107,7 @@ def test_a_line_in_an_unknown_format_is_named_by_nlst_or_left_out(server: Script
     assert sum(bool(entry.left_out) for entry in remote.entries(b"")) == 3
 
 
-def test_links_and_special_files_in_mlsd(server: ScriptedServer) -> None:
+def test_links_and_special_files_are_recognized_in_mlsd(server: ScriptedServer) -> None:
     server.style = "mlsd"
     server.directories.add("/up")
     server.script["MLSD"] = sending("type=cdir; /", "type=unknown;size=0; pipe", *(
@@ -143,7 +143,7 @@ def test_truncation_is_recognized_in_other_languages_and_not_in_a_path() -> None
         assert not parsing.says_truncated(parsing.without_path(b"/in/trunk", text), 5)
 
 
-def test_an_empty_directory_is_told_from_one_that_cannot_be_read(server: ScriptedServer, remote: Remote) -> None:
+def test_an_empty_directory_is_distinguished_from_an_unreadable_one(server: ScriptedServer, remote: Remote) -> None:
     for answer in ("550 No data sets found.", "550 Directory is empty", sending(reply="550 No members found.")):
         server.script["LIST"] = answer
         assert list(remote.entries(b"")) == []

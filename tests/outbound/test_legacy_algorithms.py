@@ -60,7 +60,7 @@ def old_tls(version: ssl.TLSVersion, ciphers: str) -> ssl.SSLContext:
 
 
 @pytest.mark.filterwarnings("ignore::cryptography.utils.CryptographyDeprecationWarning")
-async def test_an_ssh_server_that_has_only_old_algorithms(tmp_path: Path) -> None:
+async def test_an_old_ssh_server_needs_the_legacy_algorithms_option(tmp_path: Path) -> None:
     has_dsa = b"ssh-dss" in subprocess.check_output(["ssh", "-Q", "key"])  # OpenSSH 10 has none
     signature = "ssh-dss" if has_dsa else "ssh-rsa"
     settings = ["KexAlgorithms diffie-hellman-group1-sha1", "Ciphers 3des-cbc,aes128-cbc", "MACs hmac-md5",
@@ -95,7 +95,7 @@ def test_current_ssh_algorithms_are_preferred_and_may_need_no_mac() -> None:
 
 @pytest.mark.parametrize(("version", "cipher", "name"), [
     (ssl.TLSVersion.TLSv1, "AES128-SHA", "TLSv1"), (ssl.TLSVersion.TLSv1_2, "CAMELLIA128-SHA", "TLSv1.2")])
-def test_an_ftps_server_that_has_only_old_tls(version: ssl.TLSVersion, cipher: str, name: str) -> None:
+def test_an_old_ftps_server_needs_the_legacy_algorithms_option(version: ssl.TLSVersion, cipher: str, name: str) -> None:
     with ScriptedServer(old_tls(version, cipher)) as server:
         assert f"{OPTION} to accept them (it offers {name} with {cipher};" in handshake_error(server.endpoint)
         with pytest.raises(RemoteError, match=OPTION):

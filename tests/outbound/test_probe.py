@@ -63,12 +63,12 @@ async def test_the_node_gets_the_findings_of_its_process(implicit_ftps_partner: 
     assert list((await probe(implicit_ftps_partner.endpoint)).passed) == STEPS
 
 
-def test_a_closed_port(each_partner: Partner, closed_port: int) -> None:
+def test_a_closed_port_fails_the_connect_step(each_partner: Partner, closed_port: int) -> None:
     fails(each_partner.endpoint, "connect", "refuses the connection; check the port", port=closed_port)
 
 
-def test_a_port_of_another_protocol(sftp_partner: Partner, ftps_partner: Partner, implicit_ftps_partner: Partner,
-                                    s3_partner: Partner) -> None:
+def test_a_port_of_another_protocol_fails_the_handshake_with_advice(
+        sftp_partner: Partner, ftps_partner: Partner, implicit_ftps_partner: Partner, s3_partner: Partner) -> None:
     sftp, explicit, implicit, s3 = (replace(partner.endpoint, peek_limit_s=60)
                                     for partner in (sftp_partner, ftps_partner, implicit_ftps_partner, s3_partner))
     for endpoint in (explicit, implicit, s3):
@@ -144,21 +144,22 @@ def test_a_client_certificate_without_the_usage_is_named(tmp_path: Path, version
         fails(endpoint, "login", "and the password$", client_certificate=usable.decode(), password="wrong")
 
 
-def test_a_wrong_login(sftp_partner: Partner, ftps_partner: Partner, s3_partner: Partner) -> None:
+def test_wrong_credentials_fail_the_login_step(
+        sftp_partner: Partner, ftps_partner: Partner, s3_partner: Partner) -> None:
     fails(sftp_partner.endpoint, "login", "refused the login", key="", password="wrong")
     fails(ftps_partner.endpoint, "login", "530 Login incorrect.*check the user and the password", password="wrong")
     fails(s3_partner.endpoint, "login", "secret key does not match", password="wrong")
     fails(s3_partner.endpoint, "login", "does not know the access key", user="wrong")
 
 
-def test_a_missing_directory_or_bucket(sftp_partner: DirectoryPartner, ftps_partner: DirectoryPartner,
-                                       s3_partner: BucketPartner) -> None:
+def test_a_missing_directory_or_bucket_is_named(
+        sftp_partner: DirectoryPartner, ftps_partner: DirectoryPartner, s3_partner: BucketPartner) -> None:
     for partner in (sftp_partner, ftps_partner):
         fails(partner.endpoint, "directory", "missing does not exist", directory="missing")
     fails(s3_partner.endpoint, "directory", "the bucket missing does not exist", bucket="missing")
 
 
-def test_a_wrong_region_and_a_key_that_may_not_list(s3_proxy: FaultyProxy) -> None:
+def test_a_wrong_region_and_a_missing_list_permission_are_explained(s3_proxy: FaultyProxy) -> None:
     endpoint = on_minio(s3_proxy.minio, s3_proxy.port).endpoint
     s3_proxy.inject(s3_error(301, "PermanentRedirect", headers={"x-amz-bucket-region": "eu-central-1"}), times=1)
     fails(endpoint, "login", "in the region eu-central-1; set that")
@@ -166,13 +167,13 @@ def test_a_wrong_region_and_a_key_that_may_not_list(s3_proxy: FaultyProxy) -> No
     fails(endpoint, "list", "allow s3:GetObject and s3:ListBucket")
 
 
-def test_blocked_passive_ports(closed_port: int) -> None:
+def test_a_blocked_passive_port_fails_the_list_step(closed_port: int) -> None:
     with ScriptedServer() as server:
         server.script["EPSV"] = f"229 Passive (|||{closed_port}|)"
         fails(server.endpoint, "list", f"passive port {closed_port} cannot be reached .* firewalls")
 
 
-def test_a_server_that_stops_answering() -> None:
+def test_a_server_that_stops_responding_times_out() -> None:
     with ScriptedServer() as server:
         server.script["PASS"] = lambda session, password: None
         result: Any = probing.probe(server.endpoint, max_probe_s=0.05)

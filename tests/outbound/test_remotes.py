@@ -95,7 +95,7 @@ def test_a_file_that_changes_during_a_read_is_not_taken(each_partner: Partner, r
     assert LARGE.startswith(received)
 
 
-def test_what_is_missing_is_reported_as_missing(each_partner: Partner, remote: Remote) -> None:
+def test_missing_files_and_directories_are_reported_as_not_found(each_partner: Partner, remote: Remote) -> None:
     each_partner.put("a", b"content")
     each_partner.put("ab", b"content")
     entry = entry_of(remote, b"a")

@@ -82,7 +82,7 @@ def test_attributes_that_a_listing_lacks_are_requested(server: ScriptedSftp, lis
 
 
 @pytest.mark.parametrize("code", [sftp.FX_NO_SUCH_FILE, sftp.FX_PERMISSION_DENIED, sftp.FX_OP_UNSUPPORTED])
-def test_without_stat_and_attributes_the_listing_decides(server: ScriptedSftp, code: int) -> None:
+def test_a_file_is_pulled_from_a_server_without_stat_or_attributes(server: ScriptedSftp, code: int) -> None:
     server.listed_flags, server.stat_refusal = 0, code
     assert_pulled(server, Entry(b"a", False, 0, None))
 
