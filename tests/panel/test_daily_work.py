@@ -43,7 +43,7 @@ def deeds(cluster, name="ann"):
 
 
 @ONE_NODE
-def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
+def test_an_administrator_accepts_an_invitation_and_signs_in_again_by_keyboard(stranger, cluster):
     page = stranger
     page.goto(invite(cluster, "zoë", "operator"))
     seed = page.locator("#seed").inner_text()
@@ -81,7 +81,7 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     expect(page.get_by_text("You have been signed out.")).to_be_visible()
 
 
-def test_files_their_copies_uploads_charts_and_a_drained_member(page, cluster, ann, tmp_path):
+def test_the_panel_shows_files_copies_uploads_and_charts_and_drains_a_member(page, cluster, ann, tmp_path):
     (tmp_path / "may.csv").write_bytes(os.urandom(2_500_000))
     with open(tmp_path / "big.iso", "wb") as file:
         file.truncate(1 << 30)
@@ -120,7 +120,7 @@ def test_files_their_copies_uploads_charts_and_a_drained_member(page, cluster, a
 
 
 @SHARED_TAB
-def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
+def test_a_user_is_added_logs_in_and_is_disconnected_and_removed(page, cluster):
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     visit(page, "users")
     dialog = begin(page, "Add user", {"Name": "acme", "Public keys": key, "Password": "sesame", "Quota": "lots"})
@@ -165,7 +165,7 @@ def test_the_host_is_checked(page):
 
 
 @SHARED_TAB
-def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
+def test_downloaded_backups_and_audit_logs_pass_cli_verification(page, cluster):
     for place, link, check in (("backups", "Download backup", ("backup", "verify")),
                                ("audit", "Full log", ("audit", "verify", "--file"))):
         visit(page, place)
@@ -177,7 +177,7 @@ def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
 
 
 @SHARED_TAB
-def test_the_less_usual_actions(page, cluster):
+def test_the_panel_manages_cas_keys_bans_tokens_and_administrators(page, cluster):
     visit(page, "authorities")
     do(page, "Add CA", {"Name": "ca", "Public key": key_line(7)})
     do(page, "Revoke: ca", {"Serial number": str(2**64 - 3), "Type ca to confirm": "ca"})

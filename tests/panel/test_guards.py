@@ -30,7 +30,7 @@ def ann(cluster):
     return Person(cluster, "ann").enrolled()
 
 
-def test_a_stranger_gets_the_page_and_nothing_else(cluster, ann):
+def test_an_unauthenticated_client_gets_only_the_static_page(cluster, ann):
     nobody = Person(cluster)
     front = nobody.ask("GET", "/")
     policy = front.headers["content-security-policy"]
@@ -44,7 +44,7 @@ def test_a_stranger_gets_the_page_and_nothing_else(cluster, ann):
         assert nobody.ask("GET", path).status == 404
 
 
-def test_a_role_counts_at_once_on_every_member(cluster):
+def test_a_role_change_applies_on_other_members_immediately(cluster):
     person = Person(cluster).enrolled("viewer")
     assert person.ask("POST", "/api/v1/users", {"name": "by-role"}).status == 403
     cluster.run("admin", "set-role", person.name, "operator")
@@ -54,7 +54,7 @@ def test_a_role_counts_at_once_on_every_member(cluster):
 
 
 @pytest.mark.parametrize("end", ["sign-out", "disable", "reset", "remove"])
-def test_an_old_cookie_opens_no_member_and_its_stream_ends(cluster, end):
+def test_a_revoked_cookie_is_refused_by_every_member_and_its_stream_ends(cluster, end):
     person = Person(cluster).enrolled()
     kept = dict(person.cookies)
     assert person.is_in() == {True}
@@ -68,7 +68,7 @@ def test_an_old_cookie_opens_no_member_and_its_stream_ends(cluster, end):
     assert person.is_in() == {False}
 
 
-def test_no_other_secret_is_a_cookie_and_a_cookie_is_no_token(cluster, ann):
+def test_forged_cookies_are_refused_and_cookies_and_tokens_are_not_interchangeable(cluster, ann):
     forger, ((name, real),) = Person(cluster), ann.cookies.items()
     token = cluster.run("admin-token", "create", "no-cookie", "--role", "admin").stdout.decode().strip()
     for value in (real[:-8] + "A" * 8, real[:-1], "", "\xff", token, invite(cluster, "not-yet").partition("=")[2]):
@@ -115,12 +115,12 @@ def test_wrong_passwords_are_delayed_and_lock_nobody_out(cluster):
 @pytest.mark.parametrize("headers", [
     {"x_raftmft_panel": None}, {"sec_fetch_site": "cross-site"}, {"sec_fetch_site": "same-site"}, {"origin": "null"},
     {"origin": "http://127.0.0.1:1"}])
-def test_a_cookie_counts_for_the_panel_alone(ann, headers):
+def test_a_cookie_is_accepted_only_in_requests_from_the_panel(ann, headers):
     assert ann.ask("POST", "/api/v1/users", {"name": "forged"}, **headers).status == 401
     assert ann.ask("POST", "/panel/sign-out", **headers).status == 403
 
 
-def test_a_page_at_another_port_of_the_same_host_gets_nowhere(page, cluster, ann):
+def test_a_page_on_another_port_of_the_host_cannot_call_or_frame_the_panel(page, cluster, ann):
     """To a browser that is the same site: it sends the cookie along."""
     panel, other = cluster.node("n1")["admin"], page.context.new_page()
     with Provider("127.0.0.1") as site:
@@ -138,7 +138,7 @@ def test_a_page_at_another_port_of_the_same_host_gets_nowhere(page, cluster, ann
     assert other.frames[1].locator("#panel").count() == 0
 
 
-def test_what_partners_choose_stays_text(page, cluster, ann):
+def test_names_chosen_by_partners_are_escaped_in_pages_and_csv(page, cluster, ann):
     name, shown = f"{MARKUP}\u202efdp.exe", f"{MARKUP}\\u202efdp.exe"
     cluster.run("user", "add", MARKUP, "--password-stdin", input=b"sesame")
     assert ann.ask("POST", f"/api/v1/users/{quote(MARKUP)}/keys", {"key": key_line(3, comment=MARKUP)}).status == 200

@@ -98,7 +98,7 @@ def check_audit_page(page, cluster):
 
 
 @ONE_NODE
-def test_lists_and_the_audit_page(page, cluster, ann):
+def test_list_sorting_selection_and_the_audit_page_work(page, cluster, ann):
     assert ann.ask("POST", "/api/v1/apply", {"document": {
         "folders": {"large": {"quota_bytes": 1 << 30}, "medium": {"quota_bytes": 20 << 10},
                     "small": {"quota_bytes": 900}},

@@ -17,7 +17,7 @@ SILENT_MS = 7000
 
 
 @pytest.mark.timings(FAST_STATUS)
-def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
+def test_the_panel_reports_and_recovers_from_the_loss_of_its_node_and_the_quorum(stranger, cluster):
     page, ann = stranger, Person(cluster, "ann").enrolled()
     ann.sit_down(page)
     page.clock.install()

@@ -41,7 +41,7 @@ def comes_as(person, path):
     return person.ask("GET", "/panel/me").json["role"] or answer.headers["location"].partition("refused=")[2]
 
 
-def test_in_a_browser(stranger, cluster, provider):
+def test_single_sign_on_works_in_a_browser_only_with_a_role(stranger, cluster, provider):
     stranger.goto("/")
     for roles, seen in (([], "did not assign you a role"), (EVE["realm"]["roles"], "eve (operator)")):
         provider.claims = {**EVE, "realm": {"roles": roles}}
@@ -57,12 +57,12 @@ def test_in_a_browser(stranger, cluster, provider):
     ({"realm": 5}, "permission"), ({"sub": "2", "preferred_username": "ann"}, "exists"), ({"nonce": "old"}, "invalid"),
     ({"aud": "another"}, "invalid"), ({"aud": "another", "azp": CLIENT}, "invalid"), ({"exp": 1}, "invalid"),
     ({"iss": "http://127.0.0.2:1"}, "invalid")])
-def test_what_the_token_says(cluster, provider, ann, claims, outcome):
+def test_the_claims_of_the_token_determine_the_role_or_the_refusal(cluster, provider, ann, claims, outcome):
     person = Person(cluster)
     assert comes_as(person, way_back(person, provider, **claims)) == outcome
 
 
-def test_a_token_of_another_key_or_an_answer_for_another_browser(cluster, provider, monkeypatch):
+def test_a_wrongly_signed_token_and_a_response_for_another_browser_are_refused(cluster, provider, monkeypatch):
     person, other = Person(cluster), Person(cluster)
     path = way_back(other, provider)
     assert comes_as(person, path) == "invalid"

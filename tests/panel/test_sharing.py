@@ -65,7 +65,7 @@ def check_that_partials_are_shown(page, cluster, ann):
 
 
 @SHARED_TAB
-def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
+def test_a_folder_is_shared_with_a_group_and_the_access_is_revoked(page, cluster, ann):
     team = "<img src=x> & #1"
     visit(page, "groups")
     do(page, "Add group", {"Name": team, "Upload rate": "50 MiB"})
@@ -116,7 +116,7 @@ def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
 
 
 @SHARED_TAB
-def test_a_document_is_applied_only_as_it_was_tried(page, cluster, ann):
+def test_a_document_is_applied_only_as_it_was_previewed(page, cluster, ann):
     visit(page, "documents")
     dialog = begin(page, "Apply configuration", {"Document": "groups: ["})
     dialog.get_by_role("button", name="Preview changes").click()
@@ -205,7 +205,7 @@ def test_failed_attempts_are_listed_beside_the_bans(page, cluster, ann):
 
 
 @ONE_NODE
-def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
+def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster, ann):
     page, meg, answers = stranger, Person(cluster).enrolled("manager"), []
     apply(ann, groups={"hers": {"managers": [meg.name]}, "not-hers": {}})
     page.on("response", lambda response: answers.append((urlsplit(response.url).path, response.status)))
@@ -250,7 +250,7 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
 
 @pytest.mark.timings(FAST_STATUS)
 @ONE_NODE
-def test_the_status_ends_for_one_who_becomes_a_manager(stranger, cluster):
+def test_the_status_stream_ends_when_a_viewer_becomes_a_manager(stranger, cluster):
     page, person = stranger, Person(cluster).enrolled("viewer")
     person.sit_down(page)
     visit(page, "users")

@@ -340,7 +340,7 @@ def create_link(page, name, action, fields):
     return url
 
 
-def test_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
+def test_a_visitor_uses_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
     sent = tmp_path / "offer.txt"
     sent.write_bytes(b"from the visitor")
     owner = open_folder(tab, api, "/links", dict.fromkeys((quote(MARKUP), "inbox/offer.txt"), b"from the owner"))
