@@ -182,7 +182,7 @@ def test_tls_client_contexts_are_built_in_one_place() -> None:
                          for line, name in own_client_contexts(source))
 
 
-def test_a_file_has_one_idea() -> None:
+def test_no_source_file_exceeds_the_line_limit() -> None:
     assert_no_violations((path, length, f"more than {MAX_LINES} lines; split the file") for path in modules()
                          if (length := len(path.read_text().splitlines())) > MAX_LINES)
 
@@ -198,11 +198,11 @@ def graph() -> dict[str, set[str]]:
                      } & known.keys() - {module} for module, path in known.items()}
 
 
-def test_modules_import_each_other_in_no_circle() -> None:
+def test_modules_have_no_import_cycles() -> None:
     TopologicalSorter(graph()).prepare()
 
 
-def test_folders_import_each_other_in_no_circle() -> None:
+def test_folders_have_no_import_cycles() -> None:
     """A core domain's commands.py and tables.py import only base modules, so that any folder may import them.
     A feature's feature.py is above all its folders.
     """

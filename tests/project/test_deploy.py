@@ -64,7 +64,7 @@ def host_spread(stateful):
 
 @pytest.mark.slow
 @needs_helm
-def test_the_chart():
+def test_the_rendered_chart_is_consistent_with_the_node_settings():
     specs = render("replicas=3")
     stateful = specs["StatefulSet", "files"]
     pod, labels = stateful["template"]["spec"], stateful["template"]["metadata"]["labels"]

@@ -161,7 +161,7 @@ def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
         assert snapshot(member.path) == before
 
 
-def test_a_node_runs_on_what_the_others_are_made_of(member: DataDir) -> None:
+def test_a_node_starts_on_the_unmodified_fixture_and_writes_only_known_files(member: DataDir) -> None:
     """The refusals above are for the version alone. And every file of a data directory is one of those."""
     with open(member.path.with_suffix(".log"), "wb") as log:
         node = forked.popen([*forked.RAFTMFT, "node", "--data-dir", member.path], stderr=log)
@@ -234,7 +234,7 @@ def test_a_dev_cluster_of_another_version_is_refused(tmp_path: Path) -> None:
     assert "is damaged" in run("dev", "--dir", tmp_path).stderr
 
 
-def test_a_clean_mark_that_is_none_means_a_crash(member: DataDir) -> None:
+def test_a_malformed_clean_stop_mark_counts_as_a_crash(member: DataDir) -> None:
     for damage in (b"", b"clean\n", b"raftmft clean 1", b"raftmft clean x\n", b"raftmft clean 1 1\n"):
         member.clean_mark.write_bytes(damage)
         assert not member.take_clean_mark() and not member.clean_mark.exists(), damage

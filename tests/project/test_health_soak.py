@@ -13,7 +13,7 @@ def test_each_cycle_of_rounds_contains_every_event():
 
 
 @pytest.mark.parametrize("members", [0, 3, 5])
-def test_a_round_harms_the_largest_minority_and_no_old_member(members):
+def test_a_round_injects_faults_into_the_largest_minority_and_no_old_member(members):
     for seed in range(60):
         plan = plan_round(seed, members, old_members=1)
         assert len({name for event, name in plan.events.items() if event in MEMBER_EVENTS}) == plan.members // 2
@@ -33,7 +33,7 @@ def test_events_that_would_harm_a_majority_are_refused():
 @pytest.mark.parametrize(("said", "expected"), [
     ([], None), ([1, 1, 1], None), ([1, 1, 1, 1], 1), ([0, 2, 2, 2, 2], 2), ([2, 1, 2, 2], 1), ([1, 1, 1, 1, 0], 0),
     ([1, 1, None, 1, 1, 1], None)])
-def test_a_promise_is_the_least_that_was_said_during_15_seconds(said, expected):
+def test_the_promised_tolerance_is_the_lowest_reported_within_15_seconds(said, expected):
     assert promised([(5.0 * number, can_lose) for number, can_lose in enumerate(said)]) == expected
 
 

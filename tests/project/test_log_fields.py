@@ -93,11 +93,11 @@ def wrong_fields(path: Path) -> Iterator[tuple[Path, int, str]]:
             yield path, call.lineno, f"missing fields {sorted(missing)}"
 
 
-def test_what_a_line_names_is_in_its_fields() -> None:
+def test_identifiers_in_log_messages_are_also_structured_fields() -> None:
     assert_no_violations(violation for path in modules() for violation in wrong_fields(path))
 
 
-def test_there_are_calls_to_read_and_both_ways_of_naming_are_seen() -> None:
+def test_the_checker_finds_log_calls_and_their_required_and_given_fields() -> None:
     found = [call for path in modules() for call in calls_in(path)]
     assert len(found) > 60 and sum(bool(needed(call)) for call in found) > 25
     (bad,) = calls(ast.parse('log.info("session %d of %s ends", number, worker.sessions[i].user)'))
@@ -114,7 +114,7 @@ def test_operation_lines_use_the_same_names() -> None:
     assert found - NAMES == {"path", "target", "outcome", "ms"}
 
 
-def test_what_is_not_known_is_left_out_and_strangers_names_are_bounded() -> None:
+def test_empty_fields_are_omitted_and_user_names_are_sanitized() -> None:
     assert fields(session=0, user="", member="n1", chunk=bytes(range(32))) == {"fields": {
         "session": 0, "member": "n1", "chunk": "0001020304050607"}}
     (user,) = fields(user="x\n" * 999)["fields"].values()

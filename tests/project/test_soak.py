@@ -13,7 +13,7 @@ from tests.soaks.deploy.clients import Clients
 from tests.soaks.deploy.commands import Unavailable
 
 
-def test_each_round_goes_on_with_further_seeds() -> None:
+def test_each_round_uses_new_seeds() -> None:
     _, rounds = soak.KINDS["sim"]
     assert [words[2] for words in islice(rounds(), 3)] == ["0", "20", "40"]
 

@@ -61,7 +61,7 @@ def run_pytest(checkout, files, *options, **variables):
     ([], {"RAFTMFT_SOAK": "full"}, "fast slow soak late promise feature client server", "", "skipped 1: "),
     ([], {"RAFTMFT_SOAK": "timing"}, "", "late", "writes resume: 4.000 s, but the limit is 3.0 s"),
 ], ids=["quick", "quick-ci", "remaining", "ci", "full", "timing"])
-def test_a_tier(tmp_path, options, variables, passed, failed, line) -> None:
+def test_each_tier_runs_the_expected_tests(tmp_path, options, variables, passed, failed, line) -> None:
     done = run_pytest(tmp_path, {"test_unit.py": UNIT, "e2e/test_cluster.py": END_TO_END}, *options, **variables)
     for outcome, names in (("PASSED", passed), ("FAILED", failed)):
         assert set(re.findall(rf"^{outcome} \S+::test_(\w+)", done.stdout, re.MULTILINE)) == set(names.split())
