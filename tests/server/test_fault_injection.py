@@ -26,11 +26,11 @@ def facts(modes=("active",) * 3, dead="", full="", **more):
     (facts(("active", "draining", "draining")), "no other member accepts sessions"),
     (facts(full="b"), "too few other members could store uploads"),
     (facts(replicas=1), "some files may have no copy on the other members")])
-def test_when_the_cluster_could_not_bear_it(given, why):
+def test_a_fault_is_refused_if_the_cluster_could_not_tolerate_it(given, why):
     assert why_not(given, "a") == why
 
 
-async def test_of_two_that_are_asked_at_once_one_gives_way_and_a_fault_ends_by_itself(nursery, autojump_clock):
+async def test_only_one_fault_runs_at_a_time_and_it_ends_automatically(nursery, autojump_clock):
     handlers, refusals = {}, []
 
     class Links(str):

@@ -46,7 +46,7 @@ def files(data_dir: DataDir) -> dict[str, bytes]:
     return {str(path): path.read_bytes() for path in data_dir.path.rglob("*") if path.is_file()}
 
 
-def test_a_state_that_was_stopped_cleanly(tmp_path: Path) -> None:
+def test_a_state_of_a_newer_feature_level_is_refused_and_unchanged(tmp_path: Path) -> None:
     data_dir, snapshots = made(tmp_path)
     before = files(data_dir)
     with pytest.raises(ProgramTooOld, match=LINE):
@@ -54,7 +54,7 @@ def test_a_state_that_was_stopped_cleanly(tmp_path: Path) -> None:
     assert files(data_dir) == before, "not even the mark of the clean stop is used up"
 
 
-def test_a_snapshot_from_which_the_state_is_made_again(tmp_path: Path) -> None:
+def test_a_snapshot_of_a_newer_feature_level_is_refused_and_unchanged(tmp_path: Path) -> None:
     data_dir, snapshots = made(tmp_path)
     data_dir.clean_mark.unlink()
     before = files(data_dir)
@@ -64,7 +64,7 @@ def test_a_snapshot_from_which_the_state_is_made_again(tmp_path: Path) -> None:
         assert files(data_dir) == before
 
 
-def test_a_state_with_flipped_bits_is_made_again(tmp_path: Path) -> None:
+def test_a_state_with_flipped_bits_is_rebuilt_from_the_snapshot(tmp_path: Path) -> None:
     """SQLite would not notice them, and this member would tell other things than the rest."""
     data_dir = DataDir(tmp_path / "d")
     for folder in (data_dir.state.parent, data_dir.snapshots.parent):

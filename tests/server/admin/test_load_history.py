@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from raftmft.server.panel.history import LoadHistory
 
 
-async def test_a_member_that_knows_no_past_does_not_keep_the_others_from_being_asked() -> None:
+async def test_history_is_fetched_from_another_member_if_the_first_has_none() -> None:
     pasts, asked = {"fresh": []}, []
 
     async def request(member: str, kind: str, timeout_s: float) -> list:

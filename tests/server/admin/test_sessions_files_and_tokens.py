@@ -92,7 +92,8 @@ OWNED = [i for i in IDS if "id-n3" not in Placing(MEMBERS, [StorageMember(member
 @pytest.mark.parametrize(("held", "silent", "health"), [
     (ALL[:2], [], "ok"), (ALL[:1], [], "degraded"), (ALL[1:], [], "degraded"), ([], [], "lost"),
     ([], ["id-n3"], "unknown"), (ALL[:2], ["id-n3"], "ok"), (ALL[1:], ["id-n3"], "degraded")])
-async def test_a_files_health(world: World, held: list[str], silent: list[str], health: str) -> None:
+async def test_the_health_of_a_file_depends_on_its_reachable_copies(
+        world: World, held: list[str], silent: list[str], health: str) -> None:
     put(world, Manifest(CHUNK_SIZE + 5, 0, b"".join(OWNED)))
     value = await Files(world, {OWNED[0]: ALL, OWNED[1]: held}, silent).show()
     assert value["health"] == health and value["silent"] == (["n3"] if silent else [])
@@ -110,7 +111,7 @@ async def test_an_owner_whose_disk_is_full_is_excused_while_another_member_repla
 @pytest.mark.parametrize(("held", "silent", "health"), [
     (["id-n3"], [], "degraded"), (["id-n1", "id-n3"], [], "degraded"), (ALL, [], "ok"), (ALL[:2], ["id-n3"], "ok"),
     ([], [], "lost"), ([], ["id-n3"], "unknown")])
-async def test_what_a_leaving_member_still_has_is_shown_and_not_lost_but_no_copy_that_stays(
+async def test_a_copy_on_a_leaving_member_is_shown_but_does_not_count_as_permanent(
         world: World, held: list[str], silent: list[str], health: str) -> None:
     put(world, Manifest(5, 0, IDS[0]))
     value = await Files(world, {IDS[0]: held}, silent, storing=ALL[:2]).show()
@@ -127,13 +128,13 @@ async def test_health_reports_chunks_that_are_not_shown(world: World, held: list
     assert (value["health"], value["lacking"], len(value["chunks"])) == (health, 1, 11)
 
 
-async def test_an_empty_file_is_well(world: World) -> None:
+async def test_an_empty_file_is_healthy(world: World) -> None:
     put(world, Manifest(0))
     value = await Files(world, {}).show()
     assert value["chunks"] == [] and value["health"] == "ok"
 
 
-async def test_a_page_of_chunks(world: World) -> None:
+async def test_chunks_are_listed_in_pages_and_invalid_parameters_are_refused(world: World) -> None:
     put(world, Manifest(5 * CHUNK_SIZE, 0, b"".join(IDS[:5])))
     files = Files(world, dict.fromkeys(IDS, ALL))
     assert [c["number"] for c in (await files.show(first=1, limit=3))["chunks"]] == [1, 2, 3]
@@ -197,7 +198,7 @@ async def test_a_checkpoints_last_chunks_are_shown_after_those_of_its_index(worl
 
 
 # --- tokens ----------------------------------------------------------------------------------------------------------
-async def test_a_token_is_made_used_and_revoked(world: World) -> None:
+async def test_a_token_is_created_used_and_revoked(world: World) -> None:
     client = Client(TokensApi(world.state, world).operations())  # type: ignore[arg-type]
     made = await client.do("POST", "/api/v1/admin-tokens", {"name": "ops", "role": "operator"})
     tokens = Tokens(b"own", world.state, world.barrier)
@@ -214,7 +215,7 @@ async def test_a_token_is_made_used_and_revoked(world: World) -> None:
     assert await tokens.authenticate(made["token"].encode()) is None
 
 
-async def test_strange_tokens_are_nobodys_and_cost_the_cluster_nothing(world: World, autojump_clock: Any) -> None:
+async def test_invalid_tokens_are_refused_without_a_read_barrier(world: World, autojump_clock: Any) -> None:
     begun = trio.current_time()
     tokens = Tokens(b"own", world.state, world.barrier)
     secret, _ = make_secret()
@@ -243,7 +244,7 @@ async def test_a_node_that_lags_waits_for_a_token_made_elsewhere(world: World, a
     assert trio.current_time() - begun == pytest.approx(1.0, abs=0.1)
 
 
-async def test_a_token_revoked_elsewhere_is_not_taken_and_without_a_quorum_what_is_known_counts(world: World) -> None:
+async def test_a_revoked_token_is_refused_and_the_local_state_applies_without_a_quorum(world: World) -> None:
     secret, token_hash = make_secret()
     world.ok(c.AdminTokenAdd("t", "viewer", token_hash))
     token = render(world.state.applied, secret).encode()
@@ -283,7 +284,7 @@ async def test_every_route_is_in_the_document_with_its_fields_and_errors(world: 
     assert "/api/v1/openapi.json" in value["paths"]
 
 
-def test_shapes() -> None:
+def test_shapes_are_converted_to_json_schemas() -> None:
     assert shape([{"a": (str, None)}]) == {"type": "array", "items": {
         "type": "object", "required": ["a"], "additionalProperties": False,
         "properties": {"a": {"anyOf": [{"type": "string"}, {"type": "null"}]}}}}

@@ -27,7 +27,7 @@ def status(**changes: Any) -> dict[str, Any]:
     return describe(dataclasses.replace(FACTS, **changes))
 
 
-def test_all_well() -> None:
+def test_a_healthy_cluster_is_reported_as_ok() -> None:
     document = status()
     assert document["verdict"] == "ok" and document["reasons"] == [] and document["leader"] == "n2"
     assert document["can_lose"] == {"members": 1, "disks": 2} and document["under_replicated"] == 0
@@ -51,7 +51,7 @@ def test_the_members_that_serve_have_a_score() -> None:
     assert [(m["score"], m["score_cause"]) for m in members] == [(20, "workers"), (2, "transfers"), (None, "")]
 
 
-def test_a_dead_member() -> None:
+def test_a_dead_member_degrades_the_cluster() -> None:
     document = status(states={**ALIVE, "id3": "dead"})
     assert document["verdict"] == "degraded" and document["reasons"] == ["member n3 is dead"]
     assert document["can_lose"] == {"members": 0, "disks": 0} and document["under_replicated"] == 50
@@ -95,13 +95,13 @@ def test_the_command_prints_no_figures_of_a_dead_member_and_attention_last(monke
         "n3 active ? dead ? ? ? ?".split(), "n3 unknown ? ? ? ? ?".split()]
 
 
-def test_chunks_still_to_be_copied() -> None:
+def test_under_replicated_chunks_degrade_the_cluster() -> None:
     document = status(loads={**FACTS.loads, "id1": {"missing_chunks": 7}})
     assert document["verdict"] == "degraded" and document["under_replicated"] == 7
     assert document["can_lose"] == {"members": 1, "disks": 1}
 
 
-def test_no_quorum() -> None:
+def test_a_missing_majority_or_leader_is_reported_as_no_quorum() -> None:
     document = status(has_quorum=False, states={"id1": "alive", "id2": "dead", "id3": "dead"})
     assert document["verdict"] == "no-quorum" and document["can_lose"]["members"] == 0
     assert status(leader=None)["verdict"] == "no-quorum"
@@ -123,7 +123,7 @@ def test_disks_that_fill_up_are_reported_and_full_ones_degrade_the_cluster() -> 
     assert disks(well, {**well, "disk": 3}, well)["reasons"] == [], "the health of n2 decides, and not one long sync"
 
 
-def test_what_a_full_member_is_owed_is_not_a_missing_copy_while_others_replace_it() -> None:
+def test_chunks_of_a_full_member_are_not_under_replicated_if_others_can_store_them() -> None:
     full = {"disk": 2, "missing_chunks": 9}
     assert disks({}, {}, full)["under_replicated"] == 9, "nobody can: all three are its owners"
     document = disks({}, {}, full, replicas=2)
@@ -131,7 +131,7 @@ def test_what_a_full_member_is_owed_is_not_a_missing_copy_while_others_replace_i
     assert "9 chunks for members without disk space" in document["under_replicated_note"]
 
 
-def test_how_long_copying_will_take() -> None:
+def test_the_remaining_copy_time_is_that_of_the_slowest_member() -> None:
     slow, quick = {"missing_chunks": 3000, "copied_per_min": 750}, {"missing_chunks": 120, "copied_per_min": 60}
     assert disks(slow, quick, content_bytes=50 << 20)["to_copy"] == {
         "chunks": 3120, "bytes": 3120 << 20, "seconds": 240}

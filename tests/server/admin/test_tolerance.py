@@ -88,7 +88,8 @@ def test_a_cluster_that_cannot_commit_has_no_quorum() -> None:
     ("ab", 0, 0, range(9), False), ("a", 0, 0, range(9), True), ("abc", 1, 0, range(9), True),
     ("a", 1, 1, range(9), False), ("a", 1, 0, range(4), False), ("a", 1, 0, (0, 60), False)],
     ids=["idle", "idle without a majority", "stuck entry", "progress", "election", "paused process"])
-def test_when_commits_count_as_blocked(able, pending, commits_per_sample, times, is_blocked) -> None:
+def test_commits_count_as_blocked_after_a_lasting_stall_or_loss_of_the_majority(
+        able, pending, commits_per_sample, times, is_blocked) -> None:
     watch, index = CommitWatch(lambda voter: voter in able), 7
     for now in times:
         index += commits_per_sample

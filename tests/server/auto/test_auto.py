@@ -24,7 +24,7 @@ ZERO, ONE, TWO = BLANK = [DiscoveryReply(f"files-{number}", True) for number in 
     (ZERO, [*BLANK, "a fourth does not answer"], "a fourth"),
     (DiscoveryReply("files-0", False), [ONE, TWO], "a cluster exists"),
     (ZERO, [*BLANK, DiscoveryReply("files-3", False)], "a cluster exists")])
-def test_only_pod_0_makes_a_cluster_and_only_if_all_say_that_there_is_none(me, answers, why):
+def test_only_pod_0_creates_a_cluster_and_only_if_all_founders_report_none(me, answers, why):
     found = why_not_found(me, read(GIVEN).founders, answers)
     assert found.startswith(why) and bool(found) == bool(why)
 
@@ -91,7 +91,7 @@ def test_every_host_setting_can_be_set_by_a_variable():
 @pytest.mark.parametrize(("text", "commands"), [
     ("", ()), ("[]", ()), ("/my programs/a", ("/my programs/a",)), ("/a, /b/", ("/a", "/b/")), ("/a:/b", ("/a", "/b")),
     ("/a\r\n/b\r\n", ("/a", "/b")), ('["/a,b:c", "/d"]', ("/a,b:c", "/d"))])
-def test_the_spellings_of_a_list(text, commands):
+def test_a_list_variable_accepts_several_notations(text, commands):
     assert read(GIVEN | {"RAFTMFT_SET_COMMANDS": text}).settings.commands == commands
 
 

@@ -231,7 +231,7 @@ def test_maintenance_mode_works_with_a_directory_that_the_node_refuses(variables
     assert [path.name for path in volume.path.iterdir()] == ["foreign"]
 
 
-def test_a_rehearsal_in_another_directory_is_not_the_containers(variables, volume, monkeypatch, tmp_path):
+def test_container_settings_apply_only_to_the_containers_data_directory(variables, volume, monkeypatch, tmp_path):
     for name, value in (variables | {"RAFTMFT_DATA_DIR": str(volume.path)}).items():
         monkeypatch.setenv(name, value)
     assert container_of(volume.path).settings.name == "files-0" and container_of(tmp_path / "copy") is None

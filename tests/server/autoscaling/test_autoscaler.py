@@ -73,7 +73,7 @@ def test_each_pod_leaves_after_a_window_of_its_own_down_to_the_minimum() -> None
     assert sizes(5, (0, 0), (600, 0), (605, 0), (1204, 0), (1205, 0), (1210, 0), (9999, 0)) == [5, 4, 4, 4, 3, 3, 3]
 
 
-def test_pending_pods_attract_no_more_and_are_removed_again() -> None:
+def test_pending_pods_cause_no_further_scale_out_and_are_removed_when_load_drops() -> None:
     assert sizes(3, (0, 50), (30, 50), (35, 50), (999, 50), (1000, 0), (1600, 0), members=3) == [3, 5, 5, 5, 5, 4]
 
 
@@ -107,7 +107,7 @@ def test_the_highest_member_stays_while_a_lower_pod_is_not_a_member() -> None:
     (4, {"mode": "witness"}, "each file needs 3 copies"), (4, {"zones": "aabc"}, "fewer zones"),
     (4, {"room_mib": 18_000}, ""), (4, {"room_mib": 17_000}, "files-1 has too little disk space"),
     (4, {"room_mib": 40_000, "zones": "abcb"}, "files-1 has too little disk space")])
-def test_what_keeps_the_highest_member(members: int, options: dict[str, Any], reason: str) -> None:
+def test_a_refused_scale_in_gives_its_reason(members: int, options: dict[str, Any], reason: str) -> None:
     found = why_not_fewer(Pods("files", 4), cluster(members, **options))
     assert reason in found and bool(reason) == bool(found)
 

@@ -20,7 +20,7 @@ from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
 
 @pytest.mark.parametrize(("ahead_s", "clock"), [(0, "ok"), (-20, "warning"), (90, "problem")])
-async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock):
+async def test_doctor_reports_each_problem_of_a_host_with_advice(tmp_path, monkeypatch, ahead_s, clock):
     async def request(member, op, timeout_s):
         return time.time() + ahead_s if op == doctor.CLOCK else "connection refused"
 

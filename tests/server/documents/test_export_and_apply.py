@@ -71,7 +71,7 @@ def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]
     return [specs.opened(action, cluster.vault)[2][option] for action in actions]
 
 
-def test_every_table_is_exported_or_named_as_left_out_or_no_configuration(cluster: Cluster) -> None:
+def test_every_configuration_table_is_exported_or_listed_as_omitted(cluster: Cluster) -> None:
     tables = {name for name, in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
     accounted = {*EXPORTED, *(omission.table for omission in LEFT_OUT), *ALWAYS_LEFT_OUT, *NOT_CONFIGURATION}
     assert tables == accounted, "see raftmft/server/documents/left_out.py"
@@ -82,7 +82,7 @@ def test_the_models_have_the_defaults_of_the_state_machine() -> None:
     assert RetentionPolicy.defaults() == OFF
 
 
-async def test_only_what_exists_is_named_as_left_out(cluster: Cluster) -> None:
+async def test_only_existing_items_are_listed_as_omitted(cluster: Cluster) -> None:
     async def left_out(hashes: str = "false") -> list[str]:
         lines = (await cluster.api.get(f"{V1}/export/left-out", hashes=hashes))["left_out"]
         return [line.partition(":")[0] for line in lines if line not in ALWAYS_LEFT_OUT.values()]
@@ -209,7 +209,7 @@ async def test_other_resources_without_their_secrets_let_nobody_in(cluster: Clus
     assert cluster.machine.admins.provider() is None and cluster.machine.users.get("ann").password_hash is None
 
 
-async def test_the_syslog_receiver_is_carried(cluster: Cluster, tmp_path: Path) -> None:
+async def test_the_syslog_receiver_survives_export_and_apply(cluster: Cluster, tmp_path: Path) -> None:
     key, name, now = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string("CN=logs"), datetime.now(UTC)
     certificate = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=1)).sign(key, None)
     authority = certificate.public_bytes(Encoding.PEM).decode()

@@ -212,7 +212,7 @@ async def test_a_restore_counts_the_file_that_it_replaces(w):
     assert not (await w.preview("file-restore", path="/:f/gone", overwrite="true")).needs_confirmation
 
 
-async def test_events_held_files_and_rules(w):
+async def test_previews_count_lost_events_held_files_and_rules(w):
     w.rule("push", "upload")
     w.put(w.ann, "f/a", 3)
     w.rule("scan", "inspect", hold=True)
@@ -227,7 +227,7 @@ async def test_events_held_files_and_rules(w):
     assert impact.lost == {"held_files": (1, 8)} and "/:f/held" in impact.text
 
 
-async def test_fewer_copies_and_files_that_a_forced_removal_may_lose(w):
+async def test_previews_count_lost_copies_and_the_files_at_risk_in_a_forced_removal(w):
     w.put(w.ann, "a", 10)
     assert (await w.preview("config-set", key="replicas", value="1")).lost == {"copies": (2, 20)}
     assert (await w.preview("config-set", key="replicas", value="5")).lost == {}
@@ -242,7 +242,7 @@ async def test_fewer_copies_and_files_that_a_forced_removal_may_lose(w):
     assert "dead members (n2)" in (await w.preview("cert-revoke", which="n1")).text
 
 
-async def test_credentials_and_sessions(w):
+async def test_previews_count_locked_out_users_and_ended_sessions(w):
     first, _ = (w.ok(c.UserKeyAdd("bob", key_line(seed)))["fingerprint"] for seed in (1, 2))
     assert not (await w.preview("user-key-remove", name="bob", fingerprint=first)).needs_confirmation
     only = w.ok(c.UserKeyAdd("ann", key_line(3)))["fingerprint"]

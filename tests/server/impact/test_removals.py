@@ -54,7 +54,7 @@ def test_removing_a_user_deletes_only_its_partials_in_a_folder(r):
 
 
 @pytest.mark.parametrize(("words", "tree", "mount"), [("user ann", "/ann", ""), ("folder f", "/:f", "f/")])
-def test_a_home_or_folder_goes_only_by_force_and_after_its_policy_and_events_keep_their_content(r, words, tree, mount):
+def test_removing_a_tree_needs_force_and_no_retention_policy_and_keeps_event_content(r, words, tree, mount):
     held, good = fill(r, tree, mount)
     assert "retention policy" in r.apply(change(f"remove {words}", force=True)).rejection.text
     r.ok(rc.RetentionSet(tree, **OFF))
@@ -114,7 +114,7 @@ def test_a_removed_users_held_file_is_inspected_published_and_delivered_as_if_th
 
 
 @pytest.mark.parametrize(("directory", "seen"), [("ann", "/data/a"), ("former", "/g/former/a")])
-def test_so_is_one_in_the_users_subdirectory_also_if_that_was_renamed(r, directory, seen):
+def test_a_removed_users_held_file_is_published_in_its_subdirectory_even_if_renamed(r, directory, seen):
     r.do("grant user ann", folder="g", at="/data", path="/", rights="drop-box", subdirectory="/{user}")
     r.do("leave user ann", group="all")
     good = r.rule("scan", on=["inspect"], hold=True)
@@ -127,7 +127,7 @@ def test_so_is_one_in_the_users_subdirectory_also_if_that_was_renamed(r, directo
 
 
 @pytest.mark.parametrize("outcome", ["quarantined", "released"])
-def test_it_can_be_quarantined_or_released(r, outcome):
+def test_a_removed_users_held_file_can_be_quarantined_or_released(r, outcome):
     r.rule("scan", on=["inspect"], hold=True, quarantine="g")
     held = hold(r, "f/a")
     r.ok(c.UserRemove("ann"))
@@ -135,7 +135,7 @@ def test_it_can_be_quarantined_or_released(r, outcome):
     assert (r.stored("folder f")[0], r.stored("folder g")[0]) == ((1, 0) if outcome == "released" else (0, 1))
 
 
-def test_so_is_one_that_has_been_held_since_before_the_upgrade():
+def test_a_removed_users_file_held_since_before_the_upgrade_is_inspected_and_published():
     class AtLevel6(Ruled):
         def rise(self):
             super().rise(EVENT_ORDER)

@@ -182,7 +182,7 @@ def test_no_combination_of_grants_leaves_a_right_that_either_state_denies(old: S
         assert rights(old) <= allowed, seed
 
 
-def test_administrators_tokens_authorities_links_and_bans(old: Site) -> None:
+def test_revocations_cover_administrators_tokens_cas_links_and_bans(old: Site) -> None:
     for name in ("removed", "lowered", "raised", "reset", "invited"):
         old.ok(c.AdminAdd(name, "operator"))
     old.ok(c.AdminInvite("invited", "first", HOUR_MS))
@@ -270,7 +270,7 @@ def test_gateways_that_were_revoked_or_replaced_are_removed_and_newer_ones_are_r
     assert old.machine.gateways.get("kept").requires_session_reuse
 
 
-def test_what_was_withdrawn_from_an_as2_partner_does_not_return(old: Site) -> None:
+def test_withdrawn_as2_certificates_and_permissions_stay_withdrawn(old: Site) -> None:
     stolen, kept, added = map(Certificate, ("AAAA", "BBBB", "CCCC"))
     acme = Partner("acme", 0, "ACME", (stolen, kept), identity="us", user="ann", allow_unsigned=True)
     old.user("ann")

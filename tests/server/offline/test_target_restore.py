@@ -180,8 +180,9 @@ def test_a_backup_file_gets_the_warnings_in_general_words(target: Target) -> Non
 @pytest.mark.parametrize(("output", "is_terminal", "given", "answer", "applied"), [
     ("table", True, None, "y", True), ("table", True, None, "n", False), ("table", True, False, "", False),
     ("table", False, None, "", False), ("json", True, None, "", False), ("table", False, True, "", True)])
-def test_only_a_person_is_asked(monkeypatch: pytest.MonkeyPatch, output: str, is_terminal: bool, given: bool | None,
-                                answer: str, applied: bool) -> None:
+def test_the_restore_prompts_for_revocations_only_on_a_terminal(
+        monkeypatch: pytest.MonkeyPatch, output: str, is_terminal: bool, given: bool | None, answer: str,
+        applied: bool) -> None:
     revocation = report.Revocation("user", "ann", "disabled", "disable the user", (c.NoOp(),))
     prepared = Prepared(None, 0, None, None, 0, report.Differences(revocations=[revocation]))
 

@@ -215,7 +215,7 @@ async def test_a_sheet_has_the_partners_view_and_nothing_internal(world: Panel) 
     assert not [word for word in ("sesame", "pays late", "mine", "internal", "inbox") if word in json.dumps(sheet)]
 
 
-async def test_the_address_of_a_sheet_is_given_or_the_option_or_that_of_the_members(world: Panel) -> None:
+async def test_the_sheet_address_comes_from_the_request_then_the_option_then_the_members(world: Panel) -> None:
     async def hosts(**query: str) -> tuple[str, str, str]:
         sheet = await world.panel.get(f"{V1}/users/acme/sheet", **query)
         return sheet["address_source"], sheet["known_hosts"][0].split()[0], sheet["command"].split("-P ")[1]
