@@ -6,24 +6,35 @@ The layout of a released level never changes, not even in the white space of its
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 CHAIN_MODULUS = (1 << 40) - 87
 SPAN_BITS, STAMP_LIMIT = 12, 1 << 62
 
 
-class Table(NamedTuple):
-    """A table that is part of the state's digest, which reads its rows sorted by the columns `order_by`.
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table of the state. The state's digest reads its rows sorted by the columns `order_by`.
 
-    These columns must be its primary key, unless the table has only one row.
+    These columns must be its primary key, unless the table has only one row. None excludes a log from the digest.
 
     The digest reads the tables of all domains sorted by feature level, then by `position`, then by name. Levels 1 to 7
     use positions because their tables are not in alphabetical order. Tables of a new level do not need one.
     """
 
     name: str
-    order_by: str
+    order_by: str | None
     position: int = 0
+    _: KW_ONLY
+    is_configuration: bool
+    """Whether an export must contain it or report its omission (server/documents/left_out.py). Stored files, work in
+    progress and the members' bookkeeping are not configuration.
+    """
+    is_rehearsed: bool
+    """Whether its rows are copied for the rehearsal of a plan (identity/rehearsal.py). They must be if they can decide
+    whether a configuration change is rejected. Any other table that grows with files or transfers must not be copied.
+    """
 
 
 class Layout(NamedTuple):

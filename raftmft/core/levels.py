@@ -58,6 +58,10 @@ from raftmft.core.web_accounts import tables as web_accounts
 
 LEVEL = "feature_level"
 """The key of the current feature level in the `settings` table."""
+_DOMAINS = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
+            web_accounts, connections, pulls, recalls, imports, gateways, mail, as2)
+TABLES = tuple(table for domain in _DOMAINS for layout in domain.LAYOUTS.values() for table in layout.tables)
+"""The tables of all levels."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,9 +106,7 @@ class Features:
 
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
-    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
-               web_accounts, connections, pulls, recalls, imports, gateways, mail, as2)
-    layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
+    layouts = [domain.LAYOUTS[number] for domain in _DOMAINS if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     if number >= RELEASE_0_4:
         # SQLite parses the whole schema again for each added column, so these precede the level's many triggers.
@@ -112,7 +114,7 @@ def _collect(number: int, brings: str) -> Level:
         changes = tuple(sorted(changes, key=lambda statement: " ADD COLUMN " not in statement))
     tables = sorted((table for layout in layouts for table in layout.tables),
                     key=lambda table: (table.position, table.name))
-    return Level(number, brings, changes, {table.name: table.order_by for table in tables})
+    return Level(number, brings, changes, {table.name: table.order_by for table in tables if table.order_by})
 
 
 INITIAL = _collect(BASELINE, "the tables of a new state")

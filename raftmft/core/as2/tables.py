@@ -54,10 +54,13 @@ _LEVEL_14 = (
     "CREATE INDEX connections_by_as2_partner ON connections (json_extract(spec, '$.as2_partner'))",
 )
 _TABLES = (
-    Table("as2_messages", "id"), Table("as2_proofs", "id"), Table("as2_packs", "version"),
-    Table("as2_contents", "version"), Table("as2_totals", "id"),
-    Table("as2_identities", "name"),
-    Table("as2_partners", "name"),
+    Table("as2_messages", "id", is_configuration=False, is_rehearsed=False),
+    Table("as2_proofs", "id", is_configuration=False, is_rehearsed=False),
+    Table("as2_packs", "version", is_configuration=False, is_rehearsed=False),
+    Table("as2_contents", "version", is_configuration=False, is_rehearsed=False),
+    Table("as2_totals", "id", is_configuration=False, is_rehearsed=True),
+    Table("as2_identities", "name", is_configuration=True, is_rehearsed=True),
+    Table("as2_partners", "name", is_configuration=True, is_rehearsed=True),
 )
 
 LAYOUTS = {RELEASE_0_5: Layout(_LEVEL_14, _TABLES)}

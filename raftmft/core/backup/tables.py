@@ -36,5 +36,9 @@ _LEVEL_13 = (
     *(trigger for table, details in _POSITIONS.items() for trigger in stamp_triggers(table, *details)),
 )
 
-LAYOUTS = {FULL_BACKUPS: Layout(_LEVEL_9, [Table("backup_targets", "name"), Table("backup_jobs", "id")]),
-           RELEASE_0_4: Layout(_LEVEL_13, [Table("content_stamps", "span")])}
+LAYOUTS = {
+    FULL_BACKUPS: Layout(_LEVEL_9, [
+        Table("backup_targets", "name", is_configuration=True, is_rehearsed=True),
+        Table("backup_jobs", "id", is_configuration=False, is_rehearsed=True)]),
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("content_stamps", "span", is_configuration=False, is_rehearsed=False)]),
+}

@@ -21,5 +21,9 @@ _LEVEL_13 = (
     "BEGIN DELETE FROM lookups WHERE name = CAST(old.version AS TEXT) AND +kind = 'push'; END",
 )
 
-LAYOUTS = {PULL_JOBS: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")]),
-           RELEASE_0_4: Layout(_LEVEL_13)}
+LAYOUTS = {
+    PULL_JOBS: Layout(_LEVEL_12, [
+        Table("connections", "name", is_configuration=True, is_rehearsed=True),
+        Table("connection_uses", "name", is_configuration=False, is_rehearsed=True)]),
+    RELEASE_0_4: Layout(_LEVEL_13),
+}

@@ -54,6 +54,12 @@ _LEVEL_14 = (
     f"CREATE INDEX expectations_by_place ON expectations ({PLACE})",
 )
 
-LAYOUTS = {EXPECTED_FILES: Layout(_LEVEL_10, [
-    Table("expectations", "name"), Table("expectation_progress", "name"), Table("arrivals", "id"),
-    Table("uncollected", "id"), Table("misses", "id")]), RELEASE_0_5: Layout(_LEVEL_14)}
+LAYOUTS = {
+    EXPECTED_FILES: Layout(_LEVEL_10, [
+        Table("expectations", "name", is_configuration=True, is_rehearsed=True),
+        Table("expectation_progress", "name", is_configuration=False, is_rehearsed=True),
+        Table("arrivals", "id", is_configuration=False, is_rehearsed=False),
+        Table("uncollected", "id", is_configuration=False, is_rehearsed=False),
+        Table("misses", "id", is_configuration=False, is_rehearsed=False)]),
+    RELEASE_0_5: Layout(_LEVEL_14),
+}

@@ -347,20 +347,34 @@ _SENT_NAMES = (
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
-        Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
-        Table("uploads", "id", 19), Table("sources", "upload, inode, version", 20),
-        Table("partials", "uid, parent, name", 21)]),
+        Table("opens", "session, id", 16, is_configuration=False, is_rehearsed=False),
+        Table("inodes", "id", 17, is_configuration=False, is_rehearsed=True),
+        Table("dentries", "parent, name", 18, is_configuration=False, is_rehearsed=False),
+        Table("uploads", "id", 19, is_configuration=False, is_rehearsed=False),
+        Table("sources", "upload, inode, version", 20, is_configuration=False, is_rehearsed=False),
+        Table("partials", "uid, parent, name", 21, is_configuration=False, is_rehearsed=False)]),
     ENCRYPTION: Layout(_LEVEL_2),
-    EVENT_ORDER: Layout(_LEVEL_6, [Table("fresh", "file", 1), Table("downloads", "version, user", 3)]),
-    SAFE_TRASH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
+    EVENT_ORDER: Layout(_LEVEL_6, [
+        Table("fresh", "file", 1, is_configuration=False, is_rehearsed=False),
+        Table("downloads", "version, user", 3, is_configuration=False, is_rehearsed=False)]),
+    SAFE_TRASH: Layout(_LEVEL_7, [
+        Table("directory_counts", "tree", 4, is_configuration=False, is_rehearsed=True),
+        Table("directory_scan", "inode", 5, is_configuration=False, is_rehearsed=True)]),
     SMALL_FILES: Layout(_LEVEL_8),
-    WEB_ACCESS: Layout(_RESUMABLE, [Table("resumable", "id")]),
-    PULL_JOBS: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
+    WEB_ACCESS: Layout(_RESUMABLE, [Table("resumable", "id", is_configuration=False, is_rehearsed=False)]),
+    PULL_JOBS: Layout(_OVERWRITES, [Table("overwrites", "file, uid", is_configuration=False, is_rehearsed=False)]),
     RELEASE_0_4: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
                         *_SENDER_VIEW), [
-        Table("ftp_uploads", "parent, name"), Table("ftp_replaced", "id"), Table("sent_names", "name, parent, sent"),
-        Table("reservations", "upload"), Table("reserved_trees", "tree"),
-        Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
-    RELEASE_0_5: Layout((*_REFERENCE_LOG_SIZES, *_ATTEMPTS),
-                        [Table("attempts", "parent, name, uid, sender")]),
+        Table("ftp_uploads", "parent, name", is_configuration=False, is_rehearsed=False),
+        Table("ftp_replaced", "id", is_configuration=False, is_rehearsed=False),
+        Table("sent_names", "name, parent, sent", is_configuration=False, is_rehearsed=False),
+        Table("reservations", "upload", is_configuration=False, is_rehearsed=False),
+        Table("reserved_trees", "tree", is_configuration=False, is_rehearsed=False),
+        Table("symlinks", "inode", is_configuration=False, is_rehearsed=False),
+        Table("symlink_scan", "inode", is_configuration=False, is_rehearsed=True),
+        Table("open_journals", "id", is_configuration=False, is_rehearsed=True),
+        Table("reference_log", None, is_configuration=False, is_rehearsed=False)]),
+    RELEASE_0_5: Layout((*_REFERENCE_LOG_SIZES, *_ATTEMPTS), [
+        Table("attempts", "parent, name, uid, sender", is_configuration=False, is_rehearsed=False),
+        Table("reference_log_sizes", None, is_configuration=False, is_rehearsed=False)]),
 }

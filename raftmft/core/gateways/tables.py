@@ -16,4 +16,7 @@ _LEVEL_14 = (
     "ALTER TABLE gateways ADD COLUMN pool TEXT NOT NULL DEFAULT ''",
 )
 
-LAYOUTS = {RELEASE_0_4: Layout(_LEVEL_13, [Table("gateways", "name")]), RELEASE_0_5: Layout(_LEVEL_14, [])}
+LAYOUTS = {
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("gateways", "name", is_configuration=True, is_rehearsed=True)]),
+    RELEASE_0_5: Layout(_LEVEL_14, []),
+}

@@ -6,22 +6,9 @@ import json
 import sqlite3
 from collections.abc import Collection
 
-_OMITTED = {"audit", "audit_packs", "dentries", "ages", "events", "event_results", "unclosed", "partials", "uploads",
-            "event_files", "event_leftovers", "network_logins", "reported_bans", "wrong_secrets", "login_refusals",
-            "ended_links", "link_listings", "link_contents", "link_use_counts",
-            "sources", "opens", "sessions", "outcomes", "staged", "plans", "plan_steps", "tombstones", "fresh",
-            "downloads", "held", "guesses", "past_names", "past_inodes", "last_logins", "failed_uploads", "overwrites",
-            "content_stamps", "ftp_uploads", "ftp_replaced", "reservations", "reserved_trees",
-            "recovery_codes", "sent_names", "visitor_sessions", "visitor_uploads",
-            "last_uses", "link_tokens", "link_counts", "recalled",
-            "link_details", "link_recipients", "link_files", "link_uses", "link_pending", "link_notices",
-            "deleted_links", "removed_senders", "sendings", "draft_rejections", "attempts",
-            "resumable", "share_links", "share_link_downloads", "share_link_codes", "share_link_mail", "symlinks",
-            "arrivals", "uncollected", "misses", "api_keys", "ended_sessions", "user_sign_ins", "pull_files",
-            "as2_messages", "as2_proofs", "as2_packs", "as2_contents",
-            "password_tokens", "imported", "imported_accounts",
-            "audit_blooms", "protected_trash", "reference_log", "reference_log_sizes", "mail_limits"}
-"""Large tables that never affect whether a configuration change is rejected. New tables are copied by default."""
+from raftmft.core.levels import TABLES
+
+_OMITTED = {table.name for table in TABLES if not table.is_rehearsed}
 _SOME_ROWS = {
     "inodes": "id IN (SELECT home FROM users UNION ALL SELECT id FROM folders)",
     # Files that must stay restorable protect their tree from accidental removal, so one is copied for each tree.

@@ -18,4 +18,8 @@ _LEVEL_13 = (
     "BEGIN UPDATE imports SET until_ms = 0 WHERE tree = old.id; END",
 )
 
-LAYOUTS = {RELEASE_0_4: Layout(_LEVEL_13, [Table("imports", "tree"), Table("imported", "tree, path")])}
+LAYOUTS = {
+    RELEASE_0_4: Layout(_LEVEL_13, [
+        Table("imports", "tree", is_configuration=False, is_rehearsed=True),
+        Table("imported", "tree, path", is_configuration=False, is_rehearsed=False)]),
+}

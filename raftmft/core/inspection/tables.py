@@ -23,7 +23,7 @@ _LEVEL_7 = (
 )
 
 LAYOUTS = {
-    AUTOMATION: Layout(_LEVEL_5, [Table("held", "id", 17)]),
+    AUTOMATION: Layout(_LEVEL_5, [Table("held", "id", 17, is_configuration=False, is_rehearsed=False)]),
     EVENT_ORDER: Layout(_LEVEL_6),
     SAFE_TRASH: Layout(_LEVEL_7),
 }

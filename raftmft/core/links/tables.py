@@ -113,7 +113,10 @@ _SENDINGS = Layout((
     "CREATE INDEX draft_rejections_by_draft ON draft_rejections (draft)",
     "CREATE TRIGGER sending_deleted AFTER DELETE ON sendings "
     "BEGIN DELETE FROM draft_rejections WHERE draft = old.id; END",
-), [Table("sendings", "id"), Table("sending_owners", "uid"), Table("draft_rejections", "parent, name")])
+), [
+    Table("sendings", "id", is_configuration=False, is_rehearsed=False),
+    Table("sending_owners", "uid", is_configuration=False, is_rehearsed=True),
+    Table("draft_rejections", "parent, name", is_configuration=False, is_rehearsed=False)])
 
 # Changes to the recipients and the expiry of a link.
 _RECIPIENTS = Layout((
@@ -130,7 +133,9 @@ _RECIPIENTS = Layout((
         link INTEGER NOT NULL, email TEXT NOT NULL, renewed INTEGER NOT NULL, inode INTEGER NOT NULL,
         version INTEGER NOT NULL, path BLOB NOT NULL, downloads INTEGER NOT NULL, download INTEGER NOT NULL,
         takeovers INTEGER NOT NULL, PRIMARY KEY (link, email, renewed, inode)) WITHOUT ROWID""",
-), [Table("link_tokens", "token_hash"), Table("link_counts", "link, email, renewed, inode")])
+), [
+    Table("link_tokens", "token_hash", is_configuration=False, is_rehearsed=False),
+    Table("link_counts", "link, email, renewed, inode", is_configuration=False, is_rehearsed=False)])
 
 # Why a recipient's message was not accepted.
 _MAIL_PROBLEMS = Layout((
@@ -158,20 +163,30 @@ _HISTORY = Layout((
     # How many uses of an address are kept besides the link's latest ones; see uses.py.
     """CREATE TABLE link_use_counts (
         link INTEGER NOT NULL, email TEXT NOT NULL, kept INTEGER NOT NULL, PRIMARY KEY (link, email)) WITHOUT ROWID""",
-), [Table("ended_links", "id"), Table("link_listings", "link"), Table("link_contents", "link, number"),
-    Table("link_use_counts", "link, email")])
+), [
+    Table("ended_links", "id", is_configuration=False, is_rehearsed=False),
+    Table("link_listings", "link", is_configuration=False, is_rehearsed=False),
+    Table("link_contents", "link, number", is_configuration=False, is_rehearsed=False),
+    Table("link_use_counts", "link, email", is_configuration=False, is_rehearsed=False)])
 
 _LEVEL_14 = (_SENDINGS, _DELETION, _RECIPIENTS, _MAIL_PROBLEMS, _HISTORY)
 
 LAYOUTS = {
     WEB_ACCESS: Layout(_LEVEL_11, [
-        Table("share_links", "id"), Table("share_link_downloads", "id"), Table("share_link_codes", "link, email"),
-        Table("share_link_mail", "uid")]),
+        Table("share_links", "id", is_configuration=True, is_rehearsed=False),
+        Table("share_link_downloads", "id", is_configuration=False, is_rehearsed=False),
+        Table("share_link_codes", "link, email", is_configuration=False, is_rehearsed=False),
+        Table("share_link_mail", "uid", is_configuration=False, is_rehearsed=False)]),
     RELEASE_0_4: Layout(_LEVEL_13, [
-        Table("visitor_sessions", "session"), Table("visitor_uploads", "id"), Table("link_details", "link"),
-        Table("link_recipients", "link, email"), Table("link_files", "link, name"),
-        Table("link_uses", "link, number"), Table("deleted_links", "link"), Table("link_notices", "uid"),
-        Table("link_pending", "id")]),
+        Table("visitor_sessions", "session", is_configuration=False, is_rehearsed=False),
+        Table("visitor_uploads", "id", is_configuration=False, is_rehearsed=False),
+        Table("link_details", "link", is_configuration=False, is_rehearsed=False),
+        Table("link_recipients", "link, email", is_configuration=False, is_rehearsed=False),
+        Table("link_files", "link, name", is_configuration=False, is_rehearsed=False),
+        Table("link_uses", "link, number", is_configuration=False, is_rehearsed=False),
+        Table("deleted_links", "link", is_configuration=False, is_rehearsed=False),
+        Table("link_notices", "uid", is_configuration=False, is_rehearsed=False),
+        Table("link_pending", "id", is_configuration=False, is_rehearsed=False)]),
     RELEASE_0_5: Layout([statement for part in _LEVEL_14 for statement in part.statements],
                         [table for part in _LEVEL_14 for table in part.tables]),
 }

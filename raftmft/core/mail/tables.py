@@ -11,4 +11,6 @@ _LEVEL_13 = (
     "CREATE INDEX mail_limits_by_time ON mail_limits (full_ms)",
 )
 
-LAYOUTS = {RELEASE_0_4: Layout(_LEVEL_13, [Table("mail_limits", "key")])}
+LAYOUTS = {
+    RELEASE_0_4: Layout(_LEVEL_13, [Table("mail_limits", "key", is_configuration=False, is_rehearsed=False)]),
+}

@@ -50,10 +50,13 @@ _LEVEL_14 = (
 
 LAYOUTS = {
     BASELINE: Layout(_LEVEL_1, [
-        Table("members", "id", 6), Table("certificates", "fingerprint", 7), Table("tokens", "token", 8)]),
+        Table("members", "id", 6, is_configuration=True, is_rehearsed=True),
+        Table("certificates", "fingerprint", 7, is_configuration=False, is_rehearsed=True),
+        Table("tokens", "token", 8, is_configuration=False, is_rehearsed=True)]),
     ENCRYPTION: Layout(_LEVEL_2),
-    AUTOMATION: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
+    AUTOMATION: Layout(_LEVEL_5, [Table("writers", "id", 16, is_configuration=False, is_rehearsed=True)]),
     FULL_BACKUPS: Layout(_LEVEL_9),
     RELEASE_0_4: Layout(_LEVEL_13),
-    RELEASE_0_5: Layout(_LEVEL_14, [Table("local_failures", "service, member")]),
+    RELEASE_0_5: Layout(_LEVEL_14, [
+        Table("local_failures", "service, member", is_configuration=False, is_rehearsed=True)]),
 }

@@ -10,5 +10,5 @@ LAYOUTS = {
         "CREATE TABLE recalled (version INTEGER PRIMARY KEY, actor TEXT NOT NULL, reason TEXT NOT NULL)",
         "CREATE TRIGGER recalled_purged AFTER DELETE ON kept BEGIN "
         "DELETE FROM recalled WHERE version = old.version; END",
-    ), [Table("recalled", "version")]),
+    ), [Table("recalled", "version", is_configuration=False, is_rehearsed=False)]),
 }

@@ -1,8 +1,7 @@
 """Lists the parts of a cluster that its export does not contain.
 
-Every table of the state is in EXPORTED, in LEFT_OUT, or in the list of tables without configuration that
-tests/server/documents/test_export_and_apply.py keeps. That test fails for a new table, so that no configuration is
-forgotten.
+Each table that is declared with `is_configuration` is in EXPORTED, LEFT_OUT or ALWAYS_LEFT_OUT. A test checks this, so
+that no configuration is forgotten.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from raftmft.cli.rules import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
 from raftmft.core.identity.commands import PlanStep
-from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH, SMALL_FILES
+from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH, SMALL_FILES, TABLES
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.features.retention.model import RetentionPolicy
@@ -34,31 +34,6 @@ from tests.support.node.document_world import Cluster
 
 SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 HOOK = "rules: {hook: {on: upload, actions: ['webhook url=https://example.com/%s secret=@%s']}}"
-NOT_CONFIGURATION = {
-    "user_sign_ins", "password_tokens", "own_keys", "own_totp",
-    "clock", "certificates", "tokens", "outcomes", "sessions", "opens", "inodes", "dentries", "uploads", "sources",
-    "last_logins", "last_uses", "ended_sessions", "failure_batches", "failed_uploads",
-    "network_logins", "reported_bans", "wrong_secrets", "login_refusals",
-    "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
-    "audit_marks", "imports", "imported", "imported_accounts", "ftp_uploads", "ftp_replaced", "removed_senders",
-    "as2_messages", "as2_proofs", "as2_packs", "as2_contents", "as2_totals",
-    "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
-    "protected_trash", "recalled", "stale_histories", "account_names",
-    "reservations", "reserved_trees",
-    "event_files", "event_leftovers", "batches", "batch_names", "batch_gaps", "deliveries", "delivery_totals",
-    "superseded", "ended_links", "link_listings", "link_contents", "link_use_counts",
-    "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
-    "symlinks", "symlink_scan", "digest_cursors", "reference_log", "reference_log_sizes", "open_journals",
-    "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
-    "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
-    "link_tokens", "link_counts",
-    "link_details", "link_recipients", "link_files", "link_uses", "link_pending", "link_notices", "deleted_links",
-    "lookups", "rule_totals", "mail_limits",
-    "attempts", "sendings", "sending_owners", "draft_rejections",
-    "destinations", "local_failures",
-    "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
-}
-"""Tables of stored files, of work in progress, and of the members' own bookkeeping."""
 
 
 @pytest.fixture
@@ -73,8 +48,10 @@ def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]
 
 def test_every_configuration_table_is_exported_or_listed_as_omitted(cluster: Cluster) -> None:
     tables = {name for name, in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
-    accounted = {*EXPORTED, *(omission.table for omission in LEFT_OUT), *ALWAYS_LEFT_OUT, *NOT_CONFIGURATION}
-    assert tables == accounted, "see raftmft/server/documents/left_out.py"
+    assert tables == {table.name for table in TABLES}
+    configuration = {table.name for table in TABLES if table.is_configuration}
+    accounted = {*EXPORTED, *(omission.table for omission in LEFT_OUT), *ALWAYS_LEFT_OUT}
+    assert configuration == accounted, "see raftmft/server/documents/left_out.py"
 
 
 def test_the_models_have_the_defaults_of_the_state_machine() -> None:
