@@ -57,6 +57,19 @@ class Frees(Enum):
     NEVER = auto()
 
 
+class InPlan(Enum):
+    """Whether a command can be a step of a plan (identity/plans.py), and therefore of `raftmft apply`.
+
+    Members of an older release fail on a step that they do not allow, so a released command keeps its value.
+    """
+
+    NEVER = auto()
+    BATCHED = auto()
+    """It may share a log entry with other steps."""
+    ALONE = auto()
+    """It needs its own entry, because it uses the Raft index as an id or deletes many rows."""
+
+
 class Command:
     """The base class of all commands. The `command` decorator sets the class attributes."""
 
@@ -64,6 +77,7 @@ class Command:
     wire_number: ClassVar[int]
     feature_level: ClassVar[int] = BASELINE
     frees: ClassVar[Frees] = Frees.OFTEN
+    in_plan: ClassVar[InPlan] = InPlan.NEVER
 
 
 _C = TypeVar("_C", bound=Command)
@@ -73,7 +87,8 @@ Handlers = dict[type[Command], Handler]
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def command(wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN) -> Callable[[type[_C]], type[_C]]:
+def command(wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN, *,
+            in_plan: InPlan = InPlan.NEVER) -> Callable[[type[_C]], type[_C]]:
     """Declares a command, as a frozen dataclass with slots.
 
     `wire_number` identifies the command in the log and in peer messages. It is never changed or reused, and a command
@@ -82,6 +97,7 @@ def command(wire_number: int, feature_level: int, frees: Frees = Frees.OFTEN) ->
     def declare(cls: type[_C]) -> type[_C]:
         declared = dataclass(frozen=True, slots=True)(cls)
         declared.wire_number, declared.feature_level, declared.frees = wire_number, feature_level, frees
+        declared.in_plan = in_plan
         return declared
     return declare
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Command, Frees, command
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Command, Frees, InPlan, command
 
 
-@command(635, RELEASE_0_4, Frees.NEVER)
+@command(635, RELEASE_0_4, Frees.NEVER, in_plan=InPlan.BATCHED)
 class AcmeSet(Command):
     """Sets the settings to `spec`, which is JSON without secrets, and retries a failed order. Value: {}.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import RELEASE_0_5, Command, Frees, Verdict, command
+from raftmft.core.command import RELEASE_0_5, Command, Frees, InPlan, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
@@ -27,7 +27,7 @@ ANY_VERSION = -1
 
 
 # --- identities and partners -----------------------------------------------------------------------------------------
-@command(1070, RELEASE_0_5, Frees.NEVER)
+@command(1070, RELEASE_0_5, Frees.NEVER, in_plan=InPlan.BATCHED)
 class As2ProfileSet(Command):
     """Sets a profile of the `kind` "identity" or "partner" to `spec` (profiles.py), or removes it if `spec` is "".
     `version` must be its current version, ANY_VERSION, or 0 for a new one. Value: {}.

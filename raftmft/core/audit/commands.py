@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import AUTOMATION, EXPECTED_FILES, RELEASE_0_4, Command, Frees, command
+from raftmft.core.command import AUTOMATION, EXPECTED_FILES, RELEASE_0_4, Command, Frees, InPlan, command
 from raftmft.core.manifest import Manifest
 
 
@@ -33,7 +33,7 @@ class AuditKeySet(Command):
     actor: str = ""
 
 
-@command(162, AUTOMATION)
+@command(162, AUTOMATION, in_plan=InPlan.ALONE)
 class SyslogSet(Command):
     """Sets the syslog receiver, or removes it if `address` is empty.
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Command, Frees, command
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Command, Frees, InPlan, command
 
 
-@command(350, PULL_JOBS)
+@command(350, PULL_JOBS, in_plan=InPlan.ALONE)
 class ConnectionSet(Command):
     """Sets a connection to `spec`, which is JSON without secrets, or removes it if `spec` is "". `sealed` has its
     secrets. `version` must be its current version, or 0 for a new one. Value: {}.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import EXPECTED_FILES, Command, Frees, command
+from raftmft.core.command import EXPECTED_FILES, Command, Frees, InPlan, command
 
 
-@command(235, EXPECTED_FILES, Frees.NEVER)
+@command(235, EXPECTED_FILES, Frees.NEVER, in_plan=InPlan.ALONE)
 class ExpectationSet(Command):
     """Sets an expectation to `spec`, which is JSON, or removes it and its misses if `spec` is "". `version` must be its
     current version, or 0 for a new one. The period is that of its next deadline. Value: {}.

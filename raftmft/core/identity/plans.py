@@ -24,37 +24,20 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
 from itertools import chain
 from typing import Any
 
-from raftmft.core.acme.commands import AcmeSet
-from raftmft.core.as2.commands import As2ProfileSet
-from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, Command, Handlers
-from raftmft.core.connections.commands import ConnectionSet
-from raftmft.core.expectations.commands import ExpectationSet
+from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, Command, Handlers, InPlan
 from raftmft.core.identity.access.fields import Change
-from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
 from raftmft.core.identity.config_changes import ConfigChanges
-from raftmft.core.identity.credentials.commands import (
-    BanAdd,
-    BanRemove,
-    UserCaAdd,
-    UserCaRemove,
-    UserCaRevoke,
-    UserTotp,
-)
+from raftmft.core.identity.credentials.commands import BanAdd
 from raftmft.core.identity.staging import KEPT_MS, Staging
-from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.outcome import Code
-from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
-from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.rules.commands import RuleSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
-from raftmft.core.web_accounts.commands import UserProviderSet
 
 CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
 MAX_STEP_COST = 100
@@ -65,13 +48,6 @@ BAN_COST = 9
 STOPPED = ". Because of this concurrent change, only a part was done: "
 """In the rejection of a partly applied plan, this text separates the cause from the plan's progress."""
 Step = Change | Command
-_COMMANDS = {kind.__name__: kind for kind in (
-    RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
-    BanRemove, UserProviderSet, ExpectationSet, ConnectionSet, PullJobSet, PullJobRemove, MailServerSet,
-    AcmeSet, As2ProfileSet)}
-_ALONE = (RuleSet, RetentionSet, ProviderSet, UserProviderSet, SyslogSet, ExpectationSet, ConnectionSet,
-          PullJobRemove)
-"""These commands use the Raft index of their entry as an id, or delete many rows, so each needs its own step."""
 
 
 def encode(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> list[bytes]:
@@ -96,9 +72,9 @@ def _weighed(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> I
                 yield EMPTY, text, cost
                 cost = 0
         else:
-            assert dataclasses.is_dataclass(step) and type(step).__name__ in _COMMANDS, "it cannot be part of a plan"
+            assert dataclasses.is_dataclass(step) and step.in_plan is not InPlan.NEVER, "it cannot be part of a plan"
             text = json.dumps([type(step).__name__, dataclasses.asdict(step)], default=lambda data: {"hex": data.hex()})
-            kind, cost = COMMANDS, MAX_STEP_COST if isinstance(step, _ALONE) else 0
+            kind, cost = COMMANDS, MAX_STEP_COST if step.in_plan is InPlan.ALONE else 0
             cost += BAN_COST * isinstance(step, BanAdd)
         yield kind, text, 1 + cost + len(text) // BYTES_PER_COST
 
@@ -169,6 +145,11 @@ class Plans:
                                (self._state.now_ms - KEPT_MS,))
         return False
 
+    @cached_property
+    def _commands(self) -> dict[str, type[Command]]:
+        """The commands that can be steps, by name. The dispatch table is still incomplete in the constructor."""
+        return {kind.__name__: kind for kind in self._handlers if kind.in_plan is not InPlan.NEVER}
+
     def _line(self, plan: str, step: int) -> bytes:
         db = self._state.db
         if row := db.execute("SELECT data FROM plan_steps WHERE step = ?", (step,)).fetchone():
@@ -185,7 +166,7 @@ class Plans:
             return True, self._config_changes.apply([Change(*item) for item in items], actor, named=is_one_of_many)
         sessions: list[int] = []
         for name, fields in items:
-            command = _COMMANDS[name](**{field: _decoded(value) for field, value in fields.items()})
+            command = self._commands[name](**{field: _decoded(value) for field, value in fields.items()})
             try:
                 sessions += self._handlers[type(command)](command).get("sessions", ())
             except Refuse as refusal:

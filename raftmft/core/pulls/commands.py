@@ -5,11 +5,11 @@ A command with `run` and `attempt` is rejected unless that attempt is the curren
 
 from __future__ import annotations
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, Command, Frees, command
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, Command, Frees, InPlan, command
 from raftmft.core.manifest import Manifest
 
 
-@command(360, PULL_JOBS)
+@command(360, PULL_JOBS, in_plan=InPlan.BATCHED)
 class PullJobSet(Command):
     """Adds a job if `base` is 0, and otherwise replaces the settings of the job whose version is `base`.
 
@@ -26,7 +26,7 @@ class PullJobSet(Command):
     location: str = ""
 
 
-@command(361, PULL_JOBS)
+@command(361, PULL_JOBS, in_plan=InPlan.ALONE)
 class PullJobRemove(Command):
     """Removes a job with its runs, its records and its partial uploads. Value: {}."""
 

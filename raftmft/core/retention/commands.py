@@ -14,13 +14,14 @@ from raftmft.core.command import (
     SAFE_TRASH,
     Command,
     Frees,
+    InPlan,
     Verdict,
     command,
 )
 from raftmft.core.manifest import Manifest
 
 
-@command(150, AUTOMATION)
+@command(150, AUTOMATION, in_plan=InPlan.ALONE)
 class RetentionSet(Command):
     """Changes the policy of a home or folder. None leaves a setting unchanged, and 0 or "" turns it off."""
 

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, RELEASE_0_4, RELEASE_0_5, Command, command
+from raftmft.core.command import (
+    AUTOMATION,
+    EVENT_ORDER,
+    EXPECTED_FILES,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    Command,
+    InPlan,
+    command,
+)
 
 
-@command(130, AUTOMATION)
+@command(130, AUTOMATION, in_plan=InPlan.ALONE)
 class RuleSet(Command):
     """Sets a rule to `spec`, which is JSON, or removes it if `spec` is "". `version` must be the rule's current
     version, or 0 for a new rule. Value: {}.

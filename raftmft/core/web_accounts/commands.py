@@ -6,7 +6,7 @@ Unless a docstring says otherwise, the value of an outcome is {"sessions": [ids 
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, WEB_ACCESS, Command, Frees, command
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, WEB_ACCESS, Command, Frees, InPlan, command
 
 
 @command(270, WEB_ACCESS)
@@ -91,7 +91,7 @@ class OwnTotpSet(Command):
     step: int = 0
 
 
-@command(278, WEB_ACCESS)
+@command(278, WEB_ACCESS, in_plan=InPlan.ALONE)
 class UserProviderSet(Command):
     """Sets the OpenID Connect provider for users, or removes it if `issuer` is "". Sign-ins by single sign-on end."""
 

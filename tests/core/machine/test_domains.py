@@ -8,7 +8,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core import levels
-from raftmft.core.command import BASELINE, Command, by_wire_number, command
+from raftmft.core.command import BASELINE, RELEASE_0_4, Command, InPlan, by_wire_number, command
 from raftmft.core.wiring import combine
 from tests.support.core.machine_world import World, open_machine
 
@@ -38,6 +38,18 @@ def test_every_command_has_a_handler_and_a_known_feature_level() -> None:
     with closing(open_machine(":memory:")) as machine:
         assert set(machine._handlers) == set(c.COMMANDS.values())
     assert {cls.feature_level for cls in c.COMMANDS.values()} <= {level.number for level in levels.LEVELS}
+
+
+def test_the_released_steps_of_plans_never_change() -> None:
+    """The log stores a step by the name of its class."""
+    def released(in_plan: InPlan) -> set[str]:
+        return {kind.__name__ for kind in c.COMMANDS.values()
+                if kind.in_plan is in_plan and kind.feature_level <= RELEASE_0_4}
+
+    assert released(InPlan.ALONE) == {"RuleSet", "RetentionSet", "ProviderSet", "UserProviderSet", "SyslogSet",
+                                      "ExpectationSet", "ConnectionSet", "PullJobRemove"}
+    assert released(InPlan.BATCHED) == {"UserTotp", "UserCaAdd", "UserCaRemove", "UserCaRevoke", "BanAdd", "BanRemove",
+                                        "PullJobSet", "MailServerSet", "AcmeSet"}
 
 
 def test_two_components_cannot_handle_the_same_command(world: World) -> None:

@@ -6,7 +6,7 @@ that only a browser has.
 
 from __future__ import annotations
 
-from raftmft.core.command import ADMIN_PANEL, BASELINE, Command, command
+from raftmft.core.command import ADMIN_PANEL, BASELINE, Command, InPlan, command
 
 
 @command(63, BASELINE)
@@ -127,7 +127,7 @@ class AdminDid(Command):
     actor: str
 
 
-@command(110, ADMIN_PANEL)
+@command(110, ADMIN_PANEL, in_plan=InPlan.ALONE)
 class ProviderSet(Command):
     """Sets the OpenID Connect provider, or removes it if `issuer` is "". `grants` lists (claim value, role) pairs."""
 

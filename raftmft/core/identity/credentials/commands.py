@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import BASELINE, RELEASE_0_4, WEB_ACCESS, Command, Frees, command
+from raftmft.core.command import BASELINE, RELEASE_0_4, WEB_ACCESS, Command, Frees, InPlan, command
 
 
 @command(71, BASELINE)
@@ -22,7 +22,7 @@ class HostKeyChange(Command):
     actor: str = ""
 
 
-@command(61, BASELINE)
+@command(61, BASELINE, in_plan=InPlan.BATCHED)
 class BanAdd(Command):
     """Bans an address or network (bans.py) until `until_ms`, or permanently if that is 0, and ends its sessions.
 
@@ -35,7 +35,7 @@ class BanAdd(Command):
     actor: str = ""
 
 
-@command(62, BASELINE)
+@command(62, BASELINE, in_plan=InPlan.BATCHED)
 class BanRemove(Command):
     """Lifts a ban. Value: {"network": str}."""
 
@@ -43,7 +43,7 @@ class BanRemove(Command):
     actor: str = ""
 
 
-@command(85, BASELINE)
+@command(85, BASELINE, in_plan=InPlan.BATCHED)
 class UserCaAdd(Command):
     """Trusts a user certificate authority, given as an OpenSSH public key line. Value: {"fingerprint": str}."""
 
@@ -52,7 +52,7 @@ class UserCaAdd(Command):
     actor: str = ""
 
 
-@command(86, BASELINE)
+@command(86, BASELINE, in_plan=InPlan.BATCHED)
 class UserCaRemove(Command):
     """Stops trusting a user certificate authority. Value: {"fingerprint": str}."""
 
@@ -60,7 +60,7 @@ class UserCaRemove(Command):
     actor: str = ""
 
 
-@command(87, BASELINE)
+@command(87, BASELINE, in_plan=InPlan.BATCHED)
 class UserCaRevoke(Command):
     """Revokes certificates of one authority or, with `lift`, removes that revocation.
 
@@ -73,7 +73,7 @@ class UserCaRevoke(Command):
     actor: str = ""
 
 
-@command(24, BASELINE)
+@command(24, BASELINE, in_plan=InPlan.BATCHED)
 class UserTotp(Command):
     """Sets a user's seed for one-time codes, sealed with the vault's key. b"" turns codes off. Value: {}."""
 
