@@ -32,6 +32,7 @@ from raftmft.node.chunks.space import DiskSpace
 from raftmft.node.config.common.model import Resource
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.plan import Plan
+from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.node.config.sections import Export, Omission, Section
 from raftmft.node.config.view import StateView, read_view
 from raftmft.node.host.datadir import DataDir
@@ -202,6 +203,14 @@ class Feature:
     def change_warnings(view: StateView, steps: Sequence[Command]) -> list[str]:
         """Returns warnings about how its items combine with a rule or connection that these commands set."""
         return []
+
+    @staticmethod
+    def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterable[Revocation]:
+        """Returns the access that the restored state `old` allows and that the newer backup `new` has withdrawn.
+
+        Either may be at an old feature level. `new` may be an attacker's, so the commands must never grant access.
+        """
+        return ()
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:

@@ -20,6 +20,7 @@ from raftmft.node.api.expiries import Expiry, ExpirySearch, certificates_of
 from raftmft.node.api.finding import Finding, judged
 from raftmft.node.api.operations import Operation
 from raftmft.node.config.impact import Impact, some_of
+from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.node.config.sections import Section
 from raftmft.node.runtime.tasks import Task
 
@@ -77,6 +78,12 @@ class AcmeFeature(Feature):
         acme = self._service.state()
         return {"acme_failures": acme.failure.number if acme.failure else 0,
                 "acme_certificate_end_timestamp_seconds": acme.certificate.end_ms / 1000 if acme.certificate else 0}
+
+    @staticmethod
+    def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+        had, has = (AcmeState.read(state.settings) for state in (old, new))
+        if had.spec and (had.spec != has.spec or had.account_url not in ("", has.account_url)):
+            yield Revocation("ACME", had.spec["names"][0], "changed or disabled", "review its settings and account")
 
     @staticmethod
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:

@@ -14,6 +14,7 @@ from raftmft.features.as2.archive import Archive
 from raftmft.features.as2.impact import ProfilePreviews
 from raftmft.features.as2.messages_api import MessagesApi
 from raftmft.features.as2.receiving import Receiving
+from raftmft.features.as2.revocations import revocations
 from raftmft.features.as2.spool_space import SpoolSpace
 from raftmft.features.as2.storing import Storing
 from raftmft.features.base import Feature, Node
@@ -40,6 +41,7 @@ class As2Feature(Feature):
     plan = staticmethod(document.plan_all)
     omitted_secrets = staticmethod(document.omitted_secrets)
     dependents = staticmethod(problems.dependents)
+    revocations = staticmethod(revocations)
     panel = "as2"
     status_keys = {"as2_evidence_bytes": int}
     gauges, counters = GAUGES, COUNTERS

@@ -12,6 +12,7 @@ from raftmft.features.base import Feature, Labeled, Node
 from raftmft.features.gateways import health, protection
 from raftmft.features.gateways.api import GatewaysApi
 from raftmft.features.gateways.links import GatewayLinks
+from raftmft.features.gateways.revocations import revocations
 from raftmft.node.api.attention import Entry, command_for
 from raftmft.node.api.expiries import Expiry, ExpirySearch
 from raftmft.node.api.finding import Finding
@@ -31,6 +32,7 @@ class GatewaysFeature(Feature):
     status_keys = {"gateways": [health.SHAPE]}
     gauges = health.GAUGES
     labeled = Labeled("gateway", health.GATEWAY_GAUGES, health.GATEWAY_COUNTERS)
+    revocations = staticmethod(revocations)
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)

@@ -19,6 +19,7 @@ from raftmft.node.api.attention import Entry, count_of
 from raftmft.node.api.expiries import ExpirySearch, certificates_of
 from raftmft.node.api.finding import Finding, judged
 from raftmft.node.api.operations import Operation
+from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.node.config.sections import Section
 
 GAUGES = {
@@ -68,3 +69,9 @@ class MailFeature(Feature):
         counts = self._machine.rules.counts(MAIL)
         return {"mail_waiting": counts[WAITING], "mail_delayed": count_of(status, attention.DELAYED),
                 "mail_failed": counts[FAILED], "mail_sent": counts[DONE]}
+
+    @staticmethod
+    def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
+        had, has = (stored_server(state.settings) for state in (old, new))
+        if had is not None and had != has:
+            yield Revocation("mail server", had.spec["server"], "changed or removed", "review its settings")

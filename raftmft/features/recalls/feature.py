@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftmft.features.base import Feature
 from raftmft.features.recalls.api import RecallsApi
+from raftmft.features.recalls.revocations import revocations
 from raftmft.features.transfers.feature import TransfersFeature
 from raftmft.node.api.operations import Operation
 
@@ -12,6 +13,7 @@ class RecallsFeature(Feature):
     """Has no configuration and no background work."""
 
     panel = "recalls"
+    revocations = staticmethod(revocations)
 
     def operations(self) -> list[Operation]:
         return RecallsApi(self._node, self._node.features.get(TransfersFeature).index).operations()

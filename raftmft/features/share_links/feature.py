@@ -20,6 +20,7 @@ from raftmft.features.share_links.owners import LinkOwners
 from raftmft.features.share_links.previews import LinkPreviews
 from raftmft.features.share_links.proofs import Proofs
 from raftmft.features.share_links.readers import LinkReaders
+from raftmft.features.share_links.revocations import revocations
 from raftmft.features.share_links.visitors import LinkVisitors
 from raftmft.node.api.attention import Entry
 from raftmft.node.api.operations import Operation
@@ -36,6 +37,7 @@ class ShareLinksFeature(Feature):
     omissions = (Omission("share_links", "share and request links of users",
                           "SELECT DISTINCT name FROM share_links JOIN users USING (uid)",
                           "their owners must create new ones", WEB_ACCESS),)
+    revocations = staticmethod(revocations)
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)

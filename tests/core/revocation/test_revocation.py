@@ -9,9 +9,9 @@ from raftmft.core.links.records import DAY_MS
 from raftmft.core.outcome import Code
 from raftmft.core.revocation.inventory import Access
 from raftmft.core.web_accounts.password_tokens import PasswordTokens
+from raftmft.node.config.saved_state import SavedState
 from raftmft.server.offline.comparison import authorities
 from raftmft.server.offline.comparison.accounts import AccountComparison
-from raftmft.server.offline.comparison.saved_state import SavedState
 from tests.support.core.links_world import HERE, Linking
 from tests.support.core.machine_world import World, key_line, path
 from tests.support.core.pulls_world import Pulling

@@ -11,8 +11,8 @@ from raftmft.core.outcome import Code
 from raftmft.core.recalls.queries import AT_ONCE
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.features.recalls import api
-from raftmft.server.offline.comparison import recalls
-from raftmft.server.offline.comparison.saved_state import SavedState
+from raftmft.node.config.saved_state import SavedState
+from raftmft.server.offline.comparison import authorities
 from tests.support.core import inspections
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
@@ -293,5 +293,5 @@ async def test_the_comparison_of_a_restore_names_the_removed_files_that_are_back
     restored = w.copied(":memory:")
     await w.recall("/ann/a", to="/bob")
     old, new = SavedState(restored.machine._db), SavedState(w.machine._db)
-    assert [(one.name, one.commands) for one in recalls.revocations(old, new)] == [("/ann/a", ())]
-    assert not list(recalls.revocations(new, new))
+    assert [(one.name, one.commands) for one in authorities.revocations(old, new, w.now_ms)] == [("/ann/a", ())]
+    assert not list(authorities.revocations(new, new, w.now_ms))

@@ -14,9 +14,9 @@ from raftmft.core.as2.profiles import Certificate, Identity, Partner
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.levels import LEVELS
+from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.server.offline.comparison import authorities, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
-from raftmft.server.offline.comparison.saved_state import Revocation, SavedState
 from tests.support import tiers
 from tests.support.core.machine_world import HOUR_MS, World, key_line, path
 

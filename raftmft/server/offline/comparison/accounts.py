@@ -32,8 +32,8 @@ from raftmft.core.identity.access.fields import (
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line, with_limits
 from raftmft.core.options import ON, PROTOCOLS_KEY, TOTP_KEY
 from raftmft.core.protocols import ALLOWABLE_PROTOCOLS, is_allowed
+from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState, allowed_protocols
 from raftmft.server.offline.comparison.grants import Grants, corrections, narrowed, replaced
-from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, SavedState, allowed_protocols
 
 _RESTRICTIONS = ("networks", "hours", "names")
 """These restrict access if they are set, but two values cannot be merged."""

@@ -1,29 +1,25 @@
-"""Finds the revocations that do not belong to one user: administrators, tokens, trusted authorities, links and bans.
+"""Finds the revocations that do not belong to one user: administrators, tokens, trusted authorities and bans.
 
 The rules of accounts.py apply. An administrator is only disabled, which can be undone, because a keeper is bound to the
-password (core/retention/keepers.py).
+password (core/retention/keepers.py). Each feature adds its own with `Feature.revocations`.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import replace
 
 from raftmft.core import commands as c
-from raftmft.core.acme.state import AcmeState
-from raftmft.core.as2.profiles import IDENTITY, PARTNER, ProfileStore
-from raftmft.core.command import ADMIN_PANEL, AUTOMATION, RELEASE_0_4, RELEASE_0_5, WEB_ACCESS
+from raftmft.core.command import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import DIRECTORY, OPTION
-from raftmft.core.mail.server import stored_server
 from raftmft.core.options import FTP_CAS_KEY
 from raftmft.core.retention.keepers import TOKEN
+from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState
+from raftmft.server.features import FEATURES
 from raftmft.server.offline.comparison.accounts import arranged
-from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, SavedState
 from raftmft.text import certificate_lists
 
-_AS2_EXCEPTIONS = ("allow_unsigned", "allow_unencrypted", "allow_expired", "legacy_algorithms")
 _LOWER_ROLES = {"admin": ("operator", "viewer", "manager"), "operator": ("viewer", "manager")}
 """Neither of the roles viewer and manager includes the other."""
 
@@ -35,10 +31,9 @@ def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revoc
     yield from _sign_ins(old, new, now_ms)
     yield from _providers(old, new)
     yield from _certificate_authorities(old, new)
-    yield from _gateways(old, new, now_ms)
-    yield from _as2_profiles(old, new)
-    yield from _links(old, new, now_ms)
     yield from _bans(old, new, now_ms)
+    for feature in FEATURES:
+        yield from feature.revocations(old, new, now_ms)
 
 
 def _keepers(state: SavedState) -> set[str]:
@@ -114,12 +109,6 @@ def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     query = "SELECT issuer, claim FROM user_provider"
     for issuer, _ in set(old.rows(query, level=WEB_ACCESS)) - set(new.rows(query, level=WEB_ACCESS)):
         yield Revocation("user provider", issuer, "removed or replaced", "remove it", (c.UserProviderSet(actor=ACTOR),))
-    had_server, has_server = (stored_server(state.settings) for state in (old, new))
-    if had_server is not None and had_server != has_server:
-        yield Revocation("mail server", had_server.spec["server"], "changed or removed", "review its settings")
-    had_acme, has_acme = (AcmeState.read(state.settings) for state in (old, new))
-    if had_acme.spec and (had_acme.spec != has_acme.spec or had_acme.account_url not in ("", has_acme.account_url)):
-        yield Revocation("ACME", had_acme.spec["names"][0], "changed or disabled", "review its settings and account")
     for name in old.catalog.names(DIRECTORY):
         had, has = (state.catalog.terms(DIRECTORY, name) for state in (old, new))
         if not new.catalog.has(DIRECTORY, name):
@@ -144,62 +133,6 @@ def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revoc
         left = certificate_lists.render(tuple(one for one in had if one in has))
         yield Revocation(OPTION, FTP_CAS_KEY, f"{', '.join(removed)} removed", "stop trusting it",
                          (c.ConfigSet(FTP_CAS_KEY, left, ACTOR),))
-
-
-def _gateways(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
-    """Each new token comes with a new certificate of the members, which therefore identifies an enrollment."""
-    required, requires = (state.by_key("SELECT name, requires_session_reuse FROM gateways", level=RELEASE_0_5)
-                          for state in (old, new))
-    later = new.by_key("SELECT member_certificate, certificate FROM gateways", level=RELEASE_0_4)
-    for name, enrollment, certificate in old.rows(
-            "SELECT name, member_certificate, certificate FROM gateways WHERE certificate <> x'' OR "
-            "token_expires_ms > ? ORDER BY name", now_ms, level=RELEASE_0_4):
-        if later.get(enrollment) != certificate:
-            yield Revocation("gateway", name, "token used" if enrollment in later else "revoked", "remove it",
-                             (c.GatewayRemove(name, ACTOR),))
-        elif requires.get(name) and not required.get(name):
-            commands = (c.GatewayConfigure(name, True, None, ACTOR),) if name in required else ()
-            yield Revocation("gateway", name, "session reuse required", "require it", commands)
-
-
-def _as2_profiles(old: SavedState, new: SavedState) -> Iterator[Revocation]:
-    """A removed partner loses its user and certificates instead, because restored connections may need it."""
-    had, has = (ProfileStore(state.state, state.settings) for state in (old, new))
-    for identity in filter(None, map(had.identity, had.names(IDENTITY))):
-        if (successor := has.identity(identity.name)) is None or successor.certificates != identity.certificates:
-            yield Revocation("AS2 identity", identity.name, "certificates changed or removed",
-                             "check which one your partners use, and import or replace it")
-    for partner in filter(None, map(had.partner, had.names(PARTNER))):
-        later = has.find(had.identity_of(partner).as2_id, partner.as2_id) or replace(partner, user="", certificates=())
-        trusted = {(one.encoded, one.usage) for one in later.certificates}
-        has_same_user = old.origins.get(partner.user) == new.origins.get(later.user)
-        left = replace(partner, user=partner.user if has_same_user else "",
-                       certificates=tuple(one for one in partner.certificates if (one.encoded, one.usage) in trusted),
-                       **{flag: getattr(partner, flag) and getattr(later, flag) for flag in _AS2_EXCEPTIONS})
-        if lost := [key for key in ("user", "certificates", *_AS2_EXCEPTIONS)
-                    if getattr(left, key) != getattr(partner, key)]:
-            yield Revocation("AS2 partner", partner.name, f"{', '.join(lost)} withdrawn", "withdraw the same",
-                             (c.As2ProfileSet(PARTNER, partner.name, left.spec(), c.ANY_VERSION, ACTOR),))
-
-
-def _links(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
-    is_usable = "(max_downloads = 0 OR downloads < max_downloads)"
-    later = new.by_key(f"SELECT token_hash, {is_usable} FROM share_links", level=WEB_ACCESS)
-    for link, token_hash, owner in old.rows(
-            f"SELECT id, token_hash, name FROM share_links JOIN users USING (uid) WHERE {is_usable} AND expires_ms > ? "
-            "ORDER BY id", now_ms, level=WEB_ACCESS):
-        if not later.get(token_hash):
-            yield Revocation("link", f"{link} of {owner}", "used up" if token_hash in later else "revoked", "revoke it",
-                             (c.ShareLinkRevoke(link, actor=ACTOR),))
-    # A recipient who was withdrawn and added again has another token.
-    valid = new.by_key("SELECT link || ' ' || email, iif(is_withdrawn, '', token_hash) FROM link_recipients "
-                       "WHERE link IN (SELECT id FROM share_links)", level=RELEASE_0_4)
-    for link, email, token_hash in old.rows(
-            "SELECT link, email, token_hash FROM link_recipients WHERE NOT is_withdrawn ORDER BY link, email",
-            level=RELEASE_0_4):
-        if valid.get(f"{link} {email}", token_hash) != token_hash:
-            yield Revocation("link", f"{link} for {email}", "withdrawn", "withdraw it",
-                             (c.ShareLinkWithdraw(link, email, actor=ACTOR),))
 
 
 def _bans(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:

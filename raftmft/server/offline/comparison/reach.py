@@ -13,8 +13,8 @@ from raftmft.core.identity.credentials import host_keys
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.node.config.impact import some_of
+from raftmft.node.config.saved_state import SavedState
 from raftmft.node.host.settings import FILE_NAME, Settings
-from raftmft.server.offline.comparison.saved_state import SavedState
 from raftmft.text.display import counted
 
 _LISTENERS = {"https_port": "HTTPS", "ftp_port": "FTPS", "ftp_implicit_port": "Implicit FTPS"}

@@ -17,6 +17,7 @@ from raftmft.core.state import Refuse
 from raftmft.core.web_accounts.password_tokens import INVITATION
 from raftmft.errors import ConfigError, ProgramTooOld, RaftmftError
 from raftmft.node.config.impact import some_of
+from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState
 from raftmft.node.host.settings import Settings
 from raftmft.repository.history import continues, history_of
 from raftmft.repository.repository import Repository
@@ -30,9 +31,8 @@ from raftmft.repository.snapshots import (
     snapshot_ids,
     time_of,
 )
-from raftmft.server.offline.comparison import authorities, reach, recalls
+from raftmft.server.offline.comparison import authorities, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
-from raftmft.server.offline.comparison.saved_state import ACTOR, Revocation, SavedState
 from raftmft.text.display import clipped, counted
 
 MAX_TRIED_STATES = 20
@@ -140,8 +140,7 @@ def _compared(repository: Repository, newer: Snapshot, restored: SavedState, sta
         load_state(repository, newer, copy)
         with _opened(copy) as lost:
             accounts = AccountComparison(restored, lost, now_ms)
-            revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms),
-                           *recalls.revocations(restored, lost)]
+            revocations = [*accounts.revocations(), *authorities.revocations(restored, lost, now_ms)]
             return Differences(list(reach.differences(restored, lost, newer.host, settings)),
                                list(_locked_out(restored, lost, accounts)), 0, newer.id, revocations)
     finally:

@@ -10,16 +10,16 @@ from raftmft.core.names import path_text
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.node.config.impact import some_of
-from raftmft.server.offline.comparison.saved_state import Revocation, SavedState
+from raftmft.node.config.saved_state import Revocation, SavedState
 
 
-def revocations(restored: SavedState, lost: SavedState) -> Iterator[Revocation]:
+def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     """Yields a manual step for each home and folder, because a revocation never deletes anything."""
-    policies = Policies(restored.state, restored.settings)
-    gate = RetentionGate(restored.state, policies, AuditWriter(restored.state))
-    known = restored.by_key("SELECT version, 1 FROM recalled", level=RELEASE_0_5)
+    policies = Policies(old.state, old.settings)
+    gate = RetentionGate(old.state, policies, AuditWriter(old.state))
+    known = old.by_key("SELECT version, 1 FROM recalled", level=RELEASE_0_5)
     found: dict[int, set[str]] = {}
-    for version, tree, path, ids in lost.rows(
+    for version, tree, path, ids in new.rows(
             "SELECT version, tree, path, ids FROM recalled CROSS JOIN kept USING (version)", level=RELEASE_0_5):
         if version in known:
             continue
