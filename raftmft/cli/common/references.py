@@ -13,9 +13,6 @@ from raftmft.cli.common.inputs import read_text
 from raftmft.errors import ConfigError
 from raftmft.node.config.common.references import ENV, Reference, in_field, in_option, is_escaped
 
-_SECRET_FIELDS = ("totp", "password_hash", "bind_password", "client_secret", "identity", "password", "key",
-                  "key_passphrase", "access_key", "secret_key", "refresh_token", "eab_key")
-
 
 def option_text(option: str, reference: Reference) -> str:
     """Returns the value of a reference in `--do`. Raises ConfigError."""
@@ -60,23 +57,28 @@ def _is_absent(path: Path) -> bool:
 
 
 def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
-    """A malformed part has none; the node reports it."""
-    resources: list[Any] = [document.get("oidc"), document.get("user_oidc"), document.get("syslog"),
-                            document.get("mail"), document.get("acme"), *_entries(document, "users"),
-                            *_entries(document, "directories"), *_entries(document, "connections")]
-    for identity in _entries(document, "as2_identities"):
-        if isinstance(identity, dict) and isinstance(identity.get("certificates"), list):
-            resources += identity["certificates"]
-    for fields in resources:
-        for name in _SECRET_FIELDS if isinstance(fields, dict) else ():
-            if (reference := in_field(fields.get(name))) is not None:
-                yield name, reference
+    """The node reports a malformed part, and a reference in a field that takes none."""
+    for section in document.values():
+        yield from _in_fields(section)
     for actions in (rule.get(key) for rule in _entries(document, "rules") if isinstance(rule, dict)
                     for key in ("actions", "on_failure")):
         for line in actions if isinstance(actions, list) else [actions]:
             for option, _, value in (word.partition("=") for word in _words(line)):
                 if not is_escaped(value) and (reference := in_option(value)) is not None:
                     yield option, reference
+
+
+def _in_fields(value: Any) -> Iterator[tuple[str, Reference]]:
+    """Finds references by their form, which no other valid value has. The models are too slow to import."""
+    if isinstance(value, list):
+        for item in value:
+            yield from _in_fields(item)
+    elif isinstance(value, dict):
+        for name, field in value.items():
+            if (reference := in_field(field)) is not None:
+                yield name, reference
+            else:
+                yield from _in_fields(field)
 
 
 def _entries(document: dict[str, Any], section: str) -> list[Any]:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 import jsonschema
 import pytest
@@ -14,6 +16,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from raftmft.cli.common import references
 from raftmft.cli.rules import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
@@ -25,6 +28,7 @@ from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.rules import specs
 from raftmft.features.rules.model import Rule
 from raftmft.node.api.operations import V1, Caller
+from raftmft.node.config.common.references import ENV, FILE
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.documents.left_out import ALWAYS_LEFT_OUT, EXPORTED, LEFT_OUT
 from raftmft.server.documents.model import schema
@@ -106,6 +110,32 @@ async def test_only_a_new_cluster_limits_its_voters_and_an_export_says_so(tmp_pa
 
 
 # --- secrets -----------------------------------------------------------------------------------------------------
+def with_one_reference(shape: Any) -> Iterator[Any]:
+    """Yields a value for each place in this part of the schema that has the form of a reference."""
+    if not isinstance(shape, dict):
+        return
+    if "$ref" in shape:
+        shape = schema()["$defs"][shape["$ref"].rpartition("/")[2]]
+    fields = shape.get("properties", {})
+    if fields.keys() & {FILE, ENV}:
+        assert fields.keys() == {FILE, ENV}, "the command line would take this field for a reference"
+        yield {FILE: "secret"}
+    for name, field in [*fields.items(), ("item", shape.get("additionalProperties"))]:
+        yield from ({name: value} for value in with_one_reference(field))
+    yield from ([value] for value in with_one_reference(shape.get("items")))
+    for alternative in shape.get("anyOf", ()):
+        yield from with_one_reference(alternative)
+
+
+def test_the_command_line_resolves_every_secret_field_of_the_models(tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text("value")
+    documents = list(with_one_reference(schema()))
+    assert {"as2_identities": {"item": {"certificates": [{"key": {FILE: "secret"}}]}}} in documents
+    for document in documents:
+        assert references.resolve(document, tmp_path) == {"file:secret": "value"}, document
+    assert references.resolve({"users": {FILE: "secret"}, "groups": {FILE: {}}}, tmp_path) == {}
+
+
 async def test_a_user_without_its_seed_stays_locked_out_until_the_seed_is_given(cluster: Cluster) -> None:
     file = "users: {ann: {totp: {file: ann.seed}}}"
     (warning,) = (await cluster.apply_file(file))["warnings"]
