@@ -24,7 +24,7 @@ _EXCERPT = {
     **dict.fromkeys(("user_keys", "totp", "own_keys", "own_totp", "user_subjects", "sending_owners"),
                     f"uid IN {_TREES}"),
     **dict.fromkeys(("policies", "holds", "histories", "directory_counts", "expiry_grace"), f"tree IN {_TREES}"),
-    **dict.fromkeys(("lookups", "kept", "deliveries", "destinations"), "0"),
+    **dict.fromkeys(("lookups", "kept", "destinations"), "0"),
     "terms": f"({_HOLDERS}) OR kind = 'directory'", "grants": _HOLDERS, "memberships": f"user IN {_NAMES}",
     "bans": f"network IN {_NAMES}", "rule_marks": f"rule IN {_NAMES}",
     "rule_specs": f"version IN (SELECT version FROM rules WHERE name IN {_NAMES})",

@@ -1,11 +1,14 @@
 """An older arrival never replaces a newer one. The size of each file is its position in the order of arrival."""
 
 import itertools
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.identity.rehearsal import copy_configuration
 from raftmft.core.outcome import Code
 from raftmft.core.rules.corrections.skips import KEPT_AT_ONCE
 from tests.support.core.machine_world import World, content, path
@@ -236,3 +239,22 @@ def test_the_files_of_a_superseded_archive_are_kept_in_bounded_steps(w):
     assert len(trash(w)) == KEPT_AT_ONCE
     w.convert(older, "/:g/a", 1, exists="overwrite")
     assert (w.sizes("g"), sum(trash(w))) == ({"a": 2}, KEPT_AT_ONCE + 1)
+
+
+def test_the_rehearsal_of_a_plan_copies_no_records_of_events(w):
+    """Their number grows with the transfers, and would add to the time and memory of each `apply`."""
+    upload(w, 1, 2)
+    deliver(w, 2)
+    deliver(w, 1)
+    w.rule("batch", folders=["f"], batch_marker="*.done")
+    upload(w, 3)
+
+    def filled(db):
+        tables = db.execute("SELECT t.name FROM sqlite_master t, pragma_table_info(t.name) c WHERE c.name = 'event'")
+        return {name for name, in tables.fetchall() if db.execute(f"SELECT 1 FROM {name}").fetchall()}
+
+    assert filled(w.machine._db) >= {"deliveries", "superseded", "batches", "batch_names"}
+    with closing(sqlite3.connect(":memory:")) as source, closing(sqlite3.connect(":memory:")) as copy:
+        source.deserialize(w.machine._db.serialize())
+        copy_configuration(source, copy)
+        assert filled(copy) == set()
