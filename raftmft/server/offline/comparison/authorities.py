@@ -16,7 +16,6 @@ from raftmft.core.identity.access.fields import DIRECTORY, OPTION
 from raftmft.core.options import FTP_CAS_KEY
 from raftmft.core.retention.keepers import TOKEN
 from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState
-from raftmft.server.features import FEATURES
 from raftmft.server.offline.comparison.accounts import arranged
 from raftmft.text import certificate_lists
 
@@ -26,6 +25,8 @@ _LOWER_ROLES = {"admin": ("operator", "viewer", "manager"), "operator": ("viewer
 
 def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     """Yields what `new` has withdrawn from the restored state `old`. Anything that has expired anyway is omitted."""
+    from raftmft.server.features import FEATURES  # It is slow to import, and most restores compare nothing.
+
     yield from _admins(old, new, now_ms)
     yield from _tokens(old, new)
     yield from _sign_ins(old, new, now_ms)
