@@ -70,7 +70,7 @@ def test_attributes_are_verified_in_the_order_of_the_sender():
 @pytest.mark.parametrize("change", [
     lambda found: found[:2], lambda found: [*found, found[2][:-4] + b"else"],
     lambda found: [found[0].replace(ber.DATA, ber.SIGNED), *found[1:]]], ids=["no digest", "two digests", "other type"])
-def test_attributes_must_name_exactly_this_content(change):
+def test_a_signature_with_invalid_signed_attributes_is_refused(change):
     with pytest.raises(As2Error):
         verify(with_attributes(change), key_pair("a"))
 
