@@ -175,7 +175,7 @@ def called(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) 
     return call
 
 
-def test_wrong_types_and_values_get_one_line_and_exit_code_2(called: Called) -> None:
+def test_wrong_types_and_values_get_a_one_line_error_and_exit_code_2(called: Called) -> None:
     calls = wrong_calls()
     assert len(calls) > 150
     for words in calls:

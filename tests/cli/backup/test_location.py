@@ -127,7 +127,7 @@ def test_formats_of_a_credentials_file(text: str) -> None:
     (f"sftp://anna@host/a --sftp-host-key {PIN}", "needs a login"),
     (f"sftp://anna@host/a --sftp-host-key {PIN} --sftp-key-file line", "not a private key"),
 ])
-def test_bad_input_gets_one_line_without_secrets(words: str, expected: str) -> None:
+def test_bad_input_gets_a_one_line_error_without_secrets(words: str, expected: str) -> None:
     private("line", "s3cret\n")
     os.chmod(private("public", "a:s3cret"), 0o644)
     with pytest.raises(ConfigError) as caught:

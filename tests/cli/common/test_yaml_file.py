@@ -33,7 +33,7 @@ NINE = ", ".join("*" * 9)
     pytest.param("a: &a x\nb: {*a : 1, x: 2}", "x is given twice", id="twice by alias"),
     pytest.param("a: !!bool maybe", "tag", id="tag"),
 ])
-def test_a_hostile_file_gets_one_line_with_little_memory(text: str, says: str) -> None:
+def test_a_hostile_file_gets_a_one_line_error_with_little_memory(text: str, says: str) -> None:
     data = text.encode()
     tracemalloc.start()
     try:

@@ -102,7 +102,7 @@ def test_a_needed_member_waits_until_the_timeout(pod: Pod, others: str, copies: 
     ("up up", 3, 3), ("fetching up", 3, 3), ("dead up up up", 3, 5),  # it can be spared
     ("", 3, 1), ("up", 3, 2), ("dead", 3, 2), ("up up", 1, 3), ("up dead", 3, 2),  # it can never be spared
     ("dead up", 3, 0), ("dead up", 3, 1)])  # the cluster is being shut down
-def test_no_time_is_lost_where_waiting_cannot_help(pod: Pod, others: str, copies: int, replicas: int) -> None:
+def test_the_hook_returns_immediately_if_waiting_cannot_help(pod: Pod, others: str, copies: int, replicas: int) -> None:
     pod.others, pod.copies, pod.wanted.replicas = others, copies, replicas
     assert (pod.run_hook(), pod.now_s) == ("", 0)
 
@@ -110,7 +110,7 @@ def test_no_time_is_lost_where_waiting_cannot_help(pod: Pod, others: str, copies
 @pytest.mark.parametrize(("target", "change"), [
     ("pod", {"others": "up up"}), ("pod", {"is_running": False}), ("api", {"replicas": 0}), ("api", {"status": 404}),
     ("api", {"status": 403}), ("api", {"status": 401}), ("api", {"is_being_deleted": True})])
-def test_the_wait_ends_when_its_reason_does(pod: Pod, target: str, change: dict[str, Any]) -> None:
+def test_the_hook_stops_waiting_once_the_reason_is_resolved(pod: Pod, target: str, change: dict[str, Any]) -> None:
     pod.others = "dead up"
     pod.meanwhile = lambda: vars(pod if target == "pod" else pod.wanted).update(change)
     assert (pod.run_hook(), pod.now_s) == ("", STEP_S)

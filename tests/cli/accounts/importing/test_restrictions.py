@@ -173,7 +173,7 @@ def test_each_exposed_subpath_is_a_mount(tmp_path: Path) -> None:
     assert mounts(found) == {"/pool/a/b": ("pool", "/a/b", "read-only"), "/pool/acme": ("pool", "/{user}", "all")}
 
 
-def test_placeholders_in_a_location_separate_exactly_those_with_different_values(tmp_path: Path) -> None:
+def test_users_share_a_folder_only_if_its_placeholders_have_the_same_values(tmp_path: Path) -> None:
     def member(name: str, tenant: str) -> Fields:
         return user(name, groups=PRIMARY, filters={"custom1": tenant})
 
@@ -206,8 +206,8 @@ def test_patterns_accept_the_same_names(tmp_path: Path, allowed: list[str], deni
 @pytest.mark.parametrize(("at_root", "patterns", "names", "words"), [
     (["*"], {"/": ["*.csv"], "/in": ["*"]}, "*.csv", "fewer names are allowed in /in"),
     (["list"], {"/in": ["*.csv"]}, "*.csv", ""), (["*"], {"/": ["*.csv"], "/in": ["*.xml"]}, None, "for /in alone")])
-def test_patterns_of_a_directory(tmp_path: Path, at_root: list[str], patterns: Fields, names: str | None,
-                                 words: str) -> None:
+def test_directory_patterns_become_allowed_names_or_disable_the_user(
+        tmp_path: Path, at_root: list[str], patterns: Fields, names: str | None, words: str) -> None:
     entries = [{"path": path, "allowed_patterns": allowed} for path, allowed in patterns.items()]
     found = found_in(dump(tmp_path, user(permissions={"/": at_root, "/in": ["*"]}, filters={"file_patterns": entries})))
     assert (found.users["acme"].fields["names"] if is_enabled(found) else None) == names and words in said(found)

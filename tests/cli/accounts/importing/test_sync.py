@@ -128,7 +128,7 @@ def test_a_user_who_was_enabled_by_hand_is_reported_when_the_source_disables_it(
     assert site.sync(user("b")) == {"acme": IN_BOTH} and "raftmft user disable" in site.report["warnings"][0]
 
 
-def test_warnings_lead_a_small_site_with_a_renamed_file_to_a_complete_sync(site: Site, tmp_path: Path) -> None:
+def test_warnings_name_the_options_that_complete_the_sync_of_a_renamed_dump(site: Site, tmp_path: Path) -> None:
     site.sync(user(public_keys=[KEY]), user("b", password=HASH), user("c"))
     final = dump(tmp_path / "final", user(public_keys=[OTHER_KEY]), user("b", expiration_date=10**12))
     site.imports(final, sync=True)
@@ -201,7 +201,7 @@ def test_a_sync_keeps_the_keys_of_unread_files_and_filtered_out_users(site: Site
         "d enabled": "applied"}
 
 
-def test_a_restriction_in_a_file_that_was_not_read_still_disables(site: Site, tmp_path: Path) -> None:
+def test_a_user_stays_disabled_if_the_file_with_its_restriction_was_not_read(site: Site, tmp_path: Path) -> None:
     passwd = write(tmp_path / "etc/passwd", f"acme:{HASH}:1000:100::/home/acme:/bin/sh\n")
     write(tmp_path / "home/acme/.ssh/authorized_keys", f'command="backup" {KEY}')
     site.imports(passwd)
