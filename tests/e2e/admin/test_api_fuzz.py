@@ -101,7 +101,7 @@ def test_no_request_is_answered_wrongly(silent_address: str, api: Any, session: 
     assert asked[200] > 50 and asked[400] > 50, asked
 
 
-def test_malformed_bodies_get_one_line_everywhere(api: Any) -> None:
+def test_malformed_bodies_get_a_one_line_error_everywhere(api: Any) -> None:
     schema, headers, cluster = api
     host, port = cluster.node(cluster.names[0])["admin"].removeprefix("http://").rsplit(":", 1)
     bodies = (b"{", b"\0", b"[]", b"null", b'"x"', b"1e999", b"\xff\xfe", b"[" * 50_000, b"9" * 5000, b'{"\\ud800": 1}',

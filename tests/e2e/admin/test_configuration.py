@@ -28,7 +28,7 @@ def test_apply_reads_secrets_from_relative_paths_and_export_lists_them_as_omitte
     assert b"# - seeds of one-time codes" in as_yaml.stdout and b"JBSWY3DP" not in as_yaml.stdout
 
 
-def test_a_terminal_is_shown_the_losses_and_asked_and_a_script_is_not(node, tmp_path):
+def test_apply_asks_to_confirm_losses_only_on_a_terminal(node, tmp_path):
     def at_terminal(*words, typed=b""):
         keyboard, terminal = pty.openpty()
         try:

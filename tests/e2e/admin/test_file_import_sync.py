@@ -100,7 +100,7 @@ def test_unselected_entries_and_those_of_another_source_stay(site):
     assert removals(site.run(*options, "--any-source")) == {"in/other.csv": "applied"}
 
 
-def test_an_empty_source_is_refused_and_a_terminal_is_asked(site):
+def test_a_sync_from_an_empty_source_needs_an_option_and_a_confirmation(site):
     site.write("x")
     site.run()
     (site.tree / "x").unlink()

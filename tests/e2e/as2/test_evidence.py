@@ -95,7 +95,7 @@ def test_the_timeline_of_a_file_in_a_batch_has_only_its_own_message(site, peer):
     assert [one["index"] for one in steps if one["step"] == "as2"] == [first["id"], confirmed(site, "part1.out")["id"]]
 
 
-def test_a_message_that_was_compressed_before_signing_is_proven(site, peer, tmp_path, monkeypatch):
+def test_the_evidence_of_a_message_compressed_before_signing_verifies(site, peer, tmp_path, monkeypatch):
     monkeypatch.setattr(peer, "terms", Terms("sha512", compress=True))
     assert_proven(exported(site, receive(site, peer, "compressed", b"ISA*00~\n" * 1000), tmp_path))
 
@@ -112,7 +112,7 @@ def test_evidence_of_libas2_outlives_the_partner(site, tmp_path):
         assert_proven(exported(site, message, tmp_path))
 
 
-def test_a_retry_in_base64_keeps_the_message_id_and_is_proven(site, tmp_path):
+def test_a_retry_in_base64_keeps_the_message_id_and_has_valid_evidence(site, tmp_path):
     content = bytes(range(256)) * 4
     with running_peer(LIBAS2, tmp_path, "TEXT") as partner:
         introduce(site, "text", partner)

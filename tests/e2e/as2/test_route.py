@@ -208,7 +208,7 @@ def test_wrong_ids_and_addresses_get_one_unsigned_answer_before_the_body(cluster
     assert mdn_of(through_proxy).disposition == "processed"
 
 
-def test_a_refusal_is_shown_with_its_own_partner_and_that_of_an_unknown_sender_with_all(cluster):
+def test_a_refusal_is_shown_for_its_partner_or_for_all_if_the_sender_is_unknown(cluster):
     def shown(*words):
         return cluster.run("as2", "partner", *words).stdout.decode()
 

@@ -15,7 +15,7 @@ def shown(cluster, *words):
     return json.loads(cluster.run(*words, "-o", "json").stdout)
 
 
-def test_an_archive_precedes_its_marker_twice_and_each_timeline_has_it(cluster, tmp_path):
+def test_repeated_batches_deliver_the_archive_before_the_marker_and_appear_in_timelines(cluster, tmp_path):
     push, server = push_to_itself(cluster, "out/")
     cluster.run("config", "set", "rules.allowed_hosts", server)
     cluster.run("rule", "add", "r", "--on", "upload", "--path", "in", "--names", "*.xml", "--batch-marker", "*.done",

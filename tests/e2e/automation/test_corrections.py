@@ -7,7 +7,7 @@ import socket
 from tests.support.cluster.rule_events import events
 
 
-def test_a_retry_spares_the_correction_and_its_own_file_can_be_restored(cluster, sftp_partner, tmp_path):
+def test_a_retry_does_not_overwrite_a_newer_upload_and_the_older_file_can_be_restored(cluster, sftp_partner, tmp_path):
     def run(*words):
         return cluster.run(*words).stdout.decode()
 

@@ -171,8 +171,8 @@ def test_a_silent_server_ends_the_run(lone, sftp_partner):
     assert fetch_processes(lone, lone.names[0]) == []
 
 
-def test_two_spellings_share_files_and_neither_archives_nor_exclusions_are_taken(cluster, sftp_partner, ftps_partner,
-                                                                                s3_partner):
+def test_jobs_on_aliases_of_a_directory_take_each_file_once_and_skip_archives_and_exclusions(
+        cluster, sftp_partner, ftps_partner, s3_partner):
     def run(name, **changes):
         jobs.call("PATCH", f"jobs/{name}", changes)
         jobs.start(name)

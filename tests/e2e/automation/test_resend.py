@@ -152,7 +152,7 @@ def test_an_encrypted_resend_fails_instead_of_waiting_if_the_name_is_taken(site,
     assert (files := site.files())["bank/a.pgp"] == files["in/a.pgp"] and len(files) == 3
 
 
-def test_a_file_of_a_batch_brings_its_whole_batch_with_the_marker_last(site):
+def test_resending_one_file_resends_its_whole_batch_with_the_marker_last(site):
     site.rule("r", "zip", f"{site.push} overwrite=yes", "move to=/demo/sent/ file=source",
               options="--batch-marker *.done --results private")
     transfer = site.put({"a": b"1", "b": b"2", "c": b"3", "all.done": b"x"})

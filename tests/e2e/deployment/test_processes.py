@@ -133,7 +133,7 @@ def node(data_dir: Path) -> subprocess.CompletedProcess[bytes]:
     return run_with({}, "node", "--data-dir", data_dir)
 
 
-def test_bad_data_directories_settings_and_ports_get_one_line(cluster: Cluster, tmp_path: Path) -> None:
+def test_bad_data_directories_settings_and_ports_get_a_one_line_error(cluster: Cluster, tmp_path: Path) -> None:
     name = cluster.names[0]
     data_dir = Path(cluster.node(name)["data_dir"])
     assert "in use" in one_line(node(data_dir))

@@ -9,7 +9,7 @@ from tests.support.cluster.host_steps import add_user, get, put_everywhere
 from tests.support.cluster.hosts import Hosts, refused
 
 
-def test_a_node_stops_without_its_disk_and_fills_a_new_one(hosts: Hosts) -> None:
+def test_a_node_stops_without_its_content_disk_and_refills_a_replacement(hosts: Hosts) -> None:
     a, data = hosts.init("a"), os.urandom(1 << 20)
     hosts.start(a)
     hosts.wait_ready(a)

@@ -47,7 +47,7 @@ def zipped(answer):
         return {name: archive.read(name) for name in archive.namelist()}
 
 
-def test_a_draft_is_reached_only_by_its_path_and_is_fixed_once_sent(site, owner, tmp_path):
+def test_a_draft_is_hidden_from_listings_and_is_immutable_once_sent(site, owner, tmp_path):
     (local := tmp_path / "salaries.csv").write_text("private")
     site.sftp("n1", "ls -a /")  # the worker now has the view without the storage
     assert owner.put("/files/public", data=b"public").ok

@@ -70,7 +70,7 @@ def test_an_upload_without_a_handshake_does_not_empty_a_file_that_has_appeared_m
         assert (retry.get(f"RETR {kind}"), reply[:3]) == (b"abc", "426")
 
 
-def test_a_requirement_spares_direct_logins_and_exempt_users(cluster, dmz):
+def test_required_session_reuse_does_not_apply_to_direct_logins_or_exempt_users(cluster, dmz):
     cluster.run("gateway", "set", "dmz", "--require-session-reuse")
     wait_for("the requirement", lambda: upload(dmz.front) == "522")
     assert upload(cluster) == "226" and ftps.curl(dmz.front, "n1", "/file") == b"abc"

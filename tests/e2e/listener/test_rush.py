@@ -104,7 +104,7 @@ async def running_upload(cluster: Cluster, partners: Partners) -> AsyncIterator[
     assert processes(cluster) == before
 
 
-def test_a_busy_worker_survives_the_orders_to_drop_many_connections(lone: Cluster) -> None:
+def test_a_busy_worker_survives_many_simultaneous_requests_to_drop_connections(lone: Cluster) -> None:
     """Each newcomer displaces an idle connection. The worker is paused, so that these orders reach it together."""
     async def main() -> None:
         async with running_upload(lone, partners):

@@ -35,7 +35,7 @@ def alone(hosts: Hosts) -> Host:
     return a
 
 
-def test_a_cluster_of_one_repairs_covered_damage_after_a_stop_and_after_a_crash(hosts: Hosts) -> None:
+def test_a_single_node_repairs_log_damage_that_its_saved_state_covers(hosts: Hosts) -> None:
     a = alone(hosts)
     hosts.end(a)
     damage(a, b"first-file")

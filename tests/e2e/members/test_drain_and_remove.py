@@ -111,7 +111,7 @@ def test_a_cluster_shrinks_from_five_members_to_two_under_load(five: ForkedClust
 
 
 @pytest.mark.timings(STEADY_LEADER, STEADY_GOSSIP)
-def test_drain_mode_weight_and_leadership(cluster: Cluster) -> None:
+def test_commands_drain_a_member_change_its_mode_and_weight_and_transfer_leadership(cluster: Cluster) -> None:
     leader = cluster.leader()
     other, third = (name for name in cluster.names if name != leader)
     cluster.run("member", "transfer-leader", other, node=third)

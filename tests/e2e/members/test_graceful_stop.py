@@ -55,7 +55,7 @@ def newest_session(cluster, name):
     return max(api(cluster, name).get("/api/v1/sessions")["sessions"], key=lambda row: row["id"])["member"]
 
 
-def test_a_relayed_upload_is_waited_for_by_drain_and_by_the_stop(cluster):
+def test_drain_and_stop_wait_for_a_relayed_upload(cluster):
     cluster.unpin()
     assert b"safe to stop n1" in cluster.run("member", "drain", "n1", "--wait").stdout
     with pytest.raises(RaftmftError, match="draining"):

@@ -44,7 +44,7 @@ def test_a_second_init_changes_nothing(hosts: Hosts) -> None:
     (["--name", "a/b"], "--name"), (["--name", ""], "--name"), (["--cluster-name", "a\nb"], "--cluster-name"),
     (["--sftp-port", "7001", "--peer-port", "7001"], "choose different ports"),
     (["--listen", "192.0.2.1"], "192.0.2.1"), (["--listen", "no such"], "no such")])
-def test_bad_options_get_one_line(hosts: Hosts, options: list[str], text: str) -> None:
+def test_bad_options_get_a_one_line_error(hosts: Hosts, options: list[str], text: str) -> None:
     line = refused(hosts.run_init("d1", *port_options(), *options))
     assert text in line and not (hosts.folder / "d1").exists()
 

@@ -85,7 +85,7 @@ def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Host
 
 
 @pytest.mark.timings({DEAD_WAIT: 0.5})
-def test_lost_and_damaged_files_name_the_one_command_that_helps(hosts: Hosts) -> None:
+def test_errors_about_lost_or_damaged_files_name_the_recovery_command(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     assert "the member b is alive" in refused(
         hosts.run(*hosts.join_words("x", hosts.token(a), "--name", "b", "--replace")))

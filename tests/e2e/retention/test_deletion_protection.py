@@ -22,7 +22,7 @@ def user(node, **fields):
 
 
 @pytest.mark.promise(10)
-def test_a_move_a_flood_and_a_mistyped_period_lose_nothing(node, tmp_path):
+def test_the_trash_protects_files_from_a_move_a_deletion_flood_and_a_mistyped_period(node, tmp_path):
     def sftp(who, *lines):
         node.sftp("n1", "\n".join([f"lcd {tmp_path}", *lines, ""]), user=who)
 
