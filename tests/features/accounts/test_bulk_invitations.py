@@ -88,7 +88,7 @@ async def test_a_manager_reaches_only_its_own_groups_and_users(site: Site) -> No
     assert site.apply(c.UserInviteOnce("newcomer", "h", b"", 1000, "id-n1", "admin token desk")).rejection
 
 
-async def test_a_list_does_not_take_the_address_with_which_a_hidden_user_signs_in(site: Site) -> None:
+async def test_a_bulk_invitation_cannot_reuse_the_sign_in_address_of_a_hidden_user(site: Site) -> None:
     assert results(await invite(site, "admin token desk", list="new@example.org")) == ["failed"]
     assert site.machine.catalog.user_for_sign_in("new@example.org") == "newcomer"
 

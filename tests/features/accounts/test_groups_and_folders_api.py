@@ -103,7 +103,7 @@ async def test_the_difference_is_described_in_words(tmp_path):
     ("users: {a: {hours: 8-9 Europe/Bonn}}", "no time zone"), ("users: {a: {networks: x.example}}", "host names"),
     ("users: {a: {grants: [{folder: f, rights: fly}]}}", "not a right"), ("options: {replicas: 99}", "must be"),
     ("users: {a: {grants: [{folder: f, rights: all, at: /..}]}}", "'..'"), ("users: {a: {max_files: -1}}", "whole")])
-async def test_a_wrong_document_gets_one_line_and_changes_nothing(tmp_path, text, says):
+async def test_a_wrong_document_gets_a_one_line_error_and_changes_nothing(tmp_path, text, says):
     world, client = cluster(tmp_path)
     status, line = await client.refused("POST", f"{V1}/apply", body(f"folders: {{f: }}\n{text}"))
     assert (status, world.commands) == (400, []) and says in line

@@ -62,7 +62,7 @@ async def test_a_reset_together_with_a_group_that_requires_a_second_factor_warns
     assert "must enroll" in said(await client.do("POST", f"{V1}/users", {"name": "bob", "groups": ["staff"]}))
 
 
-async def test_an_older_cluster_lists_it_too_and_names_a_command_that_it_has(tmp_path):
+async def test_an_older_cluster_lists_remaining_access_and_suggests_disabling_the_user(tmp_path):
     _, client = site(tmp_path, level=1)
     assert "raftmft user disable ann" in said(await client.do("PATCH", ANN, {"password": "new"}))
     assert "feature level 13" in (await client.get(PREVIEW, name="ann"))["refusal"]

@@ -42,7 +42,7 @@ async def test_an_account_is_registered_once_and_kept_through_an_upgrade_until_i
     assert bindings(member) == [EAB_KID, OTHER_EAB_KID]
 
 
-async def test_a_binding_that_a_dead_attempt_has_used_up_still_leads_to_its_account(member):
+async def test_the_account_is_found_after_an_interrupted_attempt_has_used_up_its_binding(member):
     await member.enable(NAME)
     await member.order(dies_after="sign-me-up")
     member.instead = lambda _, fields: "externalAccountBinding" in fields and refusal(401, "unauthorized")
@@ -68,7 +68,7 @@ async def test_a_mistyped_directory_or_a_removed_binding_keeps_the_account(membe
     assert bindings(member) == [EAB_KID]
 
 
-async def test_a_contact_is_changed_and_removed_without_a_certificate_and_never_prevents_one(member):
+async def test_a_contact_change_neither_causes_nor_blocks_a_certificate_order(member):
     first = await ordered(member, contact="old@example.org")
     for contact in ("new@example.org", ""):
         assert (await ordered(member, contact=contact)).certificate == first.certificate

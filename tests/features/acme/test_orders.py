@@ -174,7 +174,7 @@ async def test_a_renewal_names_its_predecessor_unless_the_ca_objects(member):
     assert [fields.get("replaces") for fields in member.sent_to("order-plz")] == [None, name, None]
 
 
-async def test_local_failures_move_one_order_on_without_counting_and_a_refusal_does_not_move(member, ca, monkeypatch):
+async def test_an_order_moves_to_another_member_after_a_local_failure_but_not_a_ca_refusal(member, ca, monkeypatch):
     def lacks_the_key(*_):
         raise KeyMissing("no key")
 

@@ -152,7 +152,7 @@ async def test_another_cluster_applies_an_export_and_never_invents_the_key(site,
     assert [len((await other.apply_file(generating))["changes"]) for _ in range(2)] == [1, 0]
 
 
-async def test_a_partner_follows_its_user_and_is_not_inherited(site):
+async def test_a_partner_follows_a_renamed_user_but_not_a_new_user_of_the_same_name(site):
     await site.apply_file("""
         folders: {all: {}}
         users: {ann: {protocols: as2, grants: [{folder: all, at: /own, subdirectory: "/{user}", rights: all}]},

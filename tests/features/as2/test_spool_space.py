@@ -14,7 +14,7 @@ def reserve(space, number, gib, *, partner="acme", is_known=True, worker="w1"):
     trio.run(space.reserve, worker, ReserveSpool(number, gib * GIB, partner, GIB, is_known))
 
 
-def test_a_partner_is_limited_across_workers_and_separately_from_strangers_with_its_ids():
+def test_spool_limits_span_workers_and_are_separate_for_unknown_addresses():
     space = SpoolSpace(lambda: 100 * GIB, lambda: ["w1", "w2"])
     reserve(space, 1, 4, is_known=False)
     reserve(space, 2, 4)

@@ -234,7 +234,7 @@ async def test_a_truncated_state_is_detected_and_no_removal_hides_it(site, has_s
     assert not (await site.api.get("/api/v1/audit/verify"))["ok"]
 
 
-def test_an_export_that_a_removal_overtakes_fails(site, monkeypatch):
+def test_an_export_fails_if_records_are_removed_while_it_runs(site, monkeypatch):
     site.approve()
     site.wait(2)
     monkeypatch.setattr(audit_export, "PAGE", 2)

@@ -120,7 +120,7 @@ async def test_a_chunk_is_missing_only_after_a_second_attempt(world, autojump_cl
     assert (share.missing, share.missing_ids, world.here) == (1, [IDS[1]], set(IDS) - {IDS[1]})
 
 
-async def test_a_new_placement_invalidates_the_share(world, autojump_clock):
+async def test_a_placement_change_restarts_a_completed_copy(world, autojump_clock):
     world.foreign.add(IDS[0])
     world.start()
     await world.done()

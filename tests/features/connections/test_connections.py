@@ -101,7 +101,7 @@ def test_each_form_of_url_is_parsed(spec: dict[str, Any], expected: tuple[Any, .
     assert (server.kind, server.port, server.user, server.directory, server.is_implicit_tls) == expected
 
 
-async def test_bad_input_gets_one_line_that_names_the_cause_and_no_secret(cluster: Cluster) -> None:
+async def test_bad_input_gets_a_one_line_error_that_names_the_cause_and_no_secret(cluster: Cluster) -> None:
     for fields, cause in [
         (FTPS | {"url": "ftp://acme@h"}, "write ftps://"),
         (FTPS | {"url": f"ftps://acme:{PASSWORD}@h"}, "must not contain a password; give it with --password-file"),
@@ -217,7 +217,7 @@ async def test_operators_see_connections_and_only_admins_change_or_test_them(clu
     assert "role operator" in await refusal(cluster, "GET", "/connections")
 
 
-async def test_nothing_of_connections_is_available_below_level_12(tmp_path: Path) -> None:
+async def test_connections_need_feature_level_12(tmp_path: Path) -> None:
     old = Cluster(tmp_path, WEB_ACCESS)
     assert await old.do("GET", "/connections") == {"connections": []} and "connections" not in await old.export()
     for line in (await refusal(old, "POST", "/connections", name="bank", **SFTP),

@@ -60,7 +60,7 @@ def test_a_date_offset_counts_business_days(fields, deadline, expected):
     assert "offset_days" not in changed(spec, {"date_offset": 0})
 
 
-async def test_invalid_settings_get_one_line(tmp_path):
+async def test_invalid_settings_get_a_one_line_error(tmp_path):
     cluster = Cluster(tmp_path)
     for fields, error in (
             ({"user": ""}, "needs a folder, a user, or both"), ({"by": ""}, "needs exactly one of"),
@@ -107,7 +107,7 @@ async def test_business_days_need_feature_level_13(tmp_path):
     assert "feature level 13" in line
 
 
-async def test_everything_needs_feature_level_10(tmp_path):
+async def test_expectations_need_feature_level_10(tmp_path):
     cluster = Cluster(tmp_path, FULL_BACKUPS)
     assert "expectations" not in await cluster.export()
     assert await cluster.api.get(f"{V1}/expectations") == {"expectations": []}

@@ -52,7 +52,7 @@ async def test_missing_links_are_reported_only_for_live_members_that_serve_clien
     assert reported(w) == ("connected", [], "ok")
 
 
-async def test_a_member_that_does_not_dial_reports_no_problem_and_resume_warns(w):
+async def test_a_gateway_that_is_not_dialed_needs_no_attention_but_resume_warns_about_it(w):
     w.enroll(await w.add())
     assert reported(w) == ("unknown", [], "ok")
     w.ok(c.ClusterPause("/backup", "snapshot", 1, 1))

@@ -30,7 +30,7 @@ async def test_the_requirement_outlasts_a_new_token_and_applies_to_the_whole_poo
     assert lenient(w) == ["a", "b"]
 
 
-async def test_nothing_is_required_until_users_can_be_exempted(tmp_path):
+async def test_requiring_session_reuse_needs_feature_level_14(tmp_path):
     w = GatewaysWorld(tmp_path, RELEASE_0_4)
     await w.add()
     _, text = await w.api.refused("POST", GATEWAYS, {"name": "a", "address": "192.0.2.1", **REQUIRE})

@@ -93,7 +93,7 @@ async def test_the_stale_password_of_a_rule_does_not_stop_the_clusters_mail(w):
 
 
 @WITH_TLS
-async def test_links_with_a_server_of_their_own_do_not_wait_for_the_clusters(w):
+async def test_link_mail_with_its_own_server_is_sent_while_the_cluster_mail_server_fails(w):
     await w.set_server(**LOGIN | {"password": "stale"})
     await w.attempted(await w.queue())
     held = await w.queue(template="link-share")
@@ -104,7 +104,7 @@ async def test_links_with_a_server_of_their_own_do_not_wait_for_the_clusters(w):
         assert (await w.attempted(held)).state == "done" and server(w).failures
 
 
-async def test_a_code_passes_greylisted_addresses_and_bulk_mail_that_hangs(w):
+async def test_a_link_code_is_not_delayed_by_greylisted_or_hanging_mail(w):
     async def slowly(*given):
         while given[-1].rcpt_tos != ["urgent@example.org"] and not released.is_set():
             await asyncio.sleep(0.01)
@@ -135,7 +135,7 @@ async def test_idle_connections_count_toward_the_limit(w):
     assert w.mailbox.most_connections == 3
 
 
-async def test_a_quota_holds_the_queue_and_fails_nothing(w):
+async def test_mail_stays_queued_while_the_server_reports_an_exceeded_quota(w):
     await w.set_server()
     await add_rule(w, f"server={w.mailbox.server} tls=no from={SENDER}")
     w.mailbox.replies["DATA"] = "554 5.2.0 quota"

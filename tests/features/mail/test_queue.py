@@ -108,7 +108,7 @@ async def test_another_member_sends_the_messages_of_a_dead_one(w):
     assert (await w.attempted(number)).state == "done"
 
 
-async def test_links_use_the_server_of_their_rule(w):
+async def test_link_mail_uses_the_server_of_the_configured_rule(w):
     await w.set_server()
     w.ok(c.ConfigSet(LINK_MAIL_KEY, "links"))
     assert w.mailer.obstacle("link-greeting") == mailer.NO_RULE and not w.mailer.obstacle("greeting")

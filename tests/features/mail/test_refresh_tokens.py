@@ -56,7 +56,7 @@ async def site(tmp_path, monkeypatch):
     return site
 
 
-async def test_members_take_turns_and_the_configuration_stays_as_it_was(site, autojump_clock):
+async def test_concurrent_refreshes_are_serialized_and_leave_the_configuration_unchanged(site, autojump_clock):
     before = stored_server(site.machine.settings)
     async with trio.open_nursery() as nursery:
         for _ in range(3):

@@ -43,7 +43,7 @@ async def provider(nursery, status, **answer):
     (CLIENT, "either a tenant or a token URL"), ({**CLIENT, "tenant": "a/../b"}, "tenant must be"),
     ({**CLIENT, "tenant": "example.org", "refresh_token": "r"}, "expire after 90 days"),
     ({**CLIENT, "token_url": "http://127.0.0.1/token"}, "https://"), ({"refresh_token": "r"}, "only for OAuth")])
-async def test_settings_that_cannot_work_get_one_line(w, fields, says):
+async def test_settings_that_cannot_work_get_a_one_line_error(w, fields, says):
     status, line = await w.api.refused("PATCH", MAIL, {"server": "h", "from": SENDER, "tls": "no", **fields})
     assert status == 400 and says in line
 

@@ -82,7 +82,7 @@ def test_shifted_times_and_another_spelling_cause_no_second_copy(jobs):
         assert (job.poll()["state"], job.stored()) == ("ok", ["kept.csv", "rewritten.csv", "rewritten (2).csv"])
 
 
-def test_files_are_accounted_for_although_the_spelling_changes_while_they_are_hidden(jobs):
+def test_unlisted_files_stay_tracked_when_the_remote_path_is_spelled_differently(jobs):
     outbox = Outbox(Habits(removals=Removals.REFUSED))
     for name in ("a excluded.xml", "b truncated.csv"):
         outbox.put(name, name.encode())
@@ -120,7 +120,7 @@ def test_a_kept_file_that_is_always_dated_1970_is_compared_to_find_a_rewrite(job
         assert job.stored() == ["day.csv", "day (2).csv"]
 
 
-def test_a_time_that_is_always_now_does_not_hide_a_pretended_deletion(jobs):
+def test_an_ignored_deletion_is_detected_although_the_server_always_lists_the_current_time(jobs):
     outbox = Outbox(Habits(times=Times.NOW, answers_per_s=1024, removals=Removals.PRETENDED))
     outbox.put("day.csv", b"content")
     with polled(jobs, "pretending", outbox, "ftps", after="delete") as job:

@@ -174,7 +174,7 @@ async def test_a_job_passes_to_a_new_account_of_the_same_name_only_on_request(cl
     assert (await cluster.do("GET", "/jobs/in"))["state"] == "new"
 
 
-async def test_a_job_whose_target_leads_elsewhere_is_broken_until_the_target_is_named_again(cluster, tmp_path):
+async def test_a_job_whose_target_maps_to_another_folder_is_broken_until_the_target_is_set_again(cluster, tmp_path):
     await cluster.apply_file(ACCOUNTS + JOB)
     await cluster.apply_file(ACCOUNTS.replace("groups: [staff]", "groups: []"))
     again = await cluster.apply_file(await cluster.export(), prune=True)
@@ -188,7 +188,7 @@ async def test_a_job_whose_target_leads_elsewhere_is_broken_until_the_target_is_
 
 
 @pytest.mark.slow
-async def test_another_url_of_a_connection_says_what_happens_to_its_jobs(cluster):
+async def test_changing_the_url_of_a_connection_warns_about_its_jobs(cluster):
     await cluster.apply_file(ACCOUNTS + JOB)
     run(cluster, takes=b"out/a.xml")
     assert (await cluster.do("PATCH", "/connections/bank", note="the same server"))["warnings"] == []
@@ -286,7 +286,7 @@ async def test_below_level_14_exclusions_are_refused_and_another_archive_causes_
 
 
 @pytest.mark.slow
-async def test_a_recursive_job_that_enters_doubtful_directories_is_advised_to_exclude_them(cluster):
+async def test_a_recursive_job_is_advised_to_exclude_archives_and_directories_in_negated_patterns(cluster):
     applied = await cluster.apply_file(ACCOUNTS + MOVING.replace("}}", ", names: '*.xml,!old,!test*'}}"))
     for [line] in (applied["warnings"], (await cluster.do("GET", "/jobs/in"))["warnings"]):
         assert line.endswith("--exclude old")

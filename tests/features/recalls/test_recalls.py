@@ -231,7 +231,7 @@ async def test_the_preview_shows_a_renamed_user_under_the_new_name(w):
     assert "downloaded by anna at" in (await w.preview("/anna/a"))["text"]
 
 
-async def test_a_moved_file_must_be_collected_at_its_destination_but_is_no_arrival():
+async def test_a_moved_file_awaits_collection_but_does_not_count_as_an_arrival():
     x = Expecting()
     await x.expect("old", collect_s=3600)
     await x.expect("new", folder="g", collect_s=3600)

@@ -147,7 +147,7 @@ async def test_a_replaced_file_frees_its_space(node, autojump_clock):
     assert (event.state, node.stored) == ("done", 900)
 
 
-async def test_the_upload_size_also_applies_in_another_home(node, autojump_clock):
+async def test_the_senders_upload_size_limit_applies_to_a_result_in_another_home(node, autojump_clock):
     node.ok(c.UserAdd("bob"))
     node.set_user(max_upload_bytes=SOURCE_BYTES)
     await node.start(900, "to=/bob/out")

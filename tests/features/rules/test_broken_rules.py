@@ -84,7 +84,7 @@ async def test_a_rule_whose_action_cannot_succeed_is_added_with_a_warning(w, act
     assert [affects_inspection for _, affects_inspection in broken(w)] == [False] * bool(says)
 
 
-async def test_missing_users_are_no_lost_inspection_and_disabled_rules_do_not_count(w):
+async def test_missing_users_do_not_break_an_inspection_and_disabled_rules_are_not_reported(w):
     await add(w, **SCAN, users=[f"u{n}" for n in range(MAX_PROBLEMS + 3)])
     ((problems, affects_inspection),) = broken(w)
     assert problems[MAX_PROBLEMS:] == ["and 3 more"] and not affects_inspection

@@ -53,14 +53,14 @@ def push(r, monkeypatch):
 
 
 @pytest.mark.parametrize("temporary", ["yes", "no"])
-async def test_an_overtaken_push_leaves_nothing_on_the_server(r, push, each_partner, temporary):
+async def test_a_superseded_push_leaves_nothing_on_the_server(r, push, each_partner, temporary):
     await push(each_partner, 1, before=lambda: push(each_partner, 2, temporary=temporary), temporary=temporary)
     assert each_partner.files() == {"a.csv": b"2"}
     assert r.last()["outcome"].startswith("skipped")
 
 
 @pytest.mark.parametrize("kind", ["sftp", "ftps"])
-async def test_an_owner_that_froze_after_its_claim_cannot_rename(r, push, kind, request):
+async def test_a_stalled_former_owner_of_an_event_cannot_overwrite_a_newer_push(r, push, kind, request):
     async def meanwhile():
         r.ok(c.EventAttempt(1, 0, "the next owner has failed", 1000))
         await push(partner, 2)
@@ -71,7 +71,7 @@ async def test_an_owner_that_froze_after_its_claim_cannot_rename(r, push, kind, 
     assert partner.files() == {"a.csv": b"2"}
 
 
-def test_connections_that_lead_to_one_path_share_a_place():
+def test_equivalent_remote_paths_count_as_the_same_target():
     server = Endpoint(kind=SFTP, host="bank.example", port=22, addresses=[], user="us")
     place = corrections.remote_place(server, b"/in/a")
     assert place == corrections.remote_place(replace(server, host="BANK.example", directory="/in/"), b"a")

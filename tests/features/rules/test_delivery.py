@@ -66,7 +66,7 @@ async def rule(w, **fields):
     ({"actions": ["delete file=copy"]}, "file must be source"),
     ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),
     ({"actions": ["copy to=a", "delete file=result"]}, "needs an earlier step")])
-async def test_a_rule_that_could_not_work_gets_one_line(w, fields, says):
+async def test_a_rule_that_could_not_work_gets_a_one_line_error(w, fields, says):
     status, line = await w.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": ["delete"], **fields})
     assert status == 400 and says in line
 
@@ -144,7 +144,7 @@ async def test_failure_actions_need_the_new_level(w):
 
 @pytest.mark.parametrize("w", [RELEASE_0_5], indirect=True)
 @pytest.mark.parametrize(("order", "attempts"), [("session", 2), ("sender", 1)])
-async def test_bad_input_fails_at_once_only_by_sender_and_its_reason_has_no_secret(
+async def test_bad_input_skips_retries_only_with_sender_order_and_its_error_hides_secrets(
         w, nursery, autojump_clock, order, attempts):
     async def refuse():
         if not w.job.facts["error"]:

@@ -202,7 +202,7 @@ async def test_a_session_from_before_a_refused_login_leads_to_no_further_logins(
     assert (len(w.tried), w.count("done")) == (21, 20)
 
 
-async def test_probes_take_turns_survive_their_member_and_end_with_the_attempts(w, autojump_clock):
+async def test_probes_rotate_among_members_survive_a_failure_and_stop_at_the_attempt_limit(w, autojump_clock):
     await w.rule(HOOK, attempts=9)
     w.behave = is_unreachable
     w.arrive(1)
@@ -288,7 +288,7 @@ async def test_events_from_before_the_upgrade_join_their_queue(w, autojump_clock
     assert len(w.tried) == 1
 
 
-async def test_an_event_that_was_never_a_probe_runs_its_failure_actions(w, autojump_clock):
+async def test_an_event_that_fails_without_its_own_attempt_runs_its_failure_actions(w, autojump_clock):
     await w.rule(PUSH, attempts=3, order="sender", on_failure=["local"])
     w.behave = refuses_logins
     w.arrive(6)
@@ -385,7 +385,7 @@ async def test_an_outage_of_the_destination_is_tried_once_on_each_member_and_bla
     assert w.count("done") == 1 and not w.machine.local_failures.of_service("connection bank")
 
 
-async def test_an_attempt_that_may_have_delivered_counts(w, autojump_clock):
+async def test_an_attempt_that_may_have_delivered_counts_toward_the_limit(w, autojump_clock):
     w.behave = hangs
     await w.rule(HOOK, attempts=1)
     w.arrive(1)

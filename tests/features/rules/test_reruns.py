@@ -103,7 +103,7 @@ async def test_a_quarantined_upload_is_never_sent(w):
     assert "is a quarantine" in str(await w.api.refused("POST", "/api/v1/rules/r/run", {"path": "/:g"}))
 
 
-async def test_a_resent_move_within_a_folder_is_no_upload_for_its_other_rules(w):
+async def test_a_resent_move_within_a_folder_does_not_trigger_other_rules(w):
     for name in ("r", "other"):
         w.rule(name, actions=COPY)
     w.send("/f/a")

@@ -30,7 +30,7 @@ def node(tmp_path):
     return Node(tmp_path)
 
 
-async def test_each_file_is_an_upload_for_other_rules_and_markers_come_last(node):
+async def test_unpacked_files_trigger_other_rules_with_markers_last(node):
     await node.rule("delete", name="next", names="!in.zip")
     event = await node.unzip(archive(Item(b"done", b""), b"d/a", b"empty/", Item(b"inner.zip", THREE)))
     assert event.state == "done"
@@ -230,7 +230,7 @@ async def test_a_step_that_would_send_the_archive_instead_of_its_files_gets_a_wa
     assert warning.startswith("step 2 (command) does not get the unpacked files")
 
 
-async def test_older_members_never_get_these_actions(tmp_path):
+async def test_transforming_actions_need_feature_level_13(tmp_path):
     node = Node(tmp_path, RELEASE_0_4 - 1)
     for action in ("zip", "unzip", "command run=/bin/true to=a", "command run=/bin/true limit=1GiB"):
         assert "level 13" in (await node.api.refused("POST", RULES, {"name": "r", "on": ["upload"],

@@ -123,7 +123,7 @@ async def test_a_manager_gains_no_history_by_taking_the_name_of_a_removed_user(w
 
 
 @pytest.mark.parametrize("w", [RELEASE_0_4, RELEASE_0_5], indirect=True)
-async def test_a_rename_takes_history_away_from_a_name_but_a_removal_does_not(w):
+async def test_history_follows_a_renamed_user_but_stays_with_the_name_of_a_removed_one(w):
     w.put("bolt", "x")
     w.ok(c.UserRemove("bolt"))
     w.ok(c.UserAdd("bolt"))

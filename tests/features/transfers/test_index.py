@@ -104,7 +104,7 @@ async def test_a_transfer_names_its_audit_record_also_when_that_is_packed(node):
     assert await node.transfers.get(f"{oldest['id']}.2") is None
 
 
-async def test_bad_requests_get_one_line(node):
+async def test_bad_requests_get_a_one_line_error(node):
     for wrong in ("1", "1.0", "x", "9" * 40):
         assert await node.api.refused("GET", f"{LIST}/{wrong}") == (
             404, f"there is no transfer {wrong}; see raftmft transfer list")

@@ -95,7 +95,7 @@ async def test_the_files_of_a_report_name_no_other_partner(w):
     ("zone=Mars", "not a time zone"), ("zone=../../etc/passwd", "not a time zone"), ("zone=Europe", "not a time zone"),
     ("date=soon", "not a date"), ("date=9999-12-31", "no report for"), ("date=0001-01-01", "no report for"),
     ("user=nobody", "no user"), ("group=none", "no group"), ("user=acme&group=g", "not both")])
-async def test_a_bad_request_gets_one_line(w, query, says):
+async def test_a_bad_request_gets_a_one_line_error(w, query, says):
     assert says in (await w.api.refused("GET", f"{REPORT}?{query}"))[1]
 
 

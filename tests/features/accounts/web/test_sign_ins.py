@@ -285,7 +285,7 @@ async def failures(node: Node) -> int:
     return sum(count for _, _, count, _ in node.machine.brute_force.attempts(9))
 
 
-async def test_a_member_enrolls_only_with_the_password_and_after_a_required_change(tmp_path: Path) -> None:
+async def test_totp_enrollment_needs_the_password_and_follows_a_required_password_change(tmp_path: Path) -> None:
     node, refused = with_required_factor(tmp_path), ("unauthenticated", sign_ins.REFUSED)
     node.ok(c.ConfigSet("https.self_service", "off"))
     secret, other = [(await node.ask(m.OfferFirstSeed("ann"))).secret for _ in range(2)]

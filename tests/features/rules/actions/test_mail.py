@@ -82,7 +82,8 @@ async def test_retries_go_only_to_deferred_recipients_and_a_manual_retry_to_refu
 
 
 @pytest.mark.parametrize(("reply", "retried"), [("451 later", ["250@b", "450@b"]), ("554 spam", ["450@b"])])
-async def test_the_reply_to_the_message_applies_to_its_envelope(listen: Any, reply: str, retried: list[str]) -> None:
+async def test_a_reply_to_data_applies_only_to_the_accepted_recipients(
+        listen: Any, reply: str, retried: list[str]) -> None:
     post = Post(listen)
     post.replies["DATA"] = reply
     for _ in range(2):

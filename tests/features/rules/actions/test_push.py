@@ -258,7 +258,7 @@ async def test_an_empty_leftover_under_the_real_name_is_repaired(remote: Partner
 @pytest.mark.soak
 @pytest.mark.parametrize("is_readable", [True, False])
 @pytest.mark.parametrize("cut_bytes", [None, 0, LATE_CUT_BYTES])
-async def test_the_real_name_is_not_taken_from_another_file(
+async def test_a_push_without_a_temporary_name_does_not_overwrite_another_file(
         remote: Partner, is_readable: bool, cut_bytes: int | None) -> None:
     event = Event(remote, LARGE * 3)
     if not is_readable:

@@ -40,7 +40,7 @@ async def test_kafka_reports_a_mismatch_of_mechanisms(nursery: trio.Nursery, off
     assert message in await error_of("kafka", **options, user=user, password=user and "hunter2")
 
 
-async def test_a_broken_kafka_broker_is_not_taken_for_a_wrong_password_and_hides_none(nursery: trio.Nursery) -> None:
+async def test_a_broken_kafka_broker_neither_causes_nor_hides_a_password_error(nursery: trio.Nursery) -> None:
     broken = f"127.0.0.1:{await serve(nursery, lambda stream: stream.aclose())}"
     options = await Kafka().start(nursery) | {"user": "u", "password": "hunter2"}
     assert "password" not in await error_of("kafka", **options | {"server": broken})
