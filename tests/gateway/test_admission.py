@@ -12,7 +12,7 @@ from raftmft.gateway.settings import GatewaySettings
 from raftmft.wire.gateway import Rules
 
 
-def test_an_ipv6_network_has_one_share_and_a_reverse_proxy_has_no_limit_of_its_own():
+def test_an_ipv6_network_shares_one_limit_and_a_reverse_proxy_is_exempt_for_https():
     admission = Admission(8)
     admission.set_rules(Rules(reverse_proxies=("192.0.2.0/24",)))
     with ExitStack() as held:

@@ -137,7 +137,7 @@ async def test_a_restored_cluster_is_refused_while_its_original_is_connected(mem
     assert [member.name for member in members.candidates("sftp", ())] == ["a"]
 
 
-def test_two_clusters_never_take_turns_even_across_restarts(tmp_path):
+def test_a_refused_or_replaced_cluster_stays_refused_across_restarts(tmp_path):
     token = GatewayToken("dmz", bytes(32), new_identity("member")[0])
 
     def accepts_after_restart(cluster_id, is_in_use=False):
