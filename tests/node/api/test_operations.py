@@ -58,7 +58,7 @@ async def test_a_valid_request_reaches_its_handler_with_typed_values() -> None:
     ("/7", {"name": "x", "lines": ["a"] * 1025}, "1024"), ("/7", {"name": "x", "kind": "c"}, "one of a, b"),
     ("/7", {"name": "x", "\x1b[31m": 1}, "unknown field"), ("/7", b'{"\\ud800": 1}', "unknown field"),
 ])
-async def test_a_bad_request_gets_one_line(target: str, body: Any, says: str) -> None:
+async def test_a_bad_request_gets_a_one_line_error(target: str, body: Any, says: str) -> None:
     status, line = await Client([ECHO]).refused("POST", f"/api/v1/echo{target}", body)
     assert status == 400 and says in line and "\x1b" not in line
 

@@ -235,7 +235,7 @@ def test_insecure_and_malformed_admin_urls_are_refused(url: str, says: str) -> N
         Client(None, url)
 
 
-def test_a_wrong_authority_file_gets_one_line(tmp_path: Path) -> None:
+def test_a_wrong_authority_file_gets_a_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "no.crt").write_text("nonsense")
     for file, says in ((tmp_path / "no.crt", "not a PEM certificate"), (tmp_path / "missing", "cannot be read"),
                        (tmp_path, "cannot be read")):
@@ -243,7 +243,7 @@ def test_a_wrong_authority_file_gets_one_line(tmp_path: Path) -> None:
             Client(None, "https://127.0.0.1:1", None, str(file)).get("/api/x")
 
 
-def test_a_wrong_token_file_gets_one_line(tmp_path: Path) -> None:
+def test_a_wrong_token_file_gets_a_one_line_error(tmp_path: Path) -> None:
     for content in (b"", b"\n", b"two\nlines", b"\xff\xfe", b"sp ace", b"\0"):
         (tmp_path / "token").write_bytes(content)
         with pytest.raises(ConfigError, match="exactly one token"):

@@ -39,7 +39,7 @@ async def test_the_search_for_file_names_ends_with_its_caller(tmp_path, monkeypa
     assert pages.read == 1
 
 
-async def test_a_snapshot_ends_the_marking_of_a_sweep(tmp_path, monkeypatch):
+async def test_installing_a_snapshot_aborts_the_mark_phase_of_a_sweep(tmp_path, monkeypatch):
     links, storage = SimpleNamespace(handle=lambda *_: None), []
     state = World(tmp_path).state
     counts = ReferenceCounts(tmp_path / "references.db", state, None, has_space=lambda: False)

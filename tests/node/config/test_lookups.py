@@ -158,7 +158,7 @@ async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch
         await leader.begin_due(NOW_MS + DAY_MS + 1000 * second)
 
 
-async def test_a_timetable_visits_what_is_due_or_changed_and_everything_after_a_step_back():
+async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_goes_back():
     changes, visited = [(1, "a"), (1, "b")], []
     timetable = Timetable(lambda version: [change for change in changes if change[0] > version])
 

@@ -142,7 +142,7 @@ async def test_wrong_output_is_described_but_not_repeated(output: Any, message: 
 @pytest.mark.parametrize(("script", "message"), [
     ("echo sesame; echo sesame >&2; exit 3", "exited with status 3"), ("yes sesame", "wrote more than 1 MiB"),
     ("sleep 600", "did not finish within"), ("", "does not allow this program; add commands =")])
-async def test_a_program_that_misbehaves_gets_one_line(tmp_path: Path, script: str, message: str) -> None:
+async def test_a_program_that_misbehaves_gets_a_one_line_error(tmp_path: Path, script: str, message: str) -> None:
     (program := KeyProgram(tmp_path)).does(script)
     run = partial(run_allowed, Settings("a", "a", **(program.settings if script else {})))
     with pytest.raises(RaftmftError, match=f"^the credential process .*{message}") as error:

@@ -142,7 +142,7 @@ def test_only_one_process_can_lock_the_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [b"", b"{}", b"[1]", b'{"format": 9}', b"\x80\x04N."])
-def test_a_damaged_seed_gets_one_line(tmp_path: Path, damage: bytes) -> None:
+def test_a_damaged_seed_gets_a_one_line_error(tmp_path: Path, damage: bytes) -> None:
     data_dir = make(tmp_path / "d")
     (data_dir.path / "seed.json").write_bytes(damage)
     with pytest.raises(ConfigError, match=r"seed\.json"):

@@ -55,7 +55,7 @@ async def test_the_key_outlasts_a_full_disk_and_a_crash(member, caplog, autojump
     assert await member.kept_after(1) == []
 
 
-async def test_a_change_during_the_checkpoint_needs_another(member, autojump_clock):
+async def test_a_key_rotation_during_a_checkpoint_needs_another_checkpoint(member, autojump_clock):
     def change():
         member.rotate(K3)
         member.save.side_effect = trio.sleep_forever

@@ -10,14 +10,14 @@ def clients(count: int) -> dict[str, float]:
     return {f"192.0.2.{number}:1": 0.0 for number in range(count)}
 
 
-def test_only_new_connections_and_those_being_checked_count_toward_start():
+def test_only_new_and_authenticating_connections_count_toward_the_start_limit():
     assert Handshakes().decide(clients(10), (), 99, LIMITS, 0.1) == (0, [])
     assert Handshakes().decide(clients(10), (), 99, LIMITS, 9) == (10, [])
     assert Handshakes().decide(clients(10), clients(7), 99, LIMITS, 9) == (3, [])
     assert Handshakes().decide(clients(28), (), 99, LIMITS, 9) == (2, [])
 
 
-def test_without_any_progress_drops_double_up_to_the_rate():
+def test_the_number_of_dropped_connections_doubles_up_to_a_limit_while_none_progresses():
     handshakes, admitted, counts = Handshakes(), clients(30), []
     for step in range(17, 25):
         admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.125)
@@ -37,7 +37,7 @@ def test_a_client_that_waits_for_the_node_is_never_dropped():
     assert Handshakes().decide(clients(30), clients(30), 99, LIMITS, 99) == (0, [])
 
 
-def test_on_a_slow_host_only_an_overtaken_client_is_dropped():
+def test_a_slow_host_drops_only_a_client_that_later_clients_have_overtaken():
     handshakes, admitted, dropped = Handshakes(), clients(30), []
     silent = next(iter(admitted))
     for step in range(100):  # each handshake takes about 15 s

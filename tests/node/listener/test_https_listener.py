@@ -112,7 +112,7 @@ async def test_the_proxy_header_names_the_client_and_bans_apply_to_it() -> None:
             assert (message.address, await sock.recv(100)) == ("192.0.2.7:5000", b"hello")
 
 
-async def test_without_a_member_only_a_last_resort_gets_the_connection() -> None:
+async def test_a_member_without_a_quorum_serves_https_only_as_a_last_resort() -> None:
     member = Member("a")
     member.has_quorum, member.https.patience_s = False, 0.01
     async with running(member) as connect:

@@ -166,7 +166,7 @@ async def test_a_member_whose_outcomes_differ_from_the_majority_stops_with_an_er
     assert all(record.levelno == logging.CRITICAL for record in caplog.records)
 
 
-async def test_a_damaged_row_that_no_outcome_shows_is_found(group: Group) -> None:
+async def test_a_damaged_row_is_detected_even_if_all_outcomes_match(group: Group) -> None:
     group.apply(EVERY - 10)
     group.damage_rows("m2")
     group.apply(10)

@@ -194,7 +194,7 @@ async def test_a_login_waits_for_the_next_epoch_only_within_its_deadline(
     assert trio.current_time() - began == OPERATION_LIMIT_S
 
 
-async def test_other_commands_are_not_carried_over_and_do_not_end_the_next_epoch(
+async def test_a_stale_command_is_not_retried_and_does_not_end_the_next_epoch(
         leader: Leader, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
     async def notice_and_boot_quickly() -> None:
         await trio.sleep(0.1)

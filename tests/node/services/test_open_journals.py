@@ -152,7 +152,7 @@ async def test_opens_and_their_ends_share_one_entry(host: Host) -> None:
     assert len(host.log.records()) == 3 and host.world.machine.opens.count() == 1
 
 
-def test_level_12_rejects_the_value_like_its_release(tmp_path: Path) -> None:
+def test_level_12_rejects_journaled_opens_with_its_original_message(tmp_path: Path) -> None:
     world = World(tmp_path / "state")
     world.rise(12)
     rejection = world.apply(c.ConfigSet("audit.opens", "journaled")).rejection

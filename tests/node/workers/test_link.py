@@ -255,7 +255,7 @@ async def test_a_failing_release_prevents_neither_the_others_nor_the_reply(caplo
     assert released and "ZeroDivisionError" in caplog.text
 
 
-async def test_orders_wait_for_a_slot_even_after_a_timeout_and_delay_nothing_else(nursery) -> None:
+async def test_requests_stay_queued_after_a_timeout_and_do_not_block_other_lanes(nursery) -> None:
     link, worker = pair()
     nursery.start_soon(link.run, lambda reply: reply.send(None))
     with trio.fail_after(GUARD_S):

@@ -92,8 +92,7 @@ async def test_only_a_successful_login_creates_an_account_from_the_template(site
     assert not await site.by_password("Anna") and await site.by_key("Anna") == "disabled"
 
 
-async def test_an_old_password_counts_once_whether_or_not_the_directory_knows_the_name(
-        site: Site, slapd: Slapd) -> None:
+async def test_a_repeated_wrong_password_counts_once_for_known_and_unknown_names(site: Site, slapd: Slapd) -> None:
     for member in MEMBERS:
         site.ok(c.MemberBoot(member.id, b"new", "1", RELEASE_0_5))
     site.ok(c.FeatureRaise(RELEASE_0_5))

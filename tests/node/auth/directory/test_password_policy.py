@@ -95,7 +95,7 @@ def test_idle_time_counts_from_the_last_bind(slapd: Slapd) -> None:
 
 
 @pytest.mark.slow
-def test_a_lockout_stays_for_keys_while_its_policy_is_in_doubt(slapd: Slapd) -> None:
+def test_key_logins_stay_locked_out_while_the_password_policy_is_unknown(slapd: Slapd) -> None:
     anna, bert = slapd.person("anna"), slapd.person("bert", pwdPolicySubentry=DEFAULT_POLICY)
     assert slapd.accepts(anna, "right")
     assert ask(slapd, "anna", bind_dn=BLIND) == Entry(anna)
