@@ -144,8 +144,8 @@ def test_a_file_that_is_rewritten_with_its_size_and_mtime_is_not_removed(root: P
 
 
 @pytest.mark.parametrize("lacks", ["nothing", "rename flags", "hard links too"])
-def test_a_name_in_use_is_never_taken(root: Path, endpoint: Endpoint, remote: Remote, lacks: str,
-                                      monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_move_or_push_never_replaces_an_existing_file(
+        root: Path, endpoint: Endpoint, remote: Remote, lacks: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if lacks != "nothing":
         monkeypatch.setattr(mount, "_RENAMEAT2", None)
     if lacks == "hard links too":

@@ -208,7 +208,8 @@ def test_an_object_whose_creation_is_not_confirmed_is_not_sent_again(bucket: Buc
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_an_object_that_is_hidden_is_kept(bucket: BucketPartner, s3_proxy: FaultyProxy, is_large: bool) -> None:
+def test_an_existing_object_that_cannot_be_read_is_not_overwritten(
+        bucket: BucketPartner, s3_proxy: FaultyProxy, is_large: bool) -> None:
     bucket.put("in/a.csv", b"theirs")
     s3_proxy.inject(Answer(403), method="HEAD")
     with pytest.raises(PushError, match="exists and cannot be read"):
@@ -216,8 +217,8 @@ def test_an_object_that_is_hidden_is_kept(bucket: BucketPartner, s3_proxy: Fault
     assert bucket.files() == {"in/a.csv": b"theirs"} and bucket.unfinished_uploads() == 0
 
 
-def test_a_service_without_conditions_is_used_only_if_it_shows_its_objects(bucket: BucketPartner, s3_proxy: FaultyProxy
-                                                                           ) -> None:
+def test_a_service_without_conditional_writes_must_allow_existence_checks(
+        bucket: BucketPartner, s3_proxy: FaultyProxy) -> None:
     s3_proxy.inject(s3_error(501, "NotImplemented"), when=lambda request: "If-None-Match" in request.headers)
     s3_proxy.inject(Answer(403), method="HEAD", times=1)
     event = Event(bucket.endpoint)
