@@ -65,7 +65,7 @@ def open_from_front_page(page, link):
 
 @ONE_NODE
 @pytest.mark.timings(FAST_STATUS)
-def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, receiver, tmp_path):
+def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, receiver, tmp_path):
     page.goto("/")
     expect(page.get_by_role("heading", name="The cluster is healthy")).to_be_visible()
     expect(page.get_by_text("No transfers yet")).to_be_visible()

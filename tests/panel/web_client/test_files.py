@@ -208,7 +208,7 @@ def test_folders_are_dropped_and_nothing_is_replaced_without_asking(tab, api, tm
     assert api.get("/files/Drops/a.txt").content == b"old a"
 
 
-def test_no_chosen_file_is_dropped_or_taken_for_another(tab, api, tmp_path):
+def test_similar_files_are_neither_skipped_nor_confused_when_uploads_resume(tab, api, tmp_path):
     def lookalike(letter):
         (path := tmp_path / letter / "scan.bin").parent.mkdir()
         path.write_bytes(bytes(600_000) + letter.encode() + bytes(600_000))
