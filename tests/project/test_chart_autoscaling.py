@@ -69,7 +69,7 @@ def test_an_upgrade_omits_the_number_of_pods_only_where_that_keeps_it(tmp_path, 
 @pytest.mark.parametrize(("mode", "operation", "remaining"), [
     ("omit", "Apply", [FIELD_MANAGER, "kubectl"]), ("set", "Apply", ["helm", "kubectl"]), ("omit", "Update", None),
     ("trust", "Update", [FIELD_MANAGER, "kubectl"])])
-def test_the_hook_takes_the_field_from_the_side_that_gives_it_up(mode, operation, remaining):
+def test_the_hook_transfers_ownership_of_the_replicas_field(mode, operation, remaining):
     patches = []
 
     def send(group, _, patch=None):

@@ -84,7 +84,7 @@ def test_a_damaged_file_is_named_and_unpacks_nothing(tmp_path, builds, damage):
 @needs_mounts
 @pytest.mark.parametrize(("options", "cause"), [("size=4k", "No space left"), ("size=100k", "No space left"),
                                                 ("noexec", "mounted with noexec"), ("ro", "Read-only file system")])
-def test_an_unusable_directory_gets_one_line_and_stays_empty(tmp_path, builds, options, cause):
+def test_an_unusable_directory_gets_a_one_line_error_and_stays_empty(tmp_path, builds, options, cause):
     builds.mkdir()
     script = 'mount -t tmpfs -o "$0" none "$1"; "$2"; code=$?; ls -A "$1"; exit $code'
     line = the_line(run("unshare", "--mount", "sh", "-c", script, options, builds, make(tmp_path)))
