@@ -61,7 +61,7 @@ async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery,
     ("SET_COMMANDS", "[1]", "not a list"), ("CERTIFICATE_NAMES", "[a b]", "like a.example,b.example"),
     *(("CERTIFICATE_NAMES", name, "not a DNS name") for name in ("a.example:443", "*.example", "{pod}", "a,[::1]")),
     ("CERTIFICATE_NAMES", "a," * 101, "at most 100")])
-def test_a_wrong_variable_gets_one_line(name, value, said):
+def test_a_wrong_variable_gets_a_one_line_error(name, value, said):
     with pytest.raises(ConfigError, match=said):
         read(GIVEN | {f"RAFTMFT_{name}": value})
 
