@@ -284,3 +284,13 @@ def test_withdrawn_as2_certificates_and_permissions_stay_withdrawn(old: Site) ->
     profiles = old.machine.as2.profiles
     assert profiles.partner("acme").spec() == replace(stricter, certificates=(kept,)).spec()
     assert profiles.partners_of("ann") == ["acme"]
+
+
+def test_changed_mail_and_acme_settings_are_manual_steps(old: Site) -> None:
+    old.ok(c.MailServerSet('{"server": "mail.example"}', b"sealed"))
+    old.ok(c.AcmeSet('{"names": ["files.example"], "directory": "https://ca.example/dir", "key_type": "rsa"}'))
+    new = old.copied(":memory:")
+    assert old.revoke(new) == []
+    new.ok(c.MailServerSet('{"server": "mail.example"}', b"another password"))
+    new.ok(c.AcmeSet(""))
+    assert old.revoke(new) == ["mail server mail.example", "ACME files.example"]
