@@ -172,7 +172,7 @@ def get_in(host: Host, user: str, secret: str) -> bool:
     return asyncio.run(main())
 
 
-def test_codes_outlive_cluster_keys_recovery_and_restore(hosts: Hosts, tmp_path: Path) -> None:
+def test_totp_seeds_survive_key_rotation_recovery_and_restore(hosts: Hosts, tmp_path: Path) -> None:
     first = hosts.init("a", "--name", "a")
     hosts.start(first)
     hosts.wait_ready(first)

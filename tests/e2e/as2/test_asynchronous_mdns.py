@@ -107,7 +107,7 @@ def test_a_missing_mdn_needs_attention_a_retry_keeps_the_id_and_a_late_mdn_count
     latest(cluster, "hasty", "state", "done")
 
 
-def test_our_mdn_goes_only_to_the_configured_url_with_the_login_of_a_connection_to_it(cluster, peer, inbox):
+def test_an_mdn_is_posted_only_to_the_configured_url_with_a_matching_connections_login(cluster, peer, inbox):
     inbox.status = 401
     inbox.may_answer.set()
     assert send(cluster, peer.build("d", b"order")) == 200

@@ -129,7 +129,7 @@ def test_a_busy_worker_survives_many_simultaneous_requests_to_drop_connections(l
 
 
 @pytest.mark.parametrize("way", ["direct", "relayed", "gateway"])
-def test_a_rush_is_served_on_all_protocols_beside_an_upload(clusters, way: str) -> None:
+def test_a_burst_of_logins_on_all_protocols_is_served_during_an_upload(clusters, way: str) -> None:
     async def main(partners: Partners) -> None:
         async with running_upload(cluster, partners) as file:
             rush = asyncio.gather(*(partners.is_served(protocol, number) for protocol in ("sftp", "ftps", "https")

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.timings(FAST_REPAIR, FAST_SWEEP)
 STEP, START = 50_000, SLOW_TAIL_IDS * CHUNK_SIZE
 
 
-def test_pieces_survive_a_kill_a_removal_a_new_key_the_sweep_and_a_rename(five, tmp_path):
+def test_a_slow_upload_survives_a_kill_a_member_removal_a_key_change_a_sweep_and_a_rename(five, tmp_path):
     data = os.urandom(START + 15 * STEP)
 
     def ask(*words):

@@ -15,7 +15,7 @@ MIB = 1 << 20
 
 
 @pytest.mark.timings({**STEADY_GOSSIP, **STEADY_LEADER})
-def test_copies_on_a_slow_line_lag_until_the_quorum_needs_them(clusters, tmp_path):
+def test_copies_over_a_slow_link_lag_until_the_quorum_needs_them(clusters, tmp_path):
     cluster, source = clusters(3, start=False), tmp_path / "file"
 
     def upload(size_mib: int) -> None:
