@@ -128,7 +128,7 @@ async def test_any_refusal_is_one_line_with_the_delay_that_the_ca_asks_for(statu
     assert caught.value.retry_after_s == delay_s and caught.value.advice
 
 
-async def test_polling_goes_on_although_the_ca_asks_for_a_day_and_then_reports_the_cause(autojump_clock):
+async def test_polling_continues_despite_a_long_retry_after_and_then_reports_the_cause(autojump_clock):
     async def send(*_):
         times.append(trio.current_time())
         return Answer(200, {"retry-after": "86400", "replay-nonce": "n"},

@@ -94,7 +94,7 @@ def test_a_limit_is_divided_into_streams_that_are_not_nearly_idle(size_mib, band
     assert (members, at_once, batch_bytes >> 20, bytes_per_s >> 10) == expected
 
 
-async def test_clients_with_small_files_are_busy_although_they_move_little_data(autojump_clock):
+async def test_many_log_entries_count_as_client_activity_even_with_little_traffic(autojump_clock):
     applied = [0]
     activity = ClientActivity(lambda: False, lambda: applied[0])
     for entries, seconds, is_busy in ((3, 0.1, False), (30, 0.1, True), (30, 1, True), (0, 0.1, True), (5, 1, False)):

@@ -27,7 +27,7 @@ def test_warnings_begin_two_weeks_before_expiry_or_in_the_last_quarter_of_the_li
     assert Expiry("", owner, "", "", left * DAY_MS, "", "", -age * DAY_MS).is_urgent(0) == warns
 
 
-def test_a_renewal_in_the_same_bundle_hides_a_certificate() -> None:
+def test_a_certificate_is_not_listed_if_its_bundle_contains_its_renewal() -> None:
     old, new = (issue(None, "bank", days=days).certificate.decode() for days in (1, 400))
     assert certificates_of("", "", new + old, "") == certificates_of("", "", new, "") != []
 

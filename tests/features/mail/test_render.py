@@ -29,7 +29,7 @@ def rendered(text):
     *((text, text) for text in ("=?utf-8?q?a=0ABcc:_x?=", 'Lee, "Ann" <ceo@example.org> \\', "Zoë, <山田>@x",
                                 "long" * 400, "ü" * 400, "<img src=x> & <a href='x'>"))],
     ids=lambda text: ascii(text[:12]))
-def test_names_and_messages_stay_text(text, shown):
+def test_user_text_cannot_inject_headers_or_html(text, shown):
     got = rendered(text)
     assert got.raw.isascii() and max(map(len, got.raw.splitlines())) <= 200
     assert set(got.message) == {"Content-Type", "MIME-Version", "Subject", "From", "To", "Date", "Auto-Submitted",

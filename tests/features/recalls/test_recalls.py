@@ -93,7 +93,7 @@ async def test_the_preview_names_the_links_that_lose_and_gain_the_file(w, monkey
 
 
 @pytest.mark.parametrize("keep_events", [False, True])
-async def test_unfinished_events_and_waiting_batches_lose_the_file(w, keep_events):
+async def test_a_recalled_file_is_dropped_from_events_and_batches_unless_they_are_kept(w, keep_events):
     w.rule()
     w.rule("batch", batch_marker="*.done")
     w.send("f/a")

@@ -310,7 +310,7 @@ async def test_jobs_wait_for_a_pause_and_probe_a_refused_login_one_at_a_time(w, 
         assert len(w.machine.pulls.running()) == expected
 
 
-async def test_an_event_that_fails_without_contact_does_not_use_up_the_probe(w, autojump_clock):
+async def test_an_event_that_fails_before_connecting_does_not_use_up_the_probe(w, autojump_clock):
     async def behave(options, job):
         if job.facts["user"] == "ann":
             raise Failed("it waits for a newer file")
