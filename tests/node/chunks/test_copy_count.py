@@ -61,7 +61,7 @@ async def test_an_operator_cannot_stop_a_member_from_storing_even_if_enough_othe
     assert code == 403 and "role admin" in line and not world.commands
 
 
-async def test_what_an_operator_may_set_keeps_all_copies(world):
+async def test_member_changes_allowed_to_operators_never_reduce_the_copy_count(world):
     for body in ({"mode": "draining"}, {"mode": "undrain"}, {"mode": "standby"}, {"weight": 0}, {"zone": "z"}):
         for member in (N2, N3):
             await client(world, OPERATOR).do("PATCH", member, body)

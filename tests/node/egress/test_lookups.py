@@ -72,7 +72,8 @@ def test_a_name_is_awaited_once_and_does_not_shorten_the_wait_for_another(dns: D
 @pytest.mark.parametrize(("answer", "after_s", "wait_s"), [
     (None, 10, SILENT_WAIT_S), (None, 2, SILENT_WAIT_S), ([], 10, SILENT_WAIT_S), (INTERNAL, 6, SILENT_WAIT_S),
     (INTERNAL, 3, MAX_WAIT_S), ([], 0, MAX_WAIT_S), (None, 0, MAX_WAIT_S)])
-def test_the_wait_follows_the_previous_lookup(dns: Dns, answer: list[str] | None, after_s: int, wait_s: float) -> None:
+def test_the_wait_for_dns_depends_on_the_previous_lookup(
+        dns: Dns, answer: list[str] | None, after_s: int, wait_s: float) -> None:
     dns.once("a.test", answer, after_s)
     assert dns.wait_s("a.test") == wait_s
 
@@ -113,7 +114,7 @@ async def test_hanging_lookups_are_bounded_and_neither_starve_nor_admit_other_na
         await proxies.route(machine(), SETTINGS, "new.test", 443)
 
 
-async def test_late_answers_apply_while_the_resolver_is_silent(dns: Dns) -> None:
+async def test_late_dns_answers_are_used_while_the_resolver_does_not_respond(dns: Dns) -> None:
     for host, answer in {"refused": LOOPBACK, "inside": INTERNAL, "proxy": LOOPBACK, "outside": None}.items():
         dns.once(f"{host}.test", answer, 6)
     dns.once("refused.test", None, 10)

@@ -203,7 +203,7 @@ async def test_a_schedule_set_while_the_clock_was_ahead_runs_after_the_correctio
     assert await site.runs(10 * HOUR_MS, DAY_MS, 30 * HOUR_MS) == [30 * HOUR_MS]
 
 
-async def test_a_daily_schedule_does_not_run_twice_after_a_step_back_of_hours(site: Site) -> None:
+async def test_a_daily_schedule_does_not_run_twice_after_the_clock_goes_back(site: Site) -> None:
     await site.schedule_all("0 6 * * *")
     assert await site.runs(6 * HOUR_MS, 4 * HOUR_MS, 6 * HOUR_MS, 7 * HOUR_MS, 30 * HOUR_MS) == [
         6 * HOUR_MS, 30 * HOUR_MS]

@@ -57,7 +57,7 @@ def test_each_term_begins_with_empty_buckets() -> None:
     assert sum(leased(Raft(), terms=2)) == 2 * RATE
 
 
-def test_there_are_rounds_only_while_there_is_demand() -> None:
+def test_lease_rounds_run_only_while_there_is_demand() -> None:
     leased(raft := Raft())
     assert raft.barriers == 9
 

@@ -122,7 +122,7 @@ async def test_opens_are_strict_without_a_journal_and_while_it_is_full(host: Hos
 
 
 @pytest.mark.parametrize("is_stalled", [False, True])
-async def test_without_its_sync_an_open_is_committed_or_fails(
+async def test_an_open_whose_journal_write_fails_is_committed_through_raft_or_refused(
         host: Host, monkeypatch: pytest.MonkeyPatch, is_stalled: bool) -> None:
     is_over = threading.Event()
 

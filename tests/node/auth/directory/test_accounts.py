@@ -196,7 +196,7 @@ async def test_a_refusal_counts_as_a_failed_attempt_but_an_outage_does_not(site:
     assert [attempt[1:3] for attempt in attempts] == [("bert", 1)]
 
 
-async def test_a_refused_password_and_a_refused_key_are_cached_apart(site: Site, slapd: Slapd) -> None:
+async def test_password_and_key_refusals_are_cached_separately(site: Site, slapd: Slapd) -> None:
     slapd.policy("default", pwdLockout="TRUE", pwdLockoutDuration=3600, pwdMaxFailure=1, pwdMustChange="TRUE")
     anna = slapd.person("anna", sshPublicKey=KEY)
     await site.api.do("PATCH", CORP, {"cache_seconds": 3600})

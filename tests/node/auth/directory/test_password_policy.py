@@ -42,7 +42,7 @@ def ask(slapd: Slapd, name: str, password: str | None = None, **changes: Any) ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bind_dn", [READER, ADMIN, ""])
-def test_a_lockout_by_wrong_passwords_ends_for_keys_and_passwords(slapd: Slapd, bind_dn: str) -> None:
+def test_a_lockout_after_wrong_passwords_expires_for_keys_and_passwords(slapd: Slapd, bind_dn: str) -> None:
     anna = slapd.person("anna")
     for _ in range(2):
         assert ask(slapd, "anna", "wrong", bind_dn=bind_dn) == Entry(anna)
