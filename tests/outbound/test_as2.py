@@ -92,7 +92,7 @@ def test_any_other_reply_fails_with_its_cause(reply: Reply, fault: str, cause: s
 
 
 @pytest.mark.parametrize(("code", "cause"), [(200, "before it had the whole message"), (413, "413")])
-def test_an_early_reply_is_reported_and_is_no_delivery(code: int, cause: str) -> None:
+def test_a_reply_before_the_end_of_the_request_fails_the_delivery(code: int, cause: str) -> None:
     result = Exchange(status(code, "Content-Length: 0\r\n"), is_early=True, mdn="none", signing="none").result
     assert result.state == "failed" and cause in result.detail
 

@@ -122,8 +122,7 @@ def test_a_data_connection_must_have_the_pinned_certificate(server: ScriptedServ
             read(remote)
 
 
-def test_a_cut_transfer_is_not_a_file_although_the_server_reports_success(server: ScriptedServer,
-                                                                          remote: Remote) -> None:
+def test_a_truncated_download_fails_although_the_server_reports_success(server: ScriptedServer, remote: Remote) -> None:
     server.script["RETR"] = lambda session, _: session.send(CONTENT[:4], is_cut=True)
     with pytest.raises(FileError, match="sent 4 of the 10 bytes"):
         read(remote)

@@ -44,7 +44,7 @@ def test_sftp_files_and_backup_objects_are_read_to_their_end(tmp_path, max_reply
                 assert size == 1 << 40 or storage.get("a") == CONTENT
 
 
-def test_a_failure_counts_as_the_end_only_at_the_listed_size(tmp_path):
+def test_a_read_error_counts_as_end_of_file_only_at_the_listed_size(tmp_path):
     habits = Habits(fails_at_end=True)
     with misreporting(tmp_path, habits) as partner, closing(connect(partner.endpoint)) as remote:
         partner.put("a", CONTENT)
