@@ -127,7 +127,7 @@ def test_variables_that_would_select_another_python_are_removed(tmp_path, builds
         assert "RAFTMFT_RUNTIME_DIR" in variables and "/other/python" not in variables
 
 
-def test_a_new_build_keeps_the_previous_one_that_of_the_service_and_those_in_use(tmp_path, builds):
+def test_cleanup_keeps_the_previous_build_the_services_build_and_builds_in_use(tmp_path, builds):
     for age, name in enumerate([*map(name_of, (4, 3, 2, 1)), "other"]):
         (builds / name).mkdir(parents=True)
         (builds / name / "BUILD").touch()
