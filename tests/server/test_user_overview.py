@@ -70,7 +70,7 @@ async def names(site, path, **query):
     return [row.get("name") or row.get("path") or row["network"] for row in rows]
 
 
-async def test_items_concern_a_user_by_their_conditions_and_targets(site):
+async def test_the_overview_lists_the_rules_expectations_and_jobs_that_involve_the_user(site):
     overview = await site.do("GET", "/users/acme/overview")
     assert overview["folders"] == ["inbox", "split"] and not overview["problems"]
     for kind, items in (("rules", RULES), ("expectations", EXPECTATIONS), ("jobs", {"fetch": ({}, "user")})):
@@ -147,7 +147,7 @@ async def test_the_pages_of_a_list_contain_each_item_once_in_any_order(site):
     assert await names(site, "rules", contains="%") == []
 
 
-async def test_any_use_counts_and_a_new_account_is_not_unused(site, monkeypatch):
+async def test_the_unused_filter_excludes_new_and_recently_active_accounts(site, monkeypatch):
     monkeypatch.setattr("raftmft.features.accounts.api.users.now_ms", lambda: site.now_ms)
     period_s = 90 * 86_400
     site.ok(c.Logout(site.login("acme")))

@@ -9,7 +9,7 @@ from raftmft.server.admin.tasks import NEEDS_UPGRADE, TasksApi
 from tests.support.node.fake_links import FakeLinks
 
 
-async def test_an_older_silent_or_confused_member_has_a_problem_instead_of_tasks():
+async def test_a_member_without_a_valid_response_is_listed_with_a_problem_instead_of_tasks():
     links = FakeLinks({"b": RequestFailed("b: this member knows no request 'tasks.list'"), "c": RequestLost("silent"),
                        "d": [{"name": "gc"}], "e": None, "f": PeerUnreachable("f is not connected")})
     members = SimpleNamespace(list=lambda: [SimpleNamespace(id=name, name=name) for name in "abcdef"])

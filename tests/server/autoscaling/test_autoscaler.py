@@ -69,7 +69,7 @@ def test_a_short_spike_or_lull_changes_nothing() -> None:
     assert sizes(5, (0, 0), (590, 41), (595, 0), (1194, 0)) == [5] * 4
 
 
-def test_each_pod_leaves_after_a_window_of_its_own_down_to_the_minimum() -> None:
+def test_scale_in_removes_one_pod_per_window_down_to_the_minimum() -> None:
     assert sizes(5, (0, 0), (600, 0), (605, 0), (1204, 0), (1205, 0), (1210, 0), (9999, 0)) == [5, 4, 4, 4, 3, 3, 3]
 
 

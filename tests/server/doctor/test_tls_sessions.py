@@ -11,7 +11,7 @@ from tests.support.https.certificates import issue
 
 
 @pytest.mark.parametrize(("function", "effect"), [("set_lifetime", "120 minutes"), ("add_ticket", "no new ticket")])
-def test_a_call_that_has_no_effect_is_reported_with_the_fix(monkeypatch, function, effect):
+def test_an_ineffective_openssl_call_is_reported_with_advice(monkeypatch, function, effect):
     monkeypatch.setattr(tls_tickets, function, lambda *arguments: arguments[-1])
     issued = issue(None, "a", "a.example")
     finding = finding_of("n2", {"faults": ticket_faults(Offer((issued.certificate + issued.key,)))})

@@ -303,7 +303,7 @@ async def test_only_pruning_lifts_a_revocation(cluster: Cluster) -> None:
         "change user-ca ca: serial 7 is no longer revoked"]
 
 
-async def test_an_archive_can_change_direction(cluster: Cluster) -> None:
+async def test_apply_can_swap_the_source_and_target_of_an_archive_policy(cluster: Cluster) -> None:
     await cluster.apply_file(PROTECTED)
     await cluster.apply_file('retention: {"/:old": {expire_s: 9d, archive: "/:in"}, "/:in": {expire_s: 1d}}')
     assert {one.path: one.archive for one in cluster.machine.retention.policies.all()} == {"/:in": "", "/:old": "/:in"}

@@ -66,7 +66,7 @@ async def test_a_user_is_found_by_display_name_and_address_before_the_upgrade(tm
     assert await world.found("road sup") == await world.found("EDI@") == ["acme"]
 
 
-async def test_a_former_name_finds_the_user_after_its_new_holder(world: Searched) -> None:
+async def test_a_search_lists_the_current_holder_of_a_name_before_the_former_one(world: Searched) -> None:
     world.ok(c.UserRename("a-acme", world.machine.users.get("a-acme").uid, "a"))
     world.ok(c.UserAdd("a-acme"))
     assert await world.found("a-acme") == ["a-acme", "a"]
