@@ -5,7 +5,7 @@ import trio
 from raftmft.wakeups import beat
 
 
-async def test_tasks_that_began_apart_wake_together(autojump_clock):
+async def test_periodic_tasks_started_at_different_times_wake_together(autojump_clock):
     woken = {}
 
     async def task(begin_s, period_s):
