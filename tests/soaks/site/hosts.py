@@ -16,6 +16,7 @@ from typing import Any
 from raftmft.cli.common.client import Client
 from tests.soaks.health.plan import Plan
 from tests.soaks.health.site import LIMIT_S, Site
+from tests.support.clients import https
 from tests.support.cluster import host_faults
 from tests.support.cluster.gateways import HOST, Gateway
 from tests.support.cluster.harness import Cluster
@@ -157,8 +158,18 @@ class Hosts(Site):
         self.admin("status", "--wait", "restored", "--timeout", str(COMMAND_LIMIT_S))
 
     def reconnect_clients(self) -> None:
-        """Gives the clients the cluster's current CA, and waits until the gateway has all members."""
-        Path(self.ca).write_bytes(self.admin("https", "ca").stdout)
+        """Gives the clients the cluster's current CA, and waits until they can use every member through the gateway."""
+
+        def are_trusted() -> bool:
+            Path(self.ca).write_text(self.api().get("/api/v1/https")["ca"])
+            try:
+                for name in self.names:
+                    https.connect(self, name).close()
+            except OSError:
+                return False
+            return True
+
+        self.wait("a valid HTTPS certificate at every member", are_trusted)
         self.wait("the members to connect to the gateway", lambda: self.gateway.state()["members"] == self.names)
 
     def _host_options(self, name: str) -> list[str]:
