@@ -1,0 +1,155 @@
+"""The checks of the site soak accept a correct history, and report each kind of violation."""
+
+from dataclasses import replace
+
+import pytest
+
+from raftmft.core.audit.kinds import ActionStep
+from tests.soaks.site.checks import judge
+from tests.soaks.site.checks.evidence import Evidence
+from tests.soaks.site.defects import DEFECTS
+from tests.soaks.site.ledger import (
+    ACKNOWLEDGED,
+    REFUSED,
+    UNKNOWN,
+    Arrival,
+    Deletion,
+    Ledger,
+    Listing,
+    Read,
+    Revocation,
+    Upload,
+)
+
+STOCK = "/inbox/stock.csv"
+
+
+class Day:
+    """A correct history. Each digest is a word, which is also the key of its transfer and of its upload's record."""
+
+    def __init__(self):
+        self.records, self.transfers, self.audit = {}, {}, {}
+        self.files = {"/:archive/a": "a", "/:errors/bad": "bad", "/:quarantine/virus": "virus", "/:inbox/c": "c"}
+        self.verifications = {"the log": ""}
+        for name in ("a", "b", "marker"):
+            self.upload(name, f"/{name}", destinations=(("bank", name),), sequence="payments", is_archived=name == "a",
+                        announces=("a", "b") * (name == "marker"))
+        for name in ("a", "b", "marker"):
+            self.add(f"{name} arrives", Arrival, server="bank", path=name, digest=name)
+        self.upload("bad", "/bad", delivery="failed", is_unprocessable=True)
+        self.upload("c", "/in/c", readers=("office",), destinations=(("office", "/inbox/c"),))
+        self.request("virus", Upload, "/virus", outcome=REFUSED, digest="virus", size=1, is_infected=True)
+        for name in ("old", "new"):
+            self.upload(name, "/in/stock.csv", readers=("office",), destinations=(("office", STOCK),))
+        self.request("listing", Listing, "/inbox", names=("stock.csv", "c"))
+        self.request("read", Read, STOCK, digest="new", size=1)
+        self.record("read", "open", "download")
+        self.request("deletion", Deletion, STOCK)
+        self.record("deletion", "remove")
+        self.request("probe", Read, "/secret", outcome=REFUSED)
+        self.receipts = {"a": dict(self.transfers["a"])}
+
+    def add(self, key, kind, **fields):
+        self.records[key] = kind(**{"began": len(self.records), "ended": len(self.records) + 0.5} | fields)
+
+    def request(self, key, kind, path, account="office", outcome=ACKNOWLEDGED, **fields):
+        self.add(key, kind, account=account, user=account, protocol="sftp", path=path, outcome=outcome, **fields)
+
+    def upload(self, digest, path, delivery="done", **fields):
+        self.request(digest, Upload, path, "sender", digest=digest, size=1, **fields)
+        self.record(digest, "publish", "upload", delivery)
+
+    def record(self, key, audit_kind, transfer_kind="", delivery=""):
+        request = self.records[key]
+        row = {"user": request.user, "path": request.path, "size": 1, "digest": getattr(request, "digest", "")}
+        self.audit[key] = row | {"kind": audit_kind, "index": len(self.audit), "session": 1, "outcome": "ok"}
+        if transfer_kind:
+            self.transfers[key] = row | {"id": key, "kind": transfer_kind, "result": "ok", "reason": "", "detail": "",
+                                         "protocol": "sftp", "delivery": delivery, "account": request.user}
+
+    def change(self, key, **fields):
+        self.records[key] = replace(self.records[key], **fields)
+
+    def violations(self):
+        evidence = Evidence(self.files, [], list(self.transfers.values()), list(self.audit.values()), self.receipts,
+                            self.verifications)
+        return judge(Ledger(records=self.records.values()), evidence)
+
+
+def test_a_correct_history_has_no_violations():
+    assert Day().violations() == []
+
+
+@pytest.mark.parametrize(("check", "text", "fault"), [
+    ("delivery", "has not reached bank", lambda day: day.records.pop("b arrives")),
+    ("delivery", "nobody sent", lambda day: day.change("b arrives", digest="damaged")),
+    ("delivery", "2 times", lambda day: day.add("again", Arrival, server="bank", path="a", digest="a")),
+    ("delivery", "arrived after", lambda day: day.change("a arrives", began=4.5)),
+    ("delivery", "before all of its files", lambda day: day.change("b arrives", began=9)),
+    ("delivery", "no longer exists", lambda day: day.files.pop("/:errors/bad")),
+    ("delivery", "is reported as", lambda day: day.transfers["bad"].update(delivery="done")),
+    ("delivery", "not in the archive", lambda day: day.files.pop("/:archive/a")),
+    ("delivery", "is archived as", lambda day: day.files.update({"/:archive/a-1": "a"})),
+    ("delivery", "is missing from", lambda day: day.files.pop("/:inbox/c")),
+    ("delivery", "still returned", lambda day: day.change("read", digest="old")),
+    ("delivery", "lacks", lambda day: day.change("listing", names=("c",))),
+    ("confidentiality", "returned", lambda day: day.change("read", digest="a")),
+    ("confidentiality", "returned", lambda day: day.change("read", digest="virus")),
+    ("confidentiality", "showed a", lambda day: day.change("listing", names=("a",))),
+    ("confidentiality", "retailer received", lambda day: day.change("a arrives", server="retailer")),
+    ("confidentiality", "was published", lambda day: day.files.update({"/:inbox/virus": "virus"})),
+    ("confidentiality", "although", lambda day: day.add("revocation", Revocation, account="office", began=0)),
+    ("records", "0 audited uploads", lambda day: day.audit.pop("a")),
+    ("records", "2 audited uploads", lambda day: day.audit.update(again=day.audit["a"])),
+    ("records", "0 listed uploads", lambda day: day.transfers.pop("b")),
+    ("records", "1 listed uploads", lambda day: day.change("b", outcome=REFUSED)),
+    ("records", "0 audited opens", lambda day: day.audit.pop("read")),
+    ("records", "1 audited deletions", lambda day: day.records.pop("deletion")),
+    ("records", "lack ['new']", lambda day: day.transfers.pop("read")),
+    ("records", "include ['new']", lambda day: day.records.pop("read")),
+    ("records", "has not arrived", lambda day: day.records.pop("b arrives")),
+    ("records", "is attributed to", lambda day: day.transfers["a"].update(account="office")),
+    ("records", "the receipt", lambda day: day.receipts["a"].update(digest="b")),
+    ("records", "the receipt", lambda day: day.receipts.update(a={"error": "wrong signature"})),
+    ("records", "verifying the log", lambda day: day.verifications.update({"the log": "broken chain"})),
+])
+def test_a_fault_is_reported_by_its_check(check, text, fault):
+    fault(day := Day())
+    assert [one for one in day.violations() if one.startswith(check) and text in one]
+
+
+def test_an_upload_with_an_unknown_outcome_may_or_may_not_be_stored():
+    day = Day()
+    day.change("c", outcome=UNKNOWN)
+    assert day.violations() == []
+    del day.audit["c"], day.transfers["c"], day.files["/:inbox/c"]
+    assert day.violations() == []
+
+
+def test_a_file_may_be_overtaken_after_its_event_was_reported_as_failed():
+    day = Day()
+    day.change("a arrives", began=4.5)
+    day.audit["failure"] = {"kind": "action", "user": "rule:payments", "session": None, "outcome": "failed: no answer",
+                            "target": ActionStep(1, day.audit["a"]["index"], 1, 1, 1, "push").text}
+    assert day.violations() == []
+
+
+def test_checks_without_evidence_fail_but_do_not_count_as_finding_a_defect():
+    violations = judge(Ledger(), Evidence())
+    assert {one.partition(":")[0] for one in violations} == {"delivery", "confidentiality", "records"}
+    assert not any(defect.is_found(violations) for defect in DEFECTS.values())
+
+
+def test_a_saved_ledger_keeps_outcomes_and_renames(tmp_path):
+    ledger = Ledger(tmp_path / "ledger.jsonl")
+    ledger.named("shop", "store")
+    with ledger.read("shop", "https", "/a") as read:
+        read.received(b"content")
+    loaded = Ledger.load(ledger.file)
+    assert [vars(one) for one in loaded.all(Read)] == [vars(read)]
+    assert loaded.user_of("shop") == read.user == "store"
+
+
+@pytest.mark.parametrize("name", DEFECTS)
+def test_each_deliberate_defect_still_applies_to_the_source(name):
+    assert DEFECTS[name].new in DEFECTS[name].patched()
