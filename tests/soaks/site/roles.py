@@ -151,7 +151,7 @@ class Shop(Partner):
     def prepare(self, client: Client) -> None:
         self.sometimes_send_virus(client, "returns.csv")
         self.queue(self.own_file, self.content(), **self.for_office("returns.csv"))
-        if self.has_whole_example and self.day % 5 == 2:
+        if self.has_whole_example and self.day % 2:
             self.queue("/in/sales.zip", self.content(INLINE), is_unprocessable=True,
                        **self.for_office("sales/sales.csv"))
         entries = {"sales.csv": self.content(ONE_CHUNK, ONE_CHUNK, SEVERAL_CHUNKS), "totals.csv": self.content(INLINE)}

@@ -10,7 +10,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 
 from tests.soaks.site.checks.delivery import SERVERS
 from tests.soaks.site.checks.evidence import Evidence, Row
-from tests.soaks.site.checks.files import Files
+from tests.soaks.site.checks.files import Files, unnumbered
 from tests.soaks.site.checks.findings import Findings, grouped
 from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, UNKNOWN, Arrival, Deletion, Ledger, Read, Request, Upload
 
@@ -53,13 +53,14 @@ def _check_uploads(ledger: Ledger, files: Files, transfers: list[Row], published
     uploads = ledger.all(Upload)
     _reconcile(findings, "audited uploads", uploads,
                lambda one: (one.user, one.temporary_path or one.path, one.size, one.digest),
-               [(one["user"], one["path"], one["size"], files.digest_in(one)) for one in published])
+               [(one["user"], unnumbered(one["path"]), one["size"], files.digest_in(one)) for one in published])
     # An upload keeps its temporary name if the client was interrupted before the rename.
     final = {(one.temporary_path, one.digest): one.path for one in uploads if one.outcome == UNKNOWN}
     _reconcile(findings, "listed uploads", uploads,
                lambda one: (one.user, one.protocol, one.path, one.size, one.digest),
-               [(row["user"], row["protocol"], final.get((row["path"], files.digest_in(row)), row["path"]), row["size"],
-                 files.digest_in(row)) for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")])
+               [(row["user"], row["protocol"], final.get((row["path"], files.digest_in(row)), unnumbered(row["path"])),
+                 row["size"], files.digest_in(row))
+                for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")])
 
 
 def _check_downloads(ledger: Ledger, files: Files, transfers: list[Row], audit: dict[Hashable, list[Row]],
