@@ -103,6 +103,7 @@ def test_a_correct_history_has_no_violations():
     ("records", "2 audited uploads", lambda day: day.audit.update(again=day.audit["a"])),
     ("records", "0 listed uploads", lambda day: day.transfers.pop("b")),
     ("records", "1 listed uploads", lambda day: day.change("b", outcome=REFUSED)),
+    ("records", "1 failed uploads", lambda day: day.transfers.update(extra=day.transfers["b"] | {"result": "failed"})),
     ("records", "0 audited opens", lambda day: day.audit.pop("read")),
     ("records", "1 audited deletions", lambda day: day.records.pop("deletion")),
     ("records", "lack ['new']", lambda day: day.transfers.pop("read")),
@@ -132,6 +133,16 @@ def test_a_file_may_be_overtaken_after_its_event_was_reported_as_failed():
     day.audit["failure"] = {"kind": "action", "user": "rule:payments", "session": None, "outcome": "failed: no answer",
                             "target": ActionStep(1, day.audit["a"]["index"], 1, 1, 1, "push").text}
     assert day.violations() == []
+
+
+def test_a_repeated_push_must_not_replace_a_correction():
+    day = Day()
+    for digest in ("wrong", "right"):
+        day.upload(digest, "/payees.csv", destinations=(("bank", "lists/payees.csv"),))
+        day.add(f"{digest} arrives", Arrival, server="bank", path="lists/payees.csv", digest=digest)
+    assert day.violations() == []
+    day.change("wrong arrives", began=99)
+    assert "has replaced its correction" in day.violations()[0]
 
 
 def test_checks_without_evidence_fail_but_do_not_count_as_finding_a_defect():

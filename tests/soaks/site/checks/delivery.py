@@ -16,6 +16,8 @@ from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, Arrival, Deletion, Le
 REQUIRED = ("contents", "deliveries to servers", "deliveries to users", "archive copies", "reported failures",
             "ordered arrivals", "markers")
 SERVERS = ("bank", "retailer")
+OVERWRITTEN = ("lists/payees.csv",)
+"""At these remote paths, not even the retry of a failed event may put an older file after a newer one."""
 
 
 def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
@@ -49,7 +51,6 @@ class _Deliveries:
         self.deletions = grouped((one for one in ledger.all(Deletion) if one.outcome != REFUSED),
                                  lambda one: one.path)
         self.versions = grouped(files.all, lambda file: (file.upload.account, file.upload.path))
-        self.announced = {digest for file in files.all for digest in file.upload.announces}
         self.locations = grouped(evidence.files, evidence.files.get)
         self.kept = grouped(evidence.kept, files.digest_in)
         self.transfers = grouped((row for row in evidence.transfers if row["kind"] == "upload"), files.digest_in)
@@ -68,9 +69,6 @@ class _Deliveries:
         if upload.is_unprocessable:
             self.expect("unprocessable files", not self.arrivals[upload.digest], f"{file} was delivered")
             self._check_failure(file, "cannot be processed")
-            return
-        if self._is_withdrawn(file):
-            self.expect("corrected files of batches", self._exists(upload.digest), f"{file} is not restorable")
             return
         for receiver, path in upload.destinations:
             if receiver in SERVERS:
@@ -93,6 +91,9 @@ class _Deliveries:
         count = len({one.message_id or one for one in arrivals})
         self.expect("deliveries to servers", count <= file.max_publications + self.failures[file.upload.digest],
                     f"{file} has reached {server} {count} times")
+        if path in OVERWRITTEN:
+            corrected = min((self._arrived(one.upload.digest) for one in self._successors(file)), default=NEVER)
+            self.expect("overwriting pushes", arrivals[-1].began < corrected, f"{file} has replaced its correction")
 
     def _check_pickup(self, file: File, digest: str, account: str, path: str) -> None:
         name = file.contents[digest]
@@ -127,7 +128,11 @@ class _Deliveries:
 
     def _check_failure(self, file: File, problem: str) -> None:
         states = {row["delivery"] for row in self.transfers[file.upload.digest]}
-        is_reported = "failed" in states or ("superseded" in states and self._successors(file))
+        if file.upload.is_unprocessable:
+            is_reported = "failed" in states
+        else:  # the administrator has retried the failed events of good files, so only a correction can stop one
+            is_corrected = any(self.arrivals[one.upload.digest] for one in self._successors(file))
+            is_reported = "superseded" in states and is_corrected
         self.expect("reported failures", is_reported and self._exists(file.upload.digest),
                     f"{file} {problem}, and {'no longer exists' if is_reported else f'is reported as {states}'}")
 
@@ -156,8 +161,3 @@ class _Deliveries:
     def _successors(self, file: File) -> list[File]:
         return [one for one in self.versions[file.upload.account, file.upload.path]
                 if one.began > file.began and one.may_be_published]
-
-    def _is_withdrawn(self, file: File) -> bool:
-        """Whether the sender has overwritten the file before the marker of its batch."""
-        return (file.upload.digest not in self.announced and not self.arrivals[file.upload.digest]
-                and any(one.upload.digest in self.announced for one in self._successors(file)[:1]))

@@ -23,6 +23,7 @@ def check(ledger: Ledger, evidence: Evidence, findings: Findings) -> None:
     files = Files(ledger)
     audit = grouped((one for one in evidence.audit if _is_of_client(one)), lambda one: one["kind"])
     _check_uploads(ledger, files, evidence.transfers, audit["publish"], findings)
+    _check_failed_uploads(ledger, evidence.transfers, findings)
     _check_downloads(ledger, files, evidence.transfers, audit, findings)
     _reconcile(findings, "audited deletions", ledger.all(Deletion), lambda one: (one.user, one.path),
                [(one["user"], one["path"]) for one in audit["remove"]])
@@ -61,6 +62,17 @@ def _check_uploads(ledger: Ledger, files: Files, transfers: list[Row], published
                [(row["user"], row["protocol"], final.get((row["path"], files.digest_in(row)), unnumbered(row["path"])),
                  row["size"], files.digest_in(row))
                 for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")])
+
+
+def _check_failed_uploads(ledger: Ledger, transfers: list[Row], findings: Findings) -> None:
+    """The record of a failure may be lost with its node, but none may be invented. Pull jobs repeat unobserved."""
+    seen = Counter((one.user, path) for one in ledger.all(Upload) if one.outcome != ACKNOWLEDGED
+                   for path in (one.path, one.temporary_path))
+    listed = Counter((row["user"], unnumbered(row["path"])) for row in transfers if row["kind"] == "upload"
+                     and row["result"] != "ok" and row["path"] and row["protocol"] != "pull")
+    for key, count in listed.items():
+        findings.expect("failed uploads", count <= seen[key],
+                        f"there are {count} failed uploads of {key}, but the client saw {seen[key]}")
 
 
 def _check_downloads(ledger: Ledger, files: Files, transfers: list[Row], audit: dict[Hashable, list[Row]],
