@@ -69,7 +69,7 @@ async def test_an_error_ends_only_its_own_watch(readable: Pair, in_hook: bool) -
     other.stop()
 
 
-async def test_a_number_that_is_reused_within_a_batch_gets_no_event_of_its_predecessor(readable: Pair) -> None:
+async def test_a_descriptor_reused_within_a_batch_gets_no_event_of_its_predecessor(readable: Pair) -> None:
     poller, calls = Poller(), []
     socks = [readable()[0], readable()[0]]
     silent, _ = readable()

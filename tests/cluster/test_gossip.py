@@ -90,7 +90,7 @@ async def test_members_find_each_other_die_and_come_back():
         assert told[-1] == ("c", "alive")
 
 
-async def test_loads_spread_and_watchers_are_notified_until_they_unsubscribe():
+async def test_load_reports_propagate_and_subscribers_are_notified_until_they_unsubscribe():
     async with cluster_of("a", "b", "c") as cluster:
         told: list[tuple[str, str]] = []
         end = cluster.nodes["b"].subscribe(lambda member, what: told.append((member, what)))
@@ -116,7 +116,7 @@ async def test_datagrams_signed_with_another_key_are_dropped():
         assert cluster.states("a")["x"] != "alive" and cluster.states("x")["a"] != "alive"
 
 
-async def test_noise_from_strangers_is_dropped_and_counted():
+async def test_invalid_datagrams_are_dropped_and_counted():
     async with cluster_of("a", "b") as cluster:
         await until(lambda: all_alive(cluster))
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:

@@ -38,7 +38,7 @@ def test_the_file_is_private_and_keys_reveal_nothing_when_printed(path: Path) ->
 @pytest.mark.parametrize("data, words", [
     (b"k" * 32, "not a cluster key file"), (b"", "not a"), (b"RMFTKEYS" + struct.pack(">II", 9, 0), "format 9"),
     (b"RMFTKEYS" + struct.pack(">II", 1, 0) + b"x", "damaged")])
-def test_other_files_are_refused_by_name(path: Path, data: bytes, words: str) -> None:
+def test_an_invalid_key_file_is_refused_with_its_path(path: Path, data: bytes, words: str) -> None:
     path.write_bytes(data)
     with pytest.raises(CorruptFile, match=words) as refusal:
         KeyRing.load(path)

@@ -84,13 +84,13 @@ async def test_no_put_waits_for_the_third_copy_which_is_either_sent_or_deferred(
 
 @pytest.mark.parametrize("line", [NEAR, DISTANT, SLOW])
 @pytest.mark.parametrize("size", [MIB, MIB // 4])
-async def test_equal_members_get_all_copies_and_content_leaves_a_site_once(autojump_clock, line, size):
+async def test_equally_distant_members_get_all_copies_and_content_leaves_a_site_once(autojump_clock, line, size):
     network = Network(b=line, c=line)
     await network.upload(32, size=size)
     assert network.routes == ({"b": 32, "c": 32} if line is NEAR and size < MIB else {"bc": 32})
 
 
-async def test_a_slow_line_that_keeps_up_gets_its_copies_unless_repair_is_using_it(autojump_clock):
+async def test_a_slow_link_that_keeps_up_gets_its_copies_unless_repair_is_using_it(autojump_clock):
     network = Network(b=SLOW, c=NEAR)
     await network.upload(1, window=1)
     network.replicator.flows.lag_bytes = lambda _: 100 * MIB
@@ -151,11 +151,11 @@ def test_a_link_counts_as_slow_only_if_another_was_measured_to_be_much_faster():
     ([1e9], 0, math.inf, 1e9), ([1e5], 3, math.inf, None), ([5e6] * 4, 0.2, math.inf, None),
     ([1e5, 1e8, 1e9], 3, math.inf, 1e8), ([1e6, 1e9, 1e6], 3, math.inf, 1e6),
     ([5e5], 1, 1e6, 1e6), ([1e9], 0, 1e6, None), ([1e9] * 3, 0, 1e6, 1e9)])
-def test_one_pause_does_not_change_the_rate_of_a_line(samples, took_s, known, rate):
+def test_one_pause_does_not_change_the_measured_rate_of_a_link(samples, took_s, known, rate):
     assert conclude(samples, took_s, known) == rate
 
 
-async def test_a_line_is_measured_without_the_disk_and_a_dead_member_is_skipped(tmp_path):
+async def test_measuring_a_link_stores_nothing_and_skips_a_dead_member(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster, trio.open_nursery() as nursery:
         meter = LineMeter()
         nursery.start_soon(meter.run, cluster.nodes["n1"].dial_bulk, lambda: ["n2"], lambda: None)
@@ -192,7 +192,7 @@ async def test_repair_does_not_fetch_a_copy_that_is_on_its_way(autojump_clock):
     assert not any(call.args[0] for call in fetcher.fetch_many.await_args_list)
 
 
-def test_the_lag_includes_what_repair_has_not_seen_and_ends_only_with_a_later_pass():
+def test_the_copy_lag_includes_announced_chunks_and_ends_only_after_a_later_repair_pass():
     meter = LagMeter()
     meter.announce(10, 10 * MIB, 100)
     meter.announce(5, 5 * MIB, 110)
@@ -229,7 +229,8 @@ async def test_a_pause_of_the_near_member_causes_no_resend_to_the_distant_one(au
     assert network.routes == {"cb": 8}
 
 
-async def test_an_overloaded_member_is_rarely_measured_and_its_line_is_not_slow(autojump_clock, monkeypatch, nursery):
+async def test_an_overloaded_member_is_rarely_measured_and_its_link_is_not_rated_as_slow(
+        autojump_clock, monkeypatch, nursery):
     async def train(_: object) -> float:
         await trio.sleep(0.05)
         return 5e6

@@ -78,7 +78,7 @@ async def test_a_single_message_is_sent_immediately_and_a_burst_shares_one_write
         await until(lambda: len(got) == 100)
 
 
-async def test_ups_and_downs_are_reported_once_each_and_links_come_back(tmp_path):
+async def test_a_link_reconnects_and_each_up_and_down_event_is_reported_once(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
         n1.events.clear()
@@ -117,7 +117,7 @@ async def test_simultaneous_dials_keep_the_link_of_the_designated_dialler(tmp_pa
         newer.close()
 
 
-async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path):
+async def test_each_pair_keeps_one_link_when_all_members_dial_simultaneously(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", "n5", links={"alone_s": 0.0}) as cluster:
         nodes = list(cluster.nodes.values())
 
@@ -141,7 +141,7 @@ async def test_when_all_dial_all_at_once_each_pair_keeps_one_link(tmp_path):
         assert len(downs) <= 20, "a link out of turn was replaced by one in turn, at most once at either end"
 
 
-async def test_an_excluded_member_is_notified_although_others_were_to_dial_it(tmp_path, caplog):
+async def test_an_unlisted_member_dials_with_backoff_and_logs_each_refusal_once(tmp_path, caplog):
     async with cluster_of(tmp_path, "n1", "n2", "n3", links={"alone_s": 0.3}) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         known, listed = n1.others(), dict(cluster.directory)
@@ -209,7 +209,7 @@ async def test_a_peer_that_falls_silent_is_noticed_within_3_seconds(tmp_path, mo
         silent.close()
 
 
-async def test_a_link_that_lags_is_dropped_not_kept_in_memory(tmp_path, monkeypatch):
+async def test_a_link_is_dropped_when_its_send_buffer_overflows(tmp_path, monkeypatch):
     monkeypatch.setattr(links, "MAX_BUFFER_BYTES", 2 << 20)
     async with cluster_of(tmp_path, "n1") as cluster:
         n1 = cluster.nodes["n1"]

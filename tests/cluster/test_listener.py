@@ -278,7 +278,7 @@ async def test_connections_per_member_are_limited(tmp_path, monkeypatch):
             stream.close()
 
 
-async def test_the_port_is_free_again_after_the_end(tmp_path):
+async def test_the_port_is_released_when_the_listener_stops(tmp_path):
     cluster = Cluster(tmp_path)
     node = cluster.nodes["n1"] = Node(cluster, "n1", MemoryStorage())
     async with trio.open_nursery() as nursery:

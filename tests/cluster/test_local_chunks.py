@@ -45,7 +45,7 @@ async def test_a_duplicate_of_an_unsynced_worker_chunk_waits_for_a_sync_of_its_s
     assert chunk_id in storage.survivors() and len(storage.chunks) == 1
 
 
-async def test_a_touch_is_answered_after_a_sync_that_began_later_even_if_the_chunk_is_durable(nursery):
+async def test_touching_a_durable_chunk_still_waits_for_a_new_sync(nursery):
     storage, gate = MemoryStorage(), threading.Semaphore(1)
     storage.before_sync = lambda: gate.acquire(timeout=60)
     local_chunks = LocalChunks(storage)
@@ -73,7 +73,7 @@ async def test_a_duplicate_chunk_is_appended_again_only_on_request(nursery):
         assert (await local_chunks.add(chunk_id, data, again=True)).offset == first.offset + size
 
 
-async def test_one_sync_at_a_time_and_all_that_wait_share_the_next(nursery):
+async def test_puts_that_arrive_during_a_sync_share_the_next_sync(nursery):
     storage, gate = MemoryStorage(), threading.Semaphore(0)
     storage.before_sync = lambda: gate.acquire(timeout=60)
     local_chunks = LocalChunks(storage)

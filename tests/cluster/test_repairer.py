@@ -270,7 +270,7 @@ def damage(world, chunk_id):
     world.repairer.damaged(chunk_id)
 
 
-async def test_a_damaged_copy_is_replaced_as_soon_as_somebody_has_another(world):
+async def test_a_damaged_copy_is_replaced_once_a_peer_has_an_intact_one(world):
     [chunk_id] = world.publish_small()
     world.publish_small()
     await world.repairer.look(world.applied)
@@ -321,7 +321,7 @@ async def test_a_full_disk_holds_back_the_marker(world):
 
 
 @pytest.mark.parametrize("damage", [b"", b"junk", b"RMFTHELD" + b"\0" * 22, None])
-def test_a_damaged_marker_costs_a_walk_and_nothing_else(tmp_path, damage):
+def test_a_damaged_repair_marker_is_reset_to_the_beginning(tmp_path, damage):
     path = tmp_path / "held"
     Marker(path).move(77, 3)
     assert (Marker(path).index, Marker(path).placement) == (77, 3)

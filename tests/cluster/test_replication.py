@@ -205,7 +205,7 @@ def test_a_local_pause_does_not_use_up_the_deadline_for_unreachable_members():
     assert alone.look(160.2, True) == pytest.approx(0.1)
 
 
-async def test_a_full_disk_refuses_with_its_reason_and_another_holds_the_chunk(tmp_path):
+async def test_a_member_with_a_full_disk_refuses_a_chunk_and_another_member_stores_it(tmp_path):
     def full():
         raise OSError(28, "No space left on device")
 
@@ -418,7 +418,7 @@ async def test_malformed_bulk_answers_fail_the_request_and_the_connection(tmp_pa
                 await n1.pool.put("n2", *chunk(100))
 
 
-async def test_a_peer_that_asks_and_never_reads_costs_bounded_memory(tmp_path, monkeypatch):
+async def test_a_peer_that_never_reads_its_replies_uses_bounded_memory(tmp_path, monkeypatch):
     connections, run = [], bulk_server._Served.run
     monkeypatch.setattr(bulk_server._Served, "run", lambda self: connections.append(self) or run(self))
 

@@ -220,7 +220,7 @@ async def test_tls_1_2_another_ca_and_no_certificate_are_refused(selves, tmp_pat
     assert "unsupported protocol" in await refusal_of(server.server, old)
 
 
-async def test_an_expired_certificate_is_left_to_the_member_list(tmp_path):
+async def test_the_tls_handshake_accepts_an_expired_member_certificate(tmp_path):
     from datetime import datetime, timedelta, timezone
 
     authority = certificates.make_authority("test")

@@ -110,7 +110,7 @@ async def test_a_stalled_member_does_not_delay_the_one_before_it(a, b, c, monkey
 
 
 @with_hosts
-async def test_damage_loops_and_a_lack_of_space_are_refused(a, b, c, _) -> None:
+async def test_a_copy_is_refused_for_damaged_data_a_forwarding_loop_or_lack_of_space(a, b, c, _) -> None:
     a.send(0, "b", DATA[::-1])
     a.send(1, "b")
     a.send(2, "ba")

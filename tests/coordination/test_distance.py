@@ -113,7 +113,7 @@ def routed(distances, leader, near=IDLE):
 
 
 @pytest.mark.parametrize("leader", "abc")
-def test_sessions_are_balanced_without_crossing_a_long_or_slow_line(leader):
+def test_sessions_are_not_relayed_over_a_distant_or_slow_link_for_balancing(leader):
     assert routed(seen_by("a", "xxy"), leader) == routed(seen_by("a", "xxx", slow={"b": "c"}), leader) == "ab"
     assert routed(seen_by("c", "xxy"), leader) == "c"
     assert routed(seen_by("a", "xyz"), leader) == "abc"
@@ -132,7 +132,7 @@ def test_a_distant_member_serves_only_if_the_near_ones_cannot(near, is_used):
     assert (min(filter(offers.get, offers), key=offers.get) == "c") == is_used
 
 
-def test_a_line_is_measured_at_its_first_relay_and_again_only_with_traffic():
+def test_a_link_is_measured_at_its_first_relay_and_again_only_with_traffic():
     lines, loads, measured = RelayLines(), {"a": IDLE, "b": replace(IDLE, bytes_per_s=1 << 20), "c": IDLE}, {}
     for now_s in range(30):
         lines.used.update("ab")

@@ -20,7 +20,7 @@ def test_peak_load_is_within_five_percent_of_the_optimum_when_clients_use_one_ad
     ("one saturated, 3", 1.6, 0.45, (0, 0.1)),
     ("busy leader, 9", 1.25, 0.15, (0, 0.04)),
     ("one older, 3", 1.15, 0.4, (0.25, 0.4))])
-def test_routing_is_stable_and_relays_only_for_a_gain(case, busiest, relayed, to_last):
+def test_routing_balances_the_load_with_a_bounded_share_of_relayed_sessions(case, busiest, relayed, to_last):
     workload = routing_simulation.CASES[case]
     seconds = max(10, 2 * max(workload.lives_s))
     found = routing_simulation.simulate(workload, seconds, warm_s=seconds)

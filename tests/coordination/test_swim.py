@@ -101,7 +101,7 @@ def test_a_link_cut_between_two_members_is_bridged_by_a_third():
     assert world.never("dead")
 
 
-def test_a_partition_and_its_healing():
+def test_partitioned_members_are_declared_dead_and_recover_when_the_partition_heals():
     world = World(5)
     world.settle()
     world.partition({"m0", "m1"}, {"m2", "m3", "m4"})
@@ -118,7 +118,7 @@ def test_a_partition_and_its_healing():
     assert world.never("dead") and world.never("suspect")
 
 
-def test_a_paused_member_is_dead_to_others_and_does_not_blame_them_when_it_wakes():
+def test_a_paused_member_is_declared_dead_and_suspects_no_peer_when_it_resumes():
     world = World(3)
     world.settle()
     world.paused = {"m1"}
@@ -142,7 +142,7 @@ def test_a_briefly_paused_member_is_not_declared_dead():
     assert world.all_hold("m1", "alive")
 
 
-def test_a_member_restarted_at_once_with_its_clock_set_back_is_listened_to():
+def test_load_reports_are_accepted_after_a_quick_restart_with_the_clock_set_back():
     """Nobody noticed that it was gone, and all know a greater incarnation and load than its new ones."""
     world = World(3)
     world.settle()
@@ -184,7 +184,7 @@ def test_a_member_that_never_responds_is_declared_dead_after_a_grace_period():
 
 # --- load ------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("count", [3, 10])
-def test_everybody_has_everybodys_newest_load_soon(count):
+def test_the_newest_load_reports_reach_all_members_promptly(count):
     world = World(count)
     world.settle()
     for n, name in enumerate(world.names):
@@ -283,7 +283,7 @@ def test_a_false_claim_about_a_member_is_refuted_in_its_answer():
     assert node.incarnation == MAX_INCARNATION
 
 
-def test_an_answer_to_another_ping_proves_nothing():
+def test_an_acknowledgment_of_another_ping_does_not_keep_a_member_alive():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
     node.receive("b", Message(Kind.PING, 0, "a", (Rumour("b", State.ALIVE, 7),)), 0.0)
@@ -306,7 +306,7 @@ messages = st.builds(Message, st.sampled_from(Kind), st.integers(0, 50), st.samp
 
 @settings(max_examples=scaled(40, 100), deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(["b", "c", "d", "x"]), messages, st.floats(0, 1)), max_size=40))
-def test_nothing_received_breaks_the_invariants(received):
+def test_random_messages_preserve_the_membership_invariants(received):
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b", "c", "d"])
     now, best = 0.0, {m: (0, State.ALIVE) for m in "bcd"}

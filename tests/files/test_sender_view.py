@@ -97,7 +97,7 @@ async def deliver(world, seed, has_rule):
 
 
 @pytest.mark.parametrize("has_rule", [False, True])
-def test_success_means_the_new_content_and_failure_the_old(run, has_rule):
+def test_a_successful_overwrite_leaves_the_new_content_and_a_failed_one_the_old(run, has_rule):
     async def test(world):
         for seed in SEEDS:
             try:

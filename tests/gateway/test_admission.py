@@ -25,7 +25,7 @@ def test_an_ipv6_network_shares_one_limit_and_a_reverse_proxy_is_exempt_for_http
         pass
 
 
-def test_the_total_is_bounded():
+def test_the_total_number_of_connections_is_limited():
     admission = Admission(1)
     with admission.connection(), pytest.raises(Refused, match="--max-connections"), admission.connection():
         pass

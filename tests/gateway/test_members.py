@@ -70,7 +70,7 @@ async def test_a_burst_evens_out_the_scores_in_proportion_to_the_weights(members
 
 
 @with_members
-async def test_clients_that_an_offer_includes_are_not_counted_twice(members):
+async def test_clients_already_included_in_the_score_of_a_member_are_not_counted_twice(members):
     first = FakeMember(members, "first")
     for _ in range(3):
         await ask(members)

@@ -170,7 +170,7 @@ def test_a_server_that_reports_no_sizes_gets_the_file(server: ScriptedServer) ->
     assert server.files == {TARGET: b"content"}
 
 
-def test_a_drop_box_gets_advice(server: ScriptedServer) -> None:
+def test_errors_from_a_drop_box_name_the_push_options_to_set(server: ScriptedServer) -> None:
     server.script = dict.fromkeys(("MLST", "RNFR"), "550 Permission denied")
     event = Event(server.endpoint)
     with pytest.raises(PushError, match="does not show whether .* overwrite=yes"):

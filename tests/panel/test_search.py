@@ -21,7 +21,7 @@ def expect_place(page, place):
     expect(page).to_have_url(re.compile(f"#/{re.escape(place)}$"))
 
 
-def test_ten_entries_and_their_tabs_lead_to_all_released_pages(page):
+def test_the_sidebar_and_its_tabs_lead_to_all_released_pages(page):
     visit(page, "transfers")
     expect(page.locator(".sidebar a")).to_have_count(10)
     assert set(menu_pages(page)) >= RELEASED_PAGES

@@ -38,7 +38,7 @@ def run(tmp_path):
     ("touch 'setup.cfg 2'", "setup.cfg 2"),
     ("mkdir .out && touch .out/a", ".out"),
 ])
-def test_an_unknown_name_at_the_top_fails(run, before, name):
+def test_an_unknown_top_level_entry_fails_the_run(run, before, name):
     done = run("echo ran", before)
     assert (done.returncode, done.stdout) == (1, "")
     assert f"top of the checkout: {name};" in done.stderr

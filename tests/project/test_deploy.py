@@ -88,7 +88,7 @@ def test_the_rendered_chart_is_consistent_with_the_node_settings():
 
 @pytest.mark.slow
 @needs_helm
-def test_the_values_for_one_machine_and_for_rendering_without_a_cluster():
+def test_chart_values_control_the_host_spread_and_the_replicas_field():
     assert host_spread(stateful_set("minHosts=1"))["minDomains"] == 1
     assert "minDomains" not in host_spread(stateful_set("spreadOverHosts=ScheduleAnyway"))  # the API would refuse it
     assert "replicas" not in stateful_set("autoscaling.enabled=true,autoscaling.omitReplicas=true")
@@ -144,7 +144,7 @@ def test_an_upgrade_that_the_volumes_cannot_follow_is_refused_with_the_next_step
 
 @pytest.mark.slow
 @needs_helm
-def test_the_customary_values_reach_the_pod(tmp_path):
+def test_standard_chart_values_are_applied_to_the_pod(tmp_path):
     helper, mount = {"name": "helper", "image": "i"}, {"name": "backups", "mountPath": "/backups"}
     volume, source = {"name": "backups", "emptyDir": {}}, {"secretRef": {"name": "s3"}}
     (tmp_path / "values").write_text(json.dumps({

@@ -93,7 +93,7 @@ def test_a_cluster_of_one_grows(lone: Bench) -> None:
     assert lone.engine.commit_index() == last
 
 
-def test_one_change_at_a_time(three: Bench) -> None:
+def test_a_configuration_change_waits_until_the_previous_one_is_committed(three: Bench) -> None:
     three.lead()
     three.replica.want_members(["a", "b", "c", "d", "e"], [])
     three.tick()
@@ -150,7 +150,7 @@ def test_a_host_that_joined_is_a_learner_and_neither_campaigns_nor_leads(tmp_pat
         assert bench.engine.state() == CANDIDATE, "a voter is"
 
 
-def test_a_removed_member_is_not_sent_to_and_not_counted(three: Bench) -> None:
+def test_a_removed_member_gets_no_messages_and_does_not_count_toward_a_commit(three: Bench) -> None:
     three.lead()
     three.replica.want_members(["a", "b"], ["a"])
     three.tick()

@@ -103,7 +103,7 @@ def test_a_leader_or_another_candidate_ends_the_round(five: Bench, between: Mess
     assert five.engine.state() == FOLLOWER and five.engine.term() == term
 
 
-def test_a_pause_ends_the_round(five: Bench) -> None:
+def test_a_process_pause_ends_the_pre_vote_round(five: Bench) -> None:
     question = five.ask()
     five.now += 5
     for voter in "bcd":

@@ -81,7 +81,7 @@ def test_a_recent_acknowledgement_is_repeated_only_on_a_new_link_or_in_a_new_ter
     assert bench.tell("c", news(2)) == [("c", AppendReply(2, True, 11, 12))], "a new leader was told nothing"
 
 
-def test_all_are_notified_of_a_commit_at_once(bench: Bench) -> None:
+def test_followers_are_notified_of_a_commit_immediately(bench: Bench) -> None:
     bench.lead()
     bench.tick(0.04)
     while not bench.tick():
@@ -350,7 +350,7 @@ def test_an_undecodable_entry_does_not_reach_the_state_machine(bench: Bench) -> 
     assert bench.engine.applied() == 4 and bench.machine.applied == 0
 
 
-def test_an_exception_in_apply_stops_instead_of_wedging(bench: Bench, stock: dict[str, bool]) -> None:
+def test_an_exception_in_apply_propagates_without_an_outcome(bench: Bench, stock: dict[str, bool]) -> None:
     assert stock["an exception in apply wedges"]
     bench.lead()
     proposal = bench.propose()

@@ -38,7 +38,7 @@ async def test_a_follower_with_the_whole_log_takes_over_without_an_election_time
     await leader.driver.hand_over()  # it does not lead: nothing to do
 
 
-async def test_nobody_but_the_sitting_leader_starts_an_election(cluster: LiveCluster) -> None:
+async def test_only_the_current_leader_can_trigger_a_leadership_transfer(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     assert leader.driver
     await leader.driver.propose(command(b"a", 1), timeout_s=5)

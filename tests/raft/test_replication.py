@@ -80,7 +80,7 @@ def test_a_routine_entry_goes_to_the_quickest_majority_and_to_the_others_with_th
         ("a", 3, last), ("c", 3, last), ("d", 0, last), ("e", 0, last)]
 
 
-def test_an_urgent_entry_and_its_commit_go_to_everybody(leader: Bench) -> None:
+def test_an_urgent_entry_and_its_commit_are_sent_to_all_followers(leader: Bench) -> None:
     assert with_entries(step(leader, URGENT)) == "acde"
     assert notified(leader, "de") == "acde"
 
@@ -115,13 +115,13 @@ def test_a_late_follower_is_replaced_in_the_next_round(leader: Bench) -> None:
     assert with_entries(append(leader)) == "ad"
 
 
-def test_everybody_is_sent_an_entry_whose_acknowledgment_is_late_at_the_next_tick(leader: Bench) -> None:
+def test_an_entry_is_sent_to_all_followers_at_the_next_tick_if_an_acknowledgment_is_late(leader: Bench) -> None:
     step(leader, ROUTINE)
     leader.acknowledge("d")
     assert with_entries(leader.tick()) == "ac"
 
 
-def test_everybody_is_sent_an_entry_as_soon_as_the_link_to_a_needed_follower_is_lost(leader: Bench) -> None:
+def test_an_entry_is_sent_to_all_followers_when_the_link_to_a_needed_one_is_lost(leader: Bench) -> None:
     step(leader, ROUTINE)
     leader.replica.disconnected("e")
     assert with_entries([(out.member, decode(out.body)) for out in leader.replica.hurry()]) == "ac"

@@ -166,7 +166,7 @@ def test_power_may_fail_at_any_step_of_a_migration_a_flush_a_checkpoint_or_a_rec
 
 
 @pytest.mark.parametrize("event", ["written", "exchanged", "decayed", "copied", "no checkpoint", "no copy", "no stamp"])
-def test_the_state_of_a_clean_stop_survives_what_happens_to_one_file(tmp_path, monkeypatch, event):
+def test_the_state_of_a_clean_stop_survives_damage_to_or_loss_of_one_file(tmp_path, monkeypatch, event):
     member = Member(folder := tmp_path / "member")
     older = shutil.copy(member.path, tmp_path / "older")
     member.run_and_stop()

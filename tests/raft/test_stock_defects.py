@@ -66,7 +66,7 @@ COVERED = {
     "an isolated leader leads on for half a minute": [
         "raft.test_quiet:test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time"],
     # commands
-    "an exception in apply wedges": ["raft.test_engine:test_an_exception_in_apply_stops_instead_of_wedging",
+    "an exception in apply wedges": ["raft.test_engine:test_an_exception_in_apply_propagates_without_an_outcome",
                                      "core.machine.test_state_machine:test_a_failing_handler_is_rolled_back_and_rejected_alike_"
                                      "everywhere"],
     "a command that is sent again is applied again": [
@@ -77,7 +77,8 @@ COVERED = {
         "raft.test_quiet:test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time",
         "raft.test_engine:test_a_failed_forward_ends_as_not_applied_or_outcome_unknown"],
     # members and versions
-    "two uncommitted membership changes are taken": ["raft.test_configuration:test_one_change_at_a_time"],
+    "two uncommitted membership changes are taken": [
+        "raft.test_configuration:test_a_configuration_change_waits_until_the_previous_one_is_committed"],
     "an unsupported version is skipped and all behind it is counted wrong": [
         "raft.test_engine:test_an_undecodable_entry_does_not_reach_the_state_machine"],
 }

@@ -107,7 +107,7 @@ def test_a_snapshot_is_not_written_if_a_pack_has_gone(tmp_path: Path) -> None:
     assert caught.value.ids == list(chunks) and not names(storage, "snapshots/")
 
 
-def test_a_wrong_location_or_passphrase_gives_one_line() -> None:
+def test_a_wrong_location_or_passphrase_gets_a_specific_error() -> None:
     with pytest.raises(WrongPassphrase, match="the passphrase is wrong for the repository in memory"):
         keys.unlock(new_storage(), "another passphrase")
     with pytest.raises(NoRepository, match="contains no backup repository"):
@@ -170,7 +170,7 @@ def test_a_snapshot_is_selected_by_its_name_and_never_skipped_silently(tmp_path:
         select_snapshot(repository, as_of_ms=second.info.time_ms)
 
 
-def test_of_snapshots_with_the_same_time_the_latest_state_is_selected(tmp_path: Path) -> None:
+def test_the_snapshot_with_the_highest_index_is_selected_if_times_are_equal(tmp_path: Path) -> None:
     repository = repository_in(new_storage(), tmp_path / "cache")
     (tmp_path / "state").write_bytes(b"state")
     for index in range(12):

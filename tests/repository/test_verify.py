@@ -46,7 +46,7 @@ def test_a_damaged_pack_is_reported_retired_and_replaced_by_the_next_run(tmp_pat
 
 @pytest.mark.parametrize("how", DAMAGE)
 @pytest.mark.parametrize("prefix", ["config", "config.copy", "index/", "owners/", "snapshots/", "retired/"])
-def test_any_other_damaged_object_gives_one_line(tmp_path: Path, prefix: str, how: str) -> None:
+def test_a_damaged_object_other_than_a_pack_is_reported_in_one_line(tmp_path: Path, prefix: str, how: str) -> None:
     storage = new_storage()
     repository = repository_in(storage, tmp_path / "cache")
     snapshot = back_up(repository, tmp_path, blobs(range(30)))

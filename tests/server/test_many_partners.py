@@ -217,7 +217,7 @@ async def changes(site, meter):
             await site.do(method, path, **body)
 
 
-async def test_no_step_grows_with_the_number_of_partners(tmp_path, monkeypatch):
+async def test_the_cost_of_a_step_does_not_grow_with_the_number_of_partners(tmp_path, monkeypatch):
     for module, name, value in ((paging, "PAGE_ROWS", 4), (walks, "SLICE", 16), (lookups, "MAX_CACHED_ROWS", 2),
                                 (checks, "MAX_CHECKED_AT_ONCE", 4), (descriptions, "MAX_LIVE_JOBS", 4),
                                 (records, "PAGE_ROWS", 4), (share_links, "now_ms", lambda: NOW_MS),

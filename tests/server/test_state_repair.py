@@ -37,7 +37,7 @@ def diverge(data_dir, cluster="cluster", member="me", age_ms=0):
 
 
 @pytest.mark.parametrize("was_interrupted", [False, True])
-def test_every_start_rejoins_and_keeps_the_state(data_dir, was_interrupted):
+def test_every_start_after_a_divergence_requires_a_rejoin_and_keeps_the_diverged_state(data_dir, was_interrupted):
     diverge(data_dir)
     data_dir.diverged.mkdir()
     (data_dir.diverged / "state.db").write_text("older")

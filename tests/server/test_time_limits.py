@@ -323,7 +323,7 @@ def mirror(member: chunk_cluster.Member, store: SegmentStore) -> None:
 
 
 @pytest.mark.parametrize("how", ["removed", "replaced"])
-async def test_space_is_back_on_every_member_within_two_minutes(
+async def test_space_is_reclaimed_on_every_member_within_two_minutes(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
     monkeypatch.setattr(reclaimer, "Pace", lambda is_busy: lambda size: None)  # it sleeps in real time
     cluster = chunk_cluster.Cluster(tmp_path, 1, chunk_cluster.MEMBERS)

@@ -185,7 +185,7 @@ def test_the_simulation_catches_a_node_that_replies_before_syncing() -> None:
 
 
 @pytest.mark.slow
-def test_the_simulation_finds_two_changes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_simulation_catches_concurrent_membership_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     """The rule of one change at a time is what keeps majorities meeting: without it some seed must go wrong."""
     monkeypatch.setattr(BaseEngine, "is_settled", lambda self: self.state() == LEADER)
     with pytest.raises(AssertionError):

@@ -84,14 +84,14 @@ class TestStore:
         assert store.read(location, chunk_id) == data
 
     @pytest.mark.parametrize("data", [b"", bytes(MAX_CHUNK + 1)])
-    def test_empty_and_oversized_chunks_are_a_bug_of_the_caller(self, store, data):
+    def test_empty_and_oversized_chunks_raise_value_error(self, store, data):
         with pytest.raises(ValueError):
             store.append(bytes(32), data)
         with pytest.raises(ValueError):
             store.append(bytes(31), b"x")
         assert len(store) == 0
 
-    def test_what_was_never_stored_is_not_found(self, store):
+    def test_an_unknown_chunk_is_not_found(self, store):
         assert store.find(bytes(32)) is None
         assert len(store) == 0
 

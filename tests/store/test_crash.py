@@ -97,7 +97,7 @@ def test_synced_chunks_survive_any_damage_to_the_unsynced_tail(left, data):
         assert index.problems == []
 
 
-def test_nothing_lost_when_only_the_process_died(left):
+def test_a_process_crash_without_a_power_loss_loses_no_chunk(left):
     directory, where, _ = left
     with copy_of(directory) as copied:
         index = check_after(Path(copied), where, synced=len(CHUNKS))

@@ -33,7 +33,7 @@ while True:
 
 
 @pytest.mark.parametrize("acknowledgements", [1, 4, 30])
-def test_killed_at_any_moment_everything_acknowledged_is_there(tmp_path, acknowledgements):
+def test_acknowledged_chunks_survive_sigkill(tmp_path, acknowledgements):
     process = subprocess.Popen([sys.executable, "-c", WRITER, str(tmp_path)], stdout=subprocess.PIPE, cwd=ROOT,
                                env={**os.environ, "PYTHONPATH": str(ROOT)})
     assert process.stdout is not None
@@ -75,7 +75,7 @@ while True:
 
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.slow
-def test_killed_while_it_reclaims_a_store_has_all_that_was_kept(tmp_path, punches):
+def test_live_chunks_survive_sigkill_during_reclaiming(tmp_path, punches):
     for number, acknowledgements in enumerate((2, 3, 5, 9)):
         folder = tmp_path / str(number)
         process = subprocess.Popen([sys.executable, "-c", CHURNER, str(folder), "w", str(punches)],
@@ -115,7 +115,7 @@ def small_disk(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("reserve", [0, 1 << 20])
-def test_a_disk_that_is_really_full(small_disk, reserve):
+def test_a_full_file_system_refuses_appends_until_space_is_freed(small_disk, reserve):
     store = SegmentStore(small_disk / "chunks", reserve_bytes=reserve)
     kept = []
     with pytest.raises(StoreFull):

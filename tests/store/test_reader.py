@@ -84,7 +84,7 @@ def test_an_unreadable_sector_is_a_corrupt_chunk_and_other_errors_are_not(tmp_pa
     reader.close()
 
 
-def test_a_damaged_header_is_found_on_reading_too(tmp_path):
+def test_a_verified_read_detects_a_damaged_record_header(tmp_path):
     writer = make(tmp_path)
     chunk_id, data = chunk(1)
     where = writer.append(chunk_id, data)

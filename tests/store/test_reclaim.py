@@ -90,7 +90,7 @@ def test_a_start_reclaims_dropped_copies_but_does_not_revisit_the_waste_around_h
 
 
 @pytest.mark.parametrize("punches", [True, False])
-def test_a_workers_chunk_is_kept_although_the_node_has_not_heard_of_it_yet(tmp_path, punches):
+def test_a_workers_chunk_is_kept_although_the_node_has_not_indexed_it_yet(tmp_path, punches):
     store, worker = opened(tmp_path, punches=punches), SegmentWriter(tmp_path, "w", SEGMENT, reserve_bytes=0)
     chunks = [(c := chunk(n, 9000), worker.append(*c)) for n in range(40)]
     worker.close()
@@ -277,7 +277,7 @@ def small_disk(tmp_path):
 
 @pytest.mark.parametrize("punches", [True, False])
 @pytest.mark.parametrize("size", [4096, 60_000])
-def test_a_full_disk_has_space_again(small_disk, size, punches):
+def test_reclaiming_frees_space_on_a_full_disk(small_disk, size, punches):
     store = SegmentStore(small_disk / "chunks", punches=punches)
     assert store.writer.segment_size == SEGMENT
     chunks = []
@@ -329,7 +329,7 @@ def test_hints_without_a_segment_are_cleared_away(tmp_path):
     store.close()
 
 
-def test_a_gap_is_a_record_that_every_scan_can_follow(tmp_path):
+def test_a_reclaimed_range_leaves_a_gap_record_that_is_not_indexed(tmp_path):
     store = opened(tmp_path)
     chunks = filled(store, [30_000] * 20)
     for (chunk_id, _), place in chunks[5:15]:

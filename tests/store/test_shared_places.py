@@ -25,7 +25,7 @@ def fd(tmp_path: Path) -> Iterator[int]:
         yield file.fileno()
 
 
-def test_another_mapping_follows_the_index(fd: int) -> None:
+def test_the_shared_mapping_of_a_worker_reflects_index_changes(fd: int) -> None:
     table, worker = ChunkTable(), SharedPlaces(fd)
     table.on_added = SharedPlaces(fd).put
     assert worker.get(ID) is None

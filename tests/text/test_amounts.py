@@ -46,7 +46,7 @@ def test_a_duration_in_months_covers_the_longest_calendar_span_with_at_most_one_
 @pytest.mark.parametrize(("text", "words"), [
     ("6m", "6 minutes"), ("90m", "1 hour 30 minutes"), ("180d", "180 days"), ("6mo", "184 days (6 months)"),
     ("7y", "2557 days (7 years)"), ("0s", "0 seconds")])
-def test_durations_in_words(text: str, words: str) -> None:
+def test_durations_are_formatted_in_words(text: str, words: str) -> None:
     assert duration_text(duration_of(text)) == words
 
 
@@ -106,7 +106,7 @@ def test_pasted_addresses_are_normalized(text: str, network: str) -> None:
     assert network_text(text) == network
 
 
-def test_lists_of_networks() -> None:
+def test_network_lists_are_normalized() -> None:
     assert networks_text("10.0.0.0/8; [2001:db8::]/32\n!10.1.2.3, ! 10.1.2.4") == (
         "10.0.0.0/8,2001:db8::/32,!10.1.2.3,!10.1.2.4")
     assert networks_text(" , ;") == ""

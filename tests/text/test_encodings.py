@@ -29,6 +29,6 @@ def test_a_single_line_is_extracted_and_several_lines_are_refused() -> None:
         line_of("a\nb\n")
 
 
-def test_quoted_lines() -> None:
+def test_mail_quoting_and_color_codes_are_stripped() -> None:
     assert unquoted("> a\n>> b\n> > c\n d > e\n") == "a\nb\nc\n d > e\n"
     assert unquoted("\x1b[1;32ma\x1b[0m b") == "a b"

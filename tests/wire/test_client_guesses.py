@@ -11,7 +11,7 @@ COMPARISON = re.compile(r"(software|client_version)\.(startswith|endswith|lower)
                         r"client_version)|\" in [\w.]*(software|client_version)|software [!=]= ")
 
 
-def test_each_guess_names_the_module_that_makes_it():
+def test_each_client_heuristic_names_the_module_that_uses_it():
     for guess in Guess:
         source = (ROOT / guess.module).read_text()
         assert guess.names is None or f"Guess.{guess.name}.applies_to(" in source, guess.name

@@ -162,7 +162,7 @@ def test_integers_are_64_bit_integers(value: Any) -> None:
     [1, 1, [], 0, [b""]], [1, 1, ["m", 1], 0, [b""]], [1, 1, ["m", 1, 2, 3], 0, [b""]], [1, 1, None, 0, []],
     [1, 1, None, 0, [b"", b""]], [1, 1, None, 0, [""]], [1, 1, None, 0], [1, 1, None, 0, [b""], 0], {}, None,
     [1, 33, None, 0, [1, 2, [0, 0], 3]], [1, 30, None, 0, [1, b"a"]], [1, 30, None, 0, [1, ["a"]]]])
-def test_malformed_envelopes(body: Any) -> None:
+def test_malformed_envelopes_are_refused(body: Any) -> None:
     with pytest.raises(FrameError):
         decode_envelope(msgpack.packb(body))
 
@@ -171,7 +171,7 @@ def test_malformed_envelopes(body: Any) -> None:
     [2, 1, {}, None], [1, "1", {}, None], [1, 1, [], None], [1, 1, {1: 2}, None], [1, 1, {"a": {1: 2}}, None],
     [1, 1, {"a": 1.5}, None], [1, 1, {}, ["nonsense", "x"]], [1, 1, {}, ["quota"]], [1, 1, {}, ["quota", 1]],
     [1, 1, {}], None, {}, [1, 1, {}, None, None], [1, 1, {"a": msgpack.ExtType(1, b"")}, None]])
-def test_malformed_outcomes(body: Any) -> None:
+def test_malformed_outcomes_are_refused(body: Any) -> None:
     with pytest.raises(FrameError):
         decode_outcome(msgpack.packb(body))
 

@@ -70,7 +70,7 @@ class Net:
         assert self.send(a, b) == [(b, a, PING)] and self.send(b, a) == [(a, b, PING)]
 
 
-def test_the_first_message_between_strangers_is_lost_and_all_later_ones_are_accepted():
+def test_the_first_message_to_a_new_peer_is_lost_and_all_later_ones_are_accepted():
     net = Net()
     assert net.send("a", "b") == []
     assert len(net.captured) == 4, "PING, HELLO, HELLO, WELCOME"

@@ -115,7 +115,7 @@ def test_values_of_the_wrong_shape_are_refused(value):
 
 
 @given(st.binary(max_size=200), st.integers(0, peer.MAX_BULK_BODY))
-def test_random_bytes_are_frame_errors_and_nothing_else(data, length):
+def test_random_bytes_decode_or_raise_frame_error(data, length):
     for decode in (peer.decode_ask, peer.decode_answer, lambda d: peer.decode_bulk(d, length)):
         try:
             decode(data)
@@ -130,7 +130,7 @@ def test_random_bytes_are_frame_errors_and_nothing_else(data, length):
     [5, 1, b"x" * 32], [5, 1, [b"x" * 32]], [5, 1, [b"x" * 31, "a"]], [5, 1, [b"x" * 32, "a", "a"]],
     [5, 1, [b"x" * 32, b"a"]], [5, 1, [b"x" * 32, ""]], [5, 1, [b"x" * 32, *"abcdefg"]], [6, 1, ["a", ""]], [6, 1, "a"],
 ])
-def test_wrong_bulk_headers(value):
+def test_malformed_bulk_headers_are_refused(value):
     with pytest.raises(FrameError):
         peer.decode_bulk(msgpack.packb(value), 7)
 

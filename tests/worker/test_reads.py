@@ -97,7 +97,7 @@ def test_a_read_waits_for_a_content_key_that_the_worker_has_not_received_yet(own
     run(own_node, test)
 
 
-def test_reads_end_where_the_file_does(node: FakeNode) -> None:
+def test_reads_span_chunks_and_stop_at_end_of_file(node: FakeNode) -> None:
     data = os.urandom(MIB + 500)
 
     async def test(sftp: RawSftp) -> None:

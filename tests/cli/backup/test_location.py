@@ -61,7 +61,7 @@ AWS = Bucket(True, "bank.s3.eu-central-1.amazonaws.com", 443, "bank", "a/", "eu-
     ("https://bank.s3.eu-central-1.amazonaws.com/a", AWS),
     ("s3://my.bank", Bucket(True, "s3.us-east-1.amazonaws.com", 443, "my.bank", "", "us-east-1", False)),
 ])
-def test_spellings_of_a_bucket(words: str, bucket: Bucket) -> None:
+def test_bucket_locations_are_parsed_in_each_notation(words: str, bucket: Bucket) -> None:
     location = located(*words.split())
     assert (location.bucket(), location.endpoint) == (bucket, (bucket.host, bucket.port))
     assert "s3cret" not in f"{location} {location!r}"
@@ -75,7 +75,7 @@ def test_spellings_of_a_bucket(words: str, bucket: Bucket) -> None:
     ("sftp:anna@host:/srv", Server("anna", "host", 22, "/srv")),
     ("anna@host:a/b", Server("anna", "host", 22, "a/b")),
 ])
-def test_spellings_of_a_server(url: str, server: Server) -> None:
+def test_sftp_locations_are_parsed_in_each_notation(url: str, server: Server) -> None:
     location = located(url, "--sftp-host-key", private("pin", f"# host\n{PIN}\n"),
                        "--sftp-password-file", private("password", "s3cret\r\n"))
     assert (server_of(location.url), location.options, location.secrets) == (
@@ -106,7 +106,7 @@ def test_variables_apply_unless_the_command_line_says_otherwise(monkeypatch: pyt
     "AKIA1\ns3cret/+==\n",
     "AKIA1:s3cret/+==\n",
 ])
-def test_formats_of_a_credentials_file(text: str) -> None:
+def test_a_credentials_file_is_read_in_each_format(text: str) -> None:
     assert located("s3://bank", "--s3-credentials-file", private("keys", text)).secrets == KEYS
 
 

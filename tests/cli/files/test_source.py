@@ -59,7 +59,7 @@ def test_an_entry_is_missing_only_if_that_is_certain(source, tmp_path):
     assert [source.type_at(path) for path in (b"d/y", b"d/x/y", b"link/x", b"n" * 300 + b"/x")] == [0, 0, 0, None]
 
 
-def test_a_source_is_a_host_a_directory_and_a_mounted_file_system(tmp_path, monkeypatch):
+def test_a_source_id_depends_on_the_host_directory_and_mounted_file_system(tmp_path, monkeypatch):
     monkeypatch.setattr(source_ids, "MOUNT_TABLE", table := tmp_path / "mounts")
     table.write_text("sda / ext4\nnas:/a /old/acme/on\\040nas nfs\n")
     ids = source_ids.SourceIds("/old/acme", b"")

@@ -56,7 +56,7 @@ def test_job_run_waits_for_a_run_in_progress_and_then_starts_its_own(job_run):
     ({"state": "failed", "error": "no route", "text": "no route"}, "run 7 failed: no route"),
     ({"state": "cancelled", "error": "disabled", "text": "disabled"}, "run 7 was cancelled: disabled"),
     ({"state": "incomplete", "failed": 2, "failures": [{"path": "a\x1b[2J", "reason": "quota"}]}, "2 files failed")])
-def test_any_failure_is_an_error(job_run, end, line):
+def test_job_run_reports_each_kind_of_failure_as_an_error(job_run, end, line):
     result = job_run(RUNNING, DONE | end)
     assert isinstance(result.exception, RaftmftError) and str(result.exception).startswith(line)
     assert "\x1b" not in result.output

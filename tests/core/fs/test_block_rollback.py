@@ -75,7 +75,7 @@ def test_a_lost_node_rolls_back_all_its_uploads_even_if_they_had_started_again(r
 
 
 @pytest.mark.parametrize(("size", "left"), [(200_000, "partial"), (199_999, "file")])
-def test_a_failure_between_blocks_is_rolled_back_unless_the_last_was_shorter(r, size, left):
+def test_a_node_failure_between_blocks_rolls_the_upload_back_unless_the_last_block_was_shorter(r, size, left):
     ftp = login(r)
     r.publish(ftp, r.begin(ftp, "f/a", truncate=True, append=True)["upload"], 100_000)
     r.publish(ftp, r.begin(ftp, "f/a")["upload"], size)
@@ -93,7 +93,7 @@ def test_a_rollback_does_not_disturb_the_next_attempt(r):
 
 
 @pytest.mark.parametrize("ending", ["append", "logout", "time"])
-def test_a_file_that_may_be_complete_stays_and_releases_the_old_content(r, ending):
+def test_a_possibly_complete_file_is_not_rolled_back_and_its_old_content_is_released(r, ending):
     r.put(r.bob, "f/a", 7)
     send(r, ftp := login(r))
     if ending == "append":
@@ -106,7 +106,7 @@ def test_a_file_that_may_be_complete_stays_and_releases_the_old_content(r, endin
     assert references(r) == [("file", 20)]
 
 
-def test_protected_and_unannounced_files_stay(r):
+def test_protected_files_and_ordinary_uploads_are_not_rolled_back(r):
     r.policy("/:g", write_once_s=86_400)
     send(r, ftp := login(r))
     r.ok(c.HoldAdd("case", "/:f/a"))

@@ -68,7 +68,7 @@ def test_ranges_from_other_users_other_versions_or_old_attempts_do_not_complete_
 
 
 @pytest.mark.parametrize(("ending", "events"), [(LOST, 0), (STALLED, 1)])
-def test_a_later_half_is_a_resume_only_if_the_first_read_had_stopped(r, file, ending, events):
+def test_reading_the_second_half_counts_as_a_resume_only_if_the_first_read_had_stopped(r, file, ending, events):
     first, second = begin(r), begin(r)
     end(r, second, CLOSED, (50, 100))
     end(r, first, ending, (0, 50))

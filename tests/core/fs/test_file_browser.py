@@ -68,7 +68,7 @@ def test_a_partial_upload_is_found_once_it_has_a_checkpoint(world: World) -> Non
     assert row.partial and row.file == 0 and row.manifest == content(1_500_000, 4) and row.digest == ""
 
 
-def test_a_version_leads_to_its_file(world: World) -> None:
+def test_a_version_number_is_mapped_to_the_path_of_its_file(world: World) -> None:
     world.user()
     session = world.login()
     world.ok(c.Mkdir(session, (b"d",)))
@@ -88,7 +88,7 @@ def test_a_version_leads_to_its_file(world: World) -> None:
     ("/bob/x", Code.NO_USER), ("/ann/missing", Code.NOT_FOUND), ("/ann/d", Code.IS_A_DIRECTORY),
     ("/ann/f/x", Code.NOT_A_DIRECTORY), ("/ann/missing/x", Code.NOT_FOUND), ("/ann/..", Code.BAD_NAME),
     ("/ann/a\0", Code.BAD_NAME), ("/ann/" + "x" * 256, Code.NAME_TOO_LONG)])
-def test_errors_are_reported(world: World, where: str, code: Code) -> None:
+def test_an_invalid_path_is_refused_with_its_error_code(world: World, where: str, code: Code) -> None:
     world.user()
     session = world.login()
     world.ok(c.Mkdir(session, (b"d",)))

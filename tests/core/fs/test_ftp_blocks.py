@@ -48,7 +48,7 @@ def test_slow_blocks_and_pauses_give_one_event_when_the_client_leaves(r, ftp):
     assert r.due() == [3] and r.code(appe(login(r))) == Code.PERMISSION
 
 
-def test_a_single_transfer_is_finished_by_time_the_next_file_a_rename_or_a_repetition(r, ftp):
+def test_the_wait_for_more_blocks_ends_on_a_timeout_another_file_a_rename_or_a_repeated_upload(r, ftp):
     assert (r.due(9_000), r.due(12_000)) == ([], [1])
     r.put(ftp, "f/b")
     assert r.due() == [1] and r.code(appe(ftp)) == Code.PERMISSION
@@ -100,7 +100,7 @@ def test_a_fragment_is_a_failed_event_until_its_sender_completes_it(r, ftp, rest
     assert (r.events(), r.due(), r.machine.backlog.failed()) == (["upload /:f/a 30"], [2], {})
 
 
-def test_the_event_and_the_period_outlast_the_node(r, ftp):
+def test_the_delayed_event_and_the_wait_for_more_blocks_survive_a_node_restart(r, ftp):
     r.ok(RESTART)
     assert (r.due(), r.due(17_000)) == ([], [1])
     extend(r, login(r), 20)

@@ -177,7 +177,7 @@ def test_content_of_the_wrong_length_is_refused(r):
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
-def test_it_is_on_in_a_new_cluster_and_an_upgraded_one_opts_in(is_upgraded):
+def test_inline_uploads_are_on_in_a_new_cluster_and_opt_in_after_an_upgrade(is_upgraded):
     world = World(":memory:")
     world.rise(SAFE_TRASH)
     assert not world.machine.options.uploads_are_inline

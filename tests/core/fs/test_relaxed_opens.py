@@ -115,7 +115,7 @@ def test_invalid_batches_of_opens_are_refused(relaxed: World, monkeypatch: pytes
     assert relaxed.refused(c.RecordOpens(ME, (good, (2, *good[1:])), relaxed.index)) == Code.INVALID
 
 
-def test_a_file_that_was_removed_before_its_open_was_recorded(relaxed: World) -> None:
+def test_an_open_can_be_recorded_after_its_file_was_removed(relaxed: World) -> None:
     session = relaxed.login()
     kept = answered(relaxed, session, 1)
     relaxed.ok(c.Remove(session, path("f")))

@@ -203,7 +203,7 @@ def test_the_last_close_wins_among_concurrent_new_uploads(world: World, session:
     assert used(world) == (1, 10, 0)
 
 
-def test_an_exclusive_upload_does_not_replace_what_came_first(world: World, session: int) -> None:
+def test_an_exclusive_upload_does_not_replace_a_file_published_meanwhile(world: World, session: int) -> None:
     one = world.begin(session, "f", exclusive=True)["upload"]
     assert world.refused(c.BeginUpload(session, path("f"), exclusive=True)) == Code.EXISTS, "it sees its own"
     other = world.login()
@@ -498,7 +498,7 @@ def test_the_quota_counts_files_and_partials(world: World, session: int) -> None
     assert used(world) == (3, 100, 0)
 
 
-def test_over_quota_one_can_still_shrink_and_remove(world: World, session: int) -> None:
+def test_a_user_over_quota_can_still_shrink_and_remove_files(world: World, session: int) -> None:
     world.put(session, "a", 60)
     world.ok(c.UserSet("ann", quota_bytes=10))
     world.put(session, "a", 50)

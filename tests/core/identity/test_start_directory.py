@@ -45,7 +45,7 @@ def test_an_invalid_path_is_refused(r, directory):
     assert r.apply(change("set user ann", start_directory=directory)).rejection.code == Code.INVALID
 
 
-def test_an_ftp_login_creates_it_in_a_granted_subdirectory(r):
+def test_an_ftp_login_creates_the_start_directory_in_a_granted_subdirectory(r):
     r.do("add folder t")
     r.do("grant user ann", **GRANT)
     r.grant("user bob", "all", "t")

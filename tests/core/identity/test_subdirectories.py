@@ -20,7 +20,7 @@ def tenants(r):
     r.clerk = r.login("clerk")
 
 
-def test_each_user_has_a_directory_of_its_own_at_once(r):
+def test_each_user_can_use_a_private_subdirectory_immediately(r):
     assert r.names("data") == [] and b"data" in r.names()
     r.rule(folders=["t"])
     r.put(r.ann, "data/a", 7)
@@ -30,13 +30,13 @@ def test_each_user_has_a_directory_of_its_own_at_once(r):
     assert r.stat("t/partners/ann/a", "clerk")["size"] == 7
 
 
-def test_a_login_creates_it_so_that_others_can_deliver_there(r):
+def test_a_login_creates_the_subdirectory_so_that_others_can_deliver_there(r):
     r.login("bob")
     r.put(r.clerk, "t/partners/bob/report")
     assert r.names("data", "bob") == [b"report"]
 
 
-def test_an_https_login_creates_it_so_that_the_user_can_request_files_into_it(r):
+def test_an_https_login_creates_the_subdirectory_so_that_a_request_link_can_use_it(r):
     r.do("set user bob", protocols="https", links="request")
     session = r.ok(c.ProtocolLogin("id-n1", r.machine.members.epoch("id-n1"), "bob", "192.0.2.1:5000", "password",
                                    r.machine.users.get("bob").credential, protocol="https"))["session"]
@@ -45,7 +45,7 @@ def test_an_https_login_creates_it_so_that_the_user_can_request_files_into_it(r)
 
 
 @pytest.mark.parametrize("at", ["/", "/data"])
-def test_it_is_created_again_by_any_command_that_needs_it(r, at):
+def test_a_missing_subdirectory_is_recreated_by_any_command_that_needs_it(r, at):
     r.do("grant user ann", **GRANT | {"at": at})
     inside = path(f"{at}/x")
     for command in (c.Mkdir(r.ann, inside), c.Symlink(r.ann, inside, b"y"), c.BeginUpload(r.ann, inside)):

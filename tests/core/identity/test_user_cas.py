@@ -76,7 +76,7 @@ def test_a_certificate_is_accepted_or_refused_with_the_expected_reason(
 
 
 @pytest.mark.parametrize("kind", ["ssh-rsa", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp521"])
-def test_keys_and_authorities_of_other_types(trusting: World, kind: str) -> None:
+def test_certificates_of_other_key_types_are_accepted_unless_signed_with_sha1(trusting: World, kind: str) -> None:
     authority, key = asyncssh.generate_private_key(kind), asyncssh.generate_private_key(kind)
     trusting.ok(c.UserCaAdd("more", authority.export_public_key().decode()))
     assert problem(trusting, certificate(authority, key)) == ""

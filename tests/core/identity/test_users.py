@@ -55,7 +55,7 @@ def test_bad_names_are_refused_with_the_rule(world: World, name: str) -> None:
     assert outcome.rejection is not None and "1 to 64 bytes" in outcome.rejection.text
 
 
-def test_a_second_user_of_a_name_is_refused(world: World) -> None:
+def test_a_duplicate_user_name_is_refused(world: World) -> None:
     world.user()
     assert world.refused(c.UserAdd("ann")) == Code.EXISTS
 

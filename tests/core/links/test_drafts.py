@@ -56,7 +56,7 @@ def test_a_draft_works_at_any_root_and_does_not_change_what_the_root_shows(w, ro
     assert w.reads(w.visit(w.send(draft)), f"{draft}/a")
 
 
-def test_no_other_link_or_symbolic_link_reaches_a_sending(w):
+def test_a_draft_is_not_reachable_through_another_share_link_or_a_symbolic_link(w):
     draft, other = new_draft(w, "a"), new_draft(w, "b")
     w.ok(c.Symlink(w.ann, path("out/file"), f"../{draft}/a".encode()))
     w.ok(c.Symlink(w.ann, path("out/top"), b"/"))
@@ -127,7 +127,7 @@ def test_a_partner_cannot_take_the_name_of_the_link_storage_in_a_shared_folder(w
         assert w.code(command) == Code.PERMISSION, command
 
 
-def test_a_later_grant_does_not_cover_the_storage(w):
+def test_a_later_grant_does_not_shadow_the_link_storage(w):
     draft = new_draft(w, "a")
     w.grant("user ann", "all", at=f"/{draft}")
     assert w.names(draft) == [b"a"] and STORAGE.encode() not in w.names()

@@ -74,7 +74,7 @@ def test_many_downloads_evict_neither_other_recipients_nor_first_downloads_from_
     assert ([use.path for use in second.uses], second.has_more) == (["a", "a", "sub/b"], False)
 
 
-def test_the_files_are_those_that_were_offered_and_an_incomplete_list_says_so(w, monkeypatch):
+def test_the_record_lists_the_shared_files_and_flags_a_truncated_list(w, monkeypatch):
     w.put(w.ann, "f/mounted")
     assert activity(w, w.send("out", names=["sub"])).files == ([("sub/b", BIG)], 1, False)
     assert list(dict(activity(w, w.link("")).files.listed)) == ["in/old.csv", "out/a", "out/sub/b", "secret"]

@@ -211,7 +211,7 @@ REQUESTS = {
 
 
 @pytest.mark.parametrize("case", REQUESTS)
-def test_what_counts_as_a_download(w, case):
+def test_each_sequence_of_requests_gives_the_expected_download_count(w, case):
     link, (requests, count) = w.link("out"), REQUESTS[case]
     sessions = [w.visit(link, HERE, member) for member in ("id-n1", "id-n2")]
     for number, (span, is_delivered) in enumerate(requests):

@@ -86,7 +86,7 @@ def test_only_digests_at_the_same_index_are_compared() -> None:
     assert made.judge("abc") == []
 
 
-def test_rows_are_compared_where_both_have_them() -> None:
+def test_row_digests_are_compared_only_between_members_that_report_them() -> None:
     made = DigestComparison("a")
     made.add("a", Claim(POINT_EVERY, A, A))
     made.add("b", Claim(POINT_EVERY, A))

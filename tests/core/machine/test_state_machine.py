@@ -103,7 +103,7 @@ def test_a_retry_within_one_batch_is_applied_once(world: World) -> None:
     assert first == second and first.ok
 
 
-def test_a_rejection_is_remembered_too(world: World) -> None:
+def test_a_retried_command_gets_its_original_rejection(world: World) -> None:
     epoch = world.boot()
     identity = c.CommandId("id-n1", epoch, 1)
     first = world.apply(c.UserRemove("ann"), identity=identity)
@@ -231,7 +231,7 @@ def test_an_outcome_that_cannot_be_encoded_is_an_internal_error_and_rolled_back(
 
 @pytest.mark.parametrize("error", [OSError("disk"), MemoryError(), sqlite3.OperationalError("disk I/O error"),
                                    sqlite3.DatabaseError("malformed"), KeyboardInterrupt()])
-def test_an_error_of_this_host_stops_the_machine_and_commits_nothing(world: World, error: BaseException) -> None:
+def test_a_local_error_stops_the_state_machine_and_commits_nothing(world: World, error: BaseException) -> None:
     def failing(command: c.UserSet) -> dict:
         raise error
 

@@ -132,7 +132,7 @@ def test_undrain_restores_the_previous_mode(world: World) -> None:
     assert member is not None and member.mode == "standby"
 
 
-def test_an_address_may_change_and_the_id_stays(world: World) -> None:
+def test_a_member_keeps_its_id_and_placement_when_its_address_changes(world: World) -> None:
     before = world.machine.settings.placement
     world.ok(c.MemberSet("id-n1", host="pod-1.example", peer_port=9, gossip_port=8, sftp_port=7))
     member = world.machine.members.get("id-n1")
@@ -143,7 +143,7 @@ def test_an_address_may_change_and_the_id_stays(world: World) -> None:
     assert world.refused(c.MemberSet("id-n1", host="a\nb")) == Code.INVALID
 
 
-def test_a_removed_member_is_gone_with_sessions_and_certificates(world: World) -> None:
+def test_removing_a_member_ends_its_sessions_and_unlists_its_certificates(world: World) -> None:
     world.ok(c.UserAdd("ann"))
     world.ok(c.MemberBoot("id-n1", b"nonce", "1"))
     session = world.ok(c.Login("id-n1", 1, "ann", "127.0.0.1:1", "password", 1))["session"]
@@ -191,7 +191,7 @@ def test_a_key_rotation_must_be_based_on_the_current_key_and_the_latest_removal(
     assert world.refused(c.KeyRotate("k1", "k1", b"x", b"y", 0)) == Code.INVALID
 
 
-def test_tokens_are_forgotten_an_hour_after_their_end(world: World) -> None:
+def test_a_join_token_is_refused_long_after_its_expiry(world: World) -> None:
     world.ok(c.TokenCreate(TOKEN, "active", 1000))
     world.now_ms += 2 * HOUR_MS
     world.ok(c.UserAdd("ann"))

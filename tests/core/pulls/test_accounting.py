@@ -96,7 +96,7 @@ def test_a_lost_file_needs_attention_until_it_is_acknowledged(w):
 
 
 @pytest.mark.parametrize(("mtime", "states"), [(1000, ["taken"]), (None, ["lost", "taken"])])
-def test_a_loss_ends_when_the_file_returns_unless_it_may_be_another(w, mtime, states):
+def test_a_lost_file_that_reappears_is_no_longer_lost_unless_it_may_be_a_different_file(w, mtime, states):
     w.server.put("a", mtime=mtime)
     w.server.before = lambda operation, path: operation == "fetch" and w.server.files.clear()
     w.poll()
@@ -204,7 +204,7 @@ def test_a_job_edit_lets_the_current_download_finish_and_can_prevent_its_remote_
     assert (w.attempt_now[1], w.stored_names(), w.server.names()) == (1, ["a"], ["a"])
 
 
-def test_an_edit_ends_a_wait(w):
+def test_a_job_edit_interrupts_the_wait_for_a_file_to_stabilize(w):
     async def edit_soon():
         await trio.sleep(5)
         w.edit(stable_for_s=0)

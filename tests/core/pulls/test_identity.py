@@ -66,7 +66,7 @@ def test_the_same_content_is_delivered_again_from_a_mailbox_or_on_request(w, is_
     assert w.job.taken_files == 2
 
 
-def test_shifted_files_are_recognized_although_their_copies_fill_the_quota(w):
+def test_files_with_shifted_mtimes_are_recognized_although_the_quota_is_full(w):
     w.server.put("a")
     w.poll()
     w.do("set folder f", quota_bytes=7)
@@ -77,7 +77,7 @@ def test_shifted_files_are_recognized_although_their_copies_fill_the_quota(w):
 
 @pytest.mark.parametrize("stable_for_s", [0, 30])
 @pytest.mark.parametrize("after", ["keep", "delete"])
-def test_a_server_whose_times_are_always_now_has_each_version_taken_once(w, after, stable_for_s):
+def test_each_version_is_pulled_once_from_a_server_that_always_lists_the_current_time(w, after, stable_for_s):
     w.edit(after=after, stable_for_s=stable_for_s)
     w.server.time_of = lambda mtime: w.now_ms // 1000 + len(w.server.calls) + int(trio.current_time())
     for version in (1, 2):

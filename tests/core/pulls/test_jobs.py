@@ -159,7 +159,7 @@ def test_an_existing_name_is_numbered_skipped_or_replaced_as_configured(w):
     assert w.sizes("f") == {"a.csv": 12, "a (2).csv": 10}
 
 
-def test_limits_of_files_apply_and_leave_no_record(w):
+def test_a_file_refused_by_a_quota_name_pattern_or_permission_leaves_no_record(w):
     w.do("set folder f", quota_bytes=15)
     w.do("set user ann", names="*.csv")
     w.connect()

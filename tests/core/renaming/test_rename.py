@@ -75,7 +75,7 @@ def columns_naming_ann(w):
 
 
 @pytest.mark.parametrize("new", ["zoe", "Ann", "o'neil & \"söhne\""])
-def test_only_records_of_the_past_keep_the_old_name(w, new):
+def test_only_the_name_history_keeps_the_old_name(w, new):
     for tree in ("/ann", "/:t"):
         w.policy(tree, trash_s=86_400, versions=2)
     w.ok(c.HoldAdd("case", "/ann/secret"))

@@ -97,7 +97,7 @@ def act(w, rng):
 
 
 @pytest.mark.parametrize("seed", range(scaled(4, 8)))
-def test_any_history_is_undone_and_the_plan_predicts_every_outcome(seed):
+def test_random_changes_are_undone_and_the_plan_predicts_every_outcome(seed):
     w, rng, is_all_kept = Ruled(":memory:"), random.Random(seed), seed % 2 == 0
     w.policy(**({"versions": 2, "trash_s": 9 * DAY} if is_all_kept else {"versions": 1, "trash_s": 600}))
     w.policy("/:g", trash_s=600 * (seed % 3))

@@ -159,7 +159,7 @@ def test_an_eviction_that_was_chosen_earlier_purges_nothing_once_the_limit_is_ra
 # --- slips -----------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("before", [{}, {"expire_s": 180 * DAY}, {"max_kept_bytes": 1, "trash_s": 60}])
 @pytest.mark.parametrize("afterwards", [{}, OFF, {"expire_s": 180 * DAY}])
-def test_what_a_new_or_shortened_policy_deletes_is_restorable_for_a_day_whatever_follows(r, before, afterwards):
+def test_files_deleted_by_a_new_or_shortened_policy_stay_restorable_for_a_day(r, before, afterwards):
     r.policy(**before)
     r.put(r.ann, "f/old", 7)
     r.wait(HOUR)
@@ -177,7 +177,7 @@ def test_what_a_new_or_shortened_policy_deletes_is_restorable_for_a_day_whatever
     assert trash(r) == []
 
 
-def test_what_is_restorable_does_not_push_other_trash_over_the_limit(full):
+def test_restorable_expired_files_do_not_count_toward_the_trash_limit(full):
     full.put(full.bob, "f/large", 5000)
     full.wait(HOUR)
     full.policy(expire_s=360)

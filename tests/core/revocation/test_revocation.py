@@ -82,7 +82,7 @@ def test_the_inventory_works_at_the_first_feature_level():
     assert w.refused(c.UserRevoke("ann")) == Code.CONFLICT
 
 
-def test_revoking_ends_all_but_the_password_and_keeps_files_and_other_users(w):
+def test_a_revocation_ends_all_access_except_the_password_and_keeps_files_and_other_users(w):
     in_flight, files = w.logging_in(), w.stored("user ann")
     value = w.ok(c.UserRevoke("ann", actor="root"))
     assert value == {"sessions": w.sessions, "keys": [RESTRICTED], "api_keys": ["script"], "links": [w.shared]}
@@ -102,7 +102,7 @@ def test_a_pending_invitation_is_counted_and_withdrawn(w):
     assert w.refused(redeem) == Code.NOT_FOUND and not w.access().password_tokens
 
 
-def test_the_mailbox_gives_access_while_it_can_reset_the_password(w, monkeypatch):
+def test_the_inventory_lists_a_mailbox_that_can_reset_the_password(w, monkeypatch):
     w.do("set user ann", email="ann@example.org")
     assert not w.access().reset_mailbox
     monkeypatch.setattr(PasswordTokens, "is_reset_offered", True)

@@ -278,7 +278,7 @@ def test_failed_scheduled_batches_block_nothing_and_are_retried_one_at_a_time(r,
     assert look(r) == []
 
 
-def test_an_incomplete_batch_takes_nothing_from_the_next_day(r):
+def test_an_incomplete_batch_does_not_absorb_the_files_of_the_next_day(r):
     r.rule(**MARKED)
     uploads = [r.begin(r.ann, f"f/{name}", truncate=True)["upload"] for name in "ab"]
     send(r, "x.done")

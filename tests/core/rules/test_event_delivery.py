@@ -42,7 +42,7 @@ def test_an_open_overwrite_keeps_its_name_when_a_rule_moves_or_deletes_the_old_f
     assert [r.machine.browser.file(target).manifest.size for target in action[1:]] == [1] * len(action[1:])
 
 
-def test_what_happens_when_the_target_exists(r):
+def test_a_move_replaces_an_existing_target_only_in_overwrite_mode(r):
     r.put(r.bob, "g/a", 1)
     r.rule(folders=["f"])
     r.put(r.ann, "f/a", 2)

@@ -136,7 +136,7 @@ def test_no_event_stays_blocked_when_orders_change_and_events_are_retried(r, see
     assert not events.page(state="waiting")
 
 
-def test_failure_actions_wait_for_nothing_and_a_retry_finds_the_moved_file(r):
+def test_failure_actions_are_due_immediately_and_a_retry_finds_the_moved_file(r):
     rule(r, do="push delete", on_failure="move mail")
     send(r, "f/a", "f/b")
     step(r, 1, "bad")

@@ -113,7 +113,7 @@ def test_a_setting_has_the_effect_that_is_shown_until_its_fix_is_run(site, reaso
     assert not partner.reason(reason) and partner.check()["verdict"] == "admitted"
 
 
-def test_expired_keys_and_invitations(lone):
+def test_the_check_reports_expired_keys_and_invitations(lone):
     lone.run("config", "set", "login.protocols", "all")
     lone.run("config", "set", "guess.ban_after", "0")
     partner = Partner(lone, "old", key="--expires 1h", api_key="--expires 1h")
@@ -130,7 +130,7 @@ def test_expired_keys_and_invitations(lone):
     assert "cannot log in" in invited.run("user list --contains NAME")
 
 
-def test_a_key_for_another_network_and_a_missing_client_certificate(site):
+def test_the_check_reports_a_key_for_another_network_and_a_missing_client_ca(site):
     partner = Partner(site, "elsewhere", key=f"--from {ELSEWHERE}")
     partner.run("user set NAME --ftp-certificate-required")
     partner.assert_agrees()
@@ -138,7 +138,7 @@ def test_a_key_for_another_network_and_a_missing_client_certificate(site):
         ("no-client-ca", "refused"), ("key-network", "depends")]
 
 
-def test_a_second_factor_and_its_lockout(site):
+def test_the_check_reports_a_required_second_factor_and_its_lockout(site):
     partner = Partner(site, "careful")
     partner.run("group set NAME --totp-required")
     seed = json.loads(partner.run(partner.reason("must-enroll")["fix"]["command"] + " -o json"))["secret"]
@@ -148,7 +148,7 @@ def test_a_second_factor_and_its_lockout(site):
     partner.assert_agrees(code(seed, 1))
 
 
-def test_the_session_limit(site):
+def test_the_check_reports_a_reached_session_limit(site):
     partner = Partner(site, "busy")
     partner.run("group set NAME --max-sessions 1")
     with client(site, user="busy"):
@@ -172,7 +172,7 @@ def test_an_automatic_ban_spares_api_keys_and_a_manual_one_does_not(lone):
     assert partner.by_key()
 
 
-def test_a_key_type_that_the_ssh_algorithms_exclude(lone, tmp_path):
+def test_the_check_reports_a_key_type_that_the_ssh_algorithms_exclude(lone, tmp_path):
     partner = Partner(lone, "acme")
     for line in ("hostkey add ecdsa", "user disable demo --yes", "config set ssh.algorithms fips --yes"):
         partner.run(line)

@@ -64,7 +64,7 @@ def silent_address() -> Iterator[str]:
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
-def test_no_request_is_answered_wrongly(silent_address: str, api: Any, session: requests.Session) -> None:
+def test_generated_requests_get_valid_responses(silent_address: str, api: Any, session: requests.Session) -> None:
     schema, headers, _ = api
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():

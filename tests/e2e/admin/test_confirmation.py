@@ -46,7 +46,7 @@ def exists(node, name):
     return node.run("folder", "show", name, check=False).returncode == 0
 
 
-def test_a_terminal_is_asked_when_something_would_be_lost(node, tmp_path):
+def test_a_destructive_command_asks_for_confirmation_on_a_terminal(node, tmp_path):
     folder_with_a_file(node, "asked", tmp_path)
     code, shown = at_terminal(node, "folder", "remove", "asked", "--force", typed=b"n\n")
     assert code == 130 and shown.index("Deletes 1 file (2.0 KiB).") < shown.index("[y/N]") and exists(node, "asked")

@@ -55,7 +55,7 @@ def remote(cluster, node):
     return asyncio.run(session())
 
 
-def test_a_tree_arrives_as_it_is_and_a_repeat_copies_only_what_has_changed(lone, tmp_path):
+def test_a_tree_is_imported_unchanged_and_a_second_import_copies_only_the_changes(lone, tmp_path):
     tree = tmp_path / "tree"
     (tree / "in/empty").mkdir(parents=True, mode=0o711)
     for number, name in enumerate(NAMES):

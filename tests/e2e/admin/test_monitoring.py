@@ -135,7 +135,7 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector
     assert not any(span.status.code for span in collector.spans if span.name == "sftp readdir")
 
 
-def test_what_is_not_used_is_not_imported():
+def test_optional_libraries_are_not_imported_at_startup():
     names = subprocess.check_output([sys.executable, "-c", "import sys, raftmft.server.process, raftmft.worker.main\n"
                                      "print(*sys.modules)"], text=True).split()
     assert "trio" in names and not {"opentelemetry", "authlib", "requests", "segno"} & set(names)

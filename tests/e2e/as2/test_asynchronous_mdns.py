@@ -80,7 +80,7 @@ def taken(queue):
     return queue.get()
 
 
-def test_files_wait_together_and_only_a_genuine_mdn_completes_one(cluster, peer):
+def test_files_await_their_mdns_concurrently_and_a_forged_mdn_is_refused(cluster, peer):
     upload(cluster, "a.patient", "b.patient")
     first, second = taken(peer.received).mdn, taken(peer.received).mdn
     latest(cluster, "patient", "waits_for", "receipt (MDN) of acme")

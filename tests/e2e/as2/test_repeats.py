@@ -16,7 +16,7 @@ from tests.support.as2.setup import OUR_ID, add_partner, as2_url, enable_as2
 
 
 @pytest.mark.promise(14)
-def test_another_member_has_a_confirmed_file_and_recognizes_its_repeat(cluster, tmp_path):
+def test_a_confirmed_file_survives_a_member_failure_and_its_duplicate_is_recognized(cluster, tmp_path):
     ours, signer = x509.load_pem_x509_certificate(enable_as2(cluster).encode()), key_pair("sender")
     add_partner(cluster, "acme", "ACME", signer.certificate.public_bytes(Encoding.PEM))
     content, address = os.urandom(200_000), MessageHeaders("ACME", OUR_ID, "<1@example.com>", MdnRequest(signed=True))

@@ -37,8 +37,8 @@ def receiver():
         server.shutdown()
 
 
-def test_others_do_the_work_of_a_member_until_it_is_repaired(cluster, sftp_partner, ftps_partner, s3_partner, receiver,
-                                                             tmp_path):
+def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_fixed(
+        cluster, sftp_partner, ftps_partner, s3_partner, receiver, tmp_path):
     def shown(*words):
         return json.loads(cluster.run(*words, "-o", "json").stdout)
 

@@ -20,8 +20,8 @@ from tests.support.secret_search import where
 pytestmark = pytest.mark.timings({})
 
 
-def test_everything_passes_the_proxy_and_no_secret_is_stored(hosts: Hosts, s3_partner: BucketPartner,
-                                                             tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(
+        hosts: Hosts, s3_partner: BucketPartner, tmp_path_factory: pytest.TempPathFactory) -> None:
     aside: Path = tmp_path_factory.mktemp("aside")
     minio, program = s3_partner.minio, KeyProgram(aside)
     keys, login = program.prints(assume_role(minio)), ["--s3-credential-process", program.command]

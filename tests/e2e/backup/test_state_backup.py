@@ -18,7 +18,7 @@ from tests.support.cluster.keys import host_key
 
 
 @pytest.mark.timings(FAST_REPAIR)
-def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path) -> None:
+def test_a_backup_is_restored_into_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path) -> None:
     a, b, c = three(hosts)
     put(a, "kept", b"content that only the old members hold")
     put(a, "empty", b"")

@@ -94,7 +94,7 @@ def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy,
 
 
 @pytest.mark.promise(11)
-def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_path):
+def test_damage_is_repaired_and_a_snapshot_with_lost_content_is_not_marked_good(lone, tmp_path):
     backups = Backups(lone, tmp_path)
     lone.store_plain()
     directory = backups.add_directory("--keep-last", "1")

@@ -79,7 +79,7 @@ def test_random_operations_give_the_same_result_as_on_a_local_file(home: Home) -
 
 @needs_sshfs
 @needs_fuse
-def test_names_links_and_a_database_are_the_same_at_another_node(home: Home) -> None:
+def test_renamed_files_symbolic_links_and_a_database_are_intact_on_another_node(home: Home) -> None:
     here = home.at(0, *NO_CACHE)
     (here / "old").write_bytes(b"content")
     (here / "replaced").write_bytes(b"other")
@@ -127,7 +127,7 @@ def test_a_mount_that_follows_links_reads_the_old_file_after_an_interrupted_over
 @needs_git
 @needs_sshfs
 @needs_fuse
-def test_a_git_repository_is_whole_at_another_node(home: Home) -> None:
+def test_a_git_repository_is_intact_on_another_node(home: Home) -> None:
     work = home.at(0) / "work"
     work.mkdir()
     git(work, "init", "-q", "-b", "main", *tiers.scaled(["--template="], []))  # a template only adds sample files

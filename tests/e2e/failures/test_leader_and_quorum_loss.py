@@ -237,7 +237,7 @@ def test_sessions_of_a_dead_member_expire(cluster: Cluster, tmp_path: Path) -> N
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
 
 
-def test_copies_that_a_start_finds_damaged_are_fetched_again(cluster: Cluster, tmp_path: Path) -> None:
+def test_copies_found_damaged_at_startup_are_fetched_again(cluster: Cluster, tmp_path: Path) -> None:
     cluster.store_plain()
     content = os.urandom(3 << 20)
     (tmp_path / "s").write_bytes(content)

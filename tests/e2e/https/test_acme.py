@@ -44,7 +44,7 @@ def port_of(cluster: Cluster, node: str) -> int:
     return urlsplit(cluster.https_url(node)).port
 
 
-def test_one_member_orders_another_answers_and_a_third_takes_over(clusters: Clusters, tmp_path) -> None:
+def test_ordering_validation_and_failover_work_across_different_members(clusters: Clusters, tmp_path) -> None:
     cluster = clusters(3, start=False)
     for name in ("n1", "n2", "n3"):
         add_settings(cluster, name, commands=[f"{tmp_path}/pebble/"], command_user=pwd.getpwuid(os.geteuid()).pw_name)

@@ -34,7 +34,7 @@ def get(url, ca, source, headers):
         return response.status, int(response.headers.get("retry-after", 0))
 
 
-def test_only_passwords_are_refused_until_a_manual_ban_overlaps(cluster):
+def test_an_automatic_ban_blocks_only_passwords_until_a_manual_ban_overlaps(cluster):
     for option in (("guess.always", "none"), ("guess.ban_after", "2"), ("https.trusted_proxies", REVERSE_PROXY),
                    ("proxy.trusted", BALANCER)):
         cluster.run("config", "set", *option)

@@ -216,7 +216,7 @@ def test_a_drop_box_takes_files_and_shows_none(one):
     assert one.get("/files/box?stat").json()["rights"] == ["write", "mkdir"]
 
 
-def test_a_zip_names_what_it_leaves_out(cluster, one):
+def test_a_zip_download_lists_the_files_that_it_omits(cluster, one):
     for name in ("a:b", "A%3Fb", "..%5Cup", "d/big"):
         one.put(f"/files/z/{name}?parents", data=BIG if name == "d/big" else name)
     cluster.sftp("n1", "ln -s /z z/d/loop\nmkdir z/empty\n")

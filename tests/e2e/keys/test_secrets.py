@@ -140,7 +140,7 @@ def test_the_search_finds_a_secret_however_it_was_written(tmp_path: Path) -> Non
     assert where(tmp_path, bytes(reversed(seed))) == set()
 
 
-def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(clusters: Clusters, tmp_path: Path) -> None:
+def test_a_stolen_host_is_locked_out_and_no_plaintext_secret_is_on_disk(clusters: Clusters, tmp_path: Path) -> None:
     four = clusters(4)
     demo, password = four.about["users"][0], secrets.token_urlsafe(16)
     leader = four.leader()

@@ -129,7 +129,7 @@ def test_sessions_spread_over_the_members_that_serve(cluster, dmz):
         assert wait_for("two members", lambda: len(found := serving_after_one_more()) > 1 and found) == {"n1", "n2"}
 
 
-def test_one_address_cannot_occupy_a_gateway_and_strangers_get_nothing_from_its_member_port(cluster):
+def test_a_gateway_limits_connections_per_address_and_closes_unknown_ones_on_its_member_port(cluster):
     with gateway(cluster, "small", "--max-connections", 8, timings=FAST) as small, ExitStack() as stack:
         answers = [greeting(small.ftp_port, "127.0.0.41", stack) for _ in range(3)]
         assert [answer[:3] for answer in answers] == [b"220", b"220", b"421"] and b"too many" in answers[2]

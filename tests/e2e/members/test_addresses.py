@@ -74,11 +74,11 @@ def works(hosts: Hosts, listen: str, advertised: list[str]) -> None:
     asyncio.run(_put_and_get(listen, first, second, ports, "four"))
 
 
-def test_three_hosts_on_ipv6(hosts: Hosts) -> None:
+def test_a_cluster_works_over_ipv6(hosts: Hosts) -> None:
     if not has_ipv6():
         pytest.skip("IPv6 is missing")
     works(hosts, "::1", ["::1", "::1", "::1"])
 
 
-def test_three_hosts_found_by_names(hosts: Hosts) -> None:
+def test_a_cluster_works_with_host_names(hosts: Hosts) -> None:
     works(hosts, "127.0.0.1", ["localhost", "localhost", "127.0.0.1"])

@@ -49,7 +49,7 @@ def test_names_with_any_bytes_and_long_paths_survive_a_round_trip(shared_cluster
 
 
 @pytest.mark.timed
-def test_a_directory_of_thousands_of_names(clusters: Clusters, tmp_path: Path) -> None:
+def test_a_directory_with_thousands_of_entries_is_listed_efficiently(clusters: Clusters, tmp_path: Path) -> None:
     """`ls -l` of it, beside the same client with OpenSSH's server on this machine's disk."""
     cluster = clusters(tiers.scaled(1, 3))
     node = cluster.names[0]

@@ -44,7 +44,7 @@ def cost_of(site, kind):
 
 
 @pytest.mark.parametrize("kind", MIX, ids=str)
-def test_a_visit_needs_few_entries_and_audit_records(site, kind):
+def test_a_client_session_needs_few_log_entries_and_audit_records(site, kind):
     costs = [cost_of(site, kind) for _ in range(SAMPLES)]
     most_entries, most_records = MOST_ENTRIES_AND_RECORDS[str(kind)]
     assert 0 < min(cost["entries"] for cost in costs) <= most_entries

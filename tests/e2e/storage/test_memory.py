@@ -15,6 +15,6 @@ FILE_MIB = tiers.scaled(48, 96)
 
 
 @pytest.mark.e2e
-def test_eight_large_files_at_once_keep_a_worker_small(tmp_path: Path) -> None:
+def test_worker_memory_is_bounded_during_eight_concurrent_large_transfers(tmp_path: Path) -> None:
     for row in measure(tmp_path, files=8, mib=FILE_MIB, limit_mib=0):
         assert row["worker_mib"] < MAX_MIB, row  # type: ignore[operator]

@@ -86,7 +86,7 @@ async def test_export_is_the_inverse_of_apply(tmp_path, monkeypatch):
     assert yaml.dump(await two.get(f"{V1}/export", hashes="true")) == whole and "argon" in whole
 
 
-async def test_the_difference_is_described_in_words(tmp_path):
+async def test_apply_describes_each_change_in_words(tmp_path):
     _, client = cluster(tmp_path)
     await apply(client)
     assert await apply(client, "users: {no: {expires: 2031-03-01, max_files: 5}, müller: }", prune=True) == [

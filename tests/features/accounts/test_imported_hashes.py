@@ -28,12 +28,12 @@ def test_a_hash_without_its_digest_is_reported_as_damaged(scheme: str) -> None:
     ("argon2", "m=64", "m=262144", "m=262145"), ("argon2", "t=1", "t=16384", "t=16385"),
     ("argon2", "p=2", "p=16", "p=17"), ("yescrypt", "j9T", "jDT", "jET"), ("bcrypt", "$04$", "$14$", "$15$"),
     ("sha256", "=1000", "=1000000", "=1000001"), ("pbkdf2-sha1", "$10$", "$1000000$", "$1000001$")])
-def test_each_cost_has_a_bound(scheme: str, cost: str, most: str, more: str) -> None:
+def test_each_cost_parameter_of_a_hash_is_limited(scheme: str, cost: str, most: str, more: str) -> None:
     assert problem_of(HASHES[scheme].replace(cost, most)) is None
     assert "too expensive to verify" in str(problem_of(HASHES[scheme].replace(cost, more)))
 
 
-def test_a_hash_beyond_a_bound_is_not_computed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hash_above_the_cost_limit_is_not_computed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hashes, "MAX_CRYPT_ROUNDS", 999)
     assert not password_matches(HASHES["sha256"], PASSWORD)
 

@@ -110,7 +110,7 @@ async def test_a_manager_learns_nothing_about_other_users(node):
         assert await node.desk.refused("GET", path) == (404, "there is no user 'boss'; see raftmft user list")
 
 
-async def test_every_reason_is_given_and_the_list_has_the_main_one(node):
+async def test_the_check_gives_every_reason_and_the_user_list_gives_the_main_one(node):
     def problem():
         return login_problem(node.machine, node.machine.users.get("ann"), node.machine.now_ms, has_https_port=bool)
 

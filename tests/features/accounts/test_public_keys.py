@@ -60,7 +60,7 @@ FORMS: dict[str, Callable[[str], bytes]] = {
 
 @pytest.mark.parametrize("kind", TYPES)
 @pytest.mark.parametrize("form", FORMS)
-def test_openssh_lines(keys: Path, kind: str, form: str) -> None:
+def test_openssh_public_keys_are_read_in_each_form(keys: Path, kind: str, form: str) -> None:
     file = keys / f"{kind}.pub"
     assert fingerprints(FORMS[form](file.read_text())) == [told(file)]
 

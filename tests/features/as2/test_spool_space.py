@@ -24,7 +24,7 @@ def test_spool_limits_span_workers_and_are_separate_for_unknown_addresses():
             reserve(space, 1, 1, is_known=is_known, worker="w2")
 
 
-def test_strangers_leave_disk_space_for_known_addresses():
+def test_unknown_addresses_cannot_use_the_spool_space_reserved_for_known_ones():
     space = SpoolSpace(lambda: 4 * GIB, lambda: ["w1"])
     reserve(space, 1, 2, is_known=False)
     with pytest.raises(Rejected, match="disk space"):

@@ -188,7 +188,7 @@ async def test_a_wrong_clock_neither_hastens_nor_stops_the_removal(site, before_
 
 
 # --- what remains ----------------------------------------------------------------------------------------------------
-def test_the_rest_verifies_and_a_further_truncation_does_not(site, monkeypatch):
+def test_the_log_verifies_after_a_removal_but_not_after_a_further_truncation(site, monkeypatch):
     monkeypatch.setattr(audit_expiry, "MAX_PACKS", 1)
     run("key", "key")
     run("checkpoint", "ancient")

@@ -218,7 +218,7 @@ async def test_a_snapshot_that_cannot_be_repaired_is_damaged_and_is_not_verified
 
 
 @pytest.mark.parametrize("prefix", ["", "packs/"])
-async def test_a_target_that_refuses_every_object_or_pack_loses_none(member: Member, prefix: str) -> None:
+async def test_no_pack_is_retired_when_the_target_denies_all_reads(member: Member, prefix: str) -> None:
     def refuse(operation: str, name: str) -> None:
         if operation == "get" and name.startswith(prefix):
             raise ObjectUnreadable("memory", name, "access is denied")

@@ -27,7 +27,7 @@ MACHINE = SimpleNamespace(stamp_ms=0, settings=SimpleNamespace(is_paused=True, c
 @pytest.mark.parametrize(("how", "failing_step", "suspects"), [
     ("missing", "_read_packs", 2), ("truncated", "_read_packs", 2), ("flipped middle", "_report_packs", 2),
     ("missing", "_check_indexes", 1), ("", "_report_packs", 0), ("flipped magic", "_check_indexes", 0)])
-async def test_the_findings_survive_a_failure(
+async def test_damage_found_before_a_verification_fails_is_still_reported(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str, failing_step: str, suspects: int) -> None:
     def fail(*_: object) -> None:
         raise RaftmftError("the backup process has ended")

@@ -89,7 +89,7 @@ async def test_each_chunk_is_sent_once_by_an_owner_while_one_is_left(monkeypatch
 @pytest.mark.parametrize("size_mib, bandwidth_kib, expected", [
     (1000, 0, (3, 2, 16, 0)), (40, 0, (1, 2, 16, 0)), (1000, 61_440, (3, 2, 16, 20_480)),
     (1000, 2048, (2, 1, 10, 1024)), (1000, 64, (1, 1, 1, 64))])
-def test_a_limit_is_divided_into_streams_that_are_not_nearly_idle(size_mib, bandwidth_kib, expected):
+def test_a_bandwidth_limit_is_not_split_across_too_many_streams(size_mib, bandwidth_kib, expected):
     members, at_once, batch_bytes, bytes_per_s = batches.divide(size_mib, size_mib << 20, 3, bandwidth_kib << 10)
     assert (members, at_once, batch_bytes >> 20, bytes_per_s >> 10) == expected
 

@@ -115,7 +115,7 @@ def w(tmp_path: Path) -> Backed:
     return w
 
 
-async def test_a_user_comes_back_with_all_settings_but_disabled(w: Backed) -> None:
+async def test_a_user_is_recreated_with_all_settings_but_disabled(w: Backed) -> None:
     await w.do("POST", "/users/acme/totp")
     w.ok(c.RetentionSet("/acme", versions=3))
     before, seed, snapshot = w.show("user acme"), w.machine.totp.get("acme").sealed, w.back_up()
@@ -273,7 +273,7 @@ async def test_an_ambiguous_selection_is_refused(w: Backed, selection: dict[str,
 
 
 @pytest.mark.parametrize("role", ["manager", "viewer", "operator"])
-async def test_only_an_admin_recreates(w: Backed, role: str) -> None:
+async def test_only_an_admin_can_recreate_a_user(w: Backed, role: str) -> None:
     w.caller = Caller("someone", role)
     for step in ("start", "finish"):
         assert (await w.restores.refused("POST", f"{V1}/recreate/{step}", subject("user acme")))[0] == 403

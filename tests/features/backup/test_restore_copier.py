@@ -137,7 +137,7 @@ async def test_a_share_is_complete_only_after_the_repairer_has_seen_the_copied_c
     assert world.rechecked_with == [set(IDS)] and trio.current_time() - began > world.repair_pass_s
 
 
-async def test_the_copy_rests_while_clients_are_busy(world, autojump_clock):
+async def test_the_copy_is_throttled_while_clients_are_busy(world, autojump_clock):
     world.is_busy, times = True, []
     world.after_window = lambda: times.append(trio.current_time())
     world.start()

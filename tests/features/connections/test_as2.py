@@ -58,7 +58,7 @@ async def test_a_rule_warns_of_push_options_that_as2_ignores(cluster: Cluster) -
         assert sum("no effect" in line for line in added["warnings"]) == count
 
 
-async def test_a_document_has_the_terms_and_cannot_give_the_connection_to_a_job(cluster: Cluster) -> None:
+async def test_apply_keeps_as2_settings_and_refuses_a_job_on_an_as2_connection(cluster: Cluster) -> None:
     connection = "connections: {acme: {url: 'https://as2.invalid/', as2_partner: acme, as2_mdn: none}}\n"
     await cluster.apply_file(connection)
     assert "as2_mdn: none" in await cluster.export()

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
     ({"schedule": "0 6 LW * *", "holidays": ["05-last-mon"]}, "2027-04-01",
      ["04-30 04:00", "06-30 04:00", "07-30 04:00"]),
 ])
-def test_deadlines_are_the_same_forward_and_backward(fields, start, expected):
+def test_forward_and_backward_iteration_give_the_same_deadlines(fields, start, expected):
     schedule = Schedule(changed({}, {"user": "ann", "zone": "europe/berlin", **fields}))
     found = schedule.upcoming(int(datetime.fromisoformat(f"{start}T00:00Z").timestamp() * 1000), 3)
     assert [f"{datetime.fromtimestamp(one / 1000, UTC):%m-%d %H:%M}" for one in found] == expected

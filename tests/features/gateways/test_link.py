@@ -8,7 +8,7 @@ from raftmft.features.gateways.link import GatewayLink
 from raftmft.wire.gateway import MAX_OPENING, TICKET_SIZE, Offer, Open
 
 
-def test_newcomers_that_await_admission_leave_space_for_the_data_links_of_sessions():
+def test_new_clients_that_await_admission_do_not_block_the_data_links_of_sessions():
     link = SimpleNamespace(_opening=0, _policy=SimpleNamespace(is_blocked=lambda *_: False),
                            _offer=lambda: Offer({FTPS: 0}))
     newcomer = Open(bytes(TICKET_SIZE), FTPS, "127.0.0.2", 5000, 30_000, bytes(TICKET_SIZE))

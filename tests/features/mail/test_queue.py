@@ -69,7 +69,7 @@ async def test_an_expired_message_fails_with_its_last_error(w, monkeypatch):
     assert not w.mailbox.asked
 
 
-async def test_a_message_waits_while_it_has_an_obstacle(w):
+async def test_a_blocked_message_stays_queued_with_its_reason(w):
     await w.set_server()
     w.machine.mail.outbox.obstacles["test"] = lambda message: "not now"
     event = await w.attempted(await w.queue(about="test:1"))

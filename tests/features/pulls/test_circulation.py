@@ -81,7 +81,7 @@ async def test_any_change_that_creates_a_transfer_loop_causes_a_warning(cluster,
                                         password="secret")) == expected
 
 
-async def test_a_circle_through_two_servers_is_reported_once(cluster):
+async def test_a_transfer_loop_through_two_servers_is_reported_once(cluster):
     [line] = circles(await cluster.apply_file(json.dumps({
         **ACCOUNTS, "jobs": {"a": JOB, "b": JOB | {"connection": "other", "to": "/b"}},
         "rules": {"there": push(connection="other", folders=["inbox"]), "back": push(path="/ann/b")}})))

@@ -60,7 +60,7 @@ def test_a_file_is_not_opened_while_the_user_cannot_store_it(jobs):
         assert (job.poll()["state"], job.stored()) == ("ok", list(files))
 
 
-def test_a_job_can_begin_by_skipping_what_is_there(jobs):
+def test_a_new_job_can_skip_existing_files(jobs):
     outbox = Outbox()
     old = outbox.put("old.csv", b"last year")
     with polled(jobs, "skipping", outbox, after="delete", skip_existing=True) as job:

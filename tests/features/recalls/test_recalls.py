@@ -184,7 +184,7 @@ async def test_a_version_that_is_only_in_the_trash_can_be_hidden(w):
     assert w.users_trash() == [5] and "hidden from users" in w.timeline(1).steps[-1].text
 
 
-async def test_a_file_of_send_can_be_removed_and_restored_but_not_moved(w):
+async def test_a_file_in_a_private_draft_can_be_removed_and_restored_but_not_moved(w):
     w.do("set group all", links="share", protocols="all")
     draft = f".raftmft-sendings/{w.ok(c.DraftCreate(w.ann, 'share'))['id']}"
     w.send(f"{draft}/a")

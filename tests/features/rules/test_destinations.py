@@ -147,7 +147,7 @@ async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
     ("webhook url=HTTPS://Erp.example:443?token=x", "webhook https://erp.example"), ("move to=a/", ""), ("'", ""),
     ("push server=h:22 user=u", "SFTP server u@h"), ("command run='/bin/x --key y'", "program /bin/x"),
     ("report to=a@b", "the cluster's mail server"), ("kafka server=k topic=t", "Kafka broker k"), ("webhook", "")])
-def test_the_destination_of_an_action(line, name):
+def test_each_action_is_mapped_to_its_destination(line, name):
     assert target_of(line, "").name == name
 
 

@@ -260,7 +260,7 @@ async def test_a_private_result_is_inspected_before_anything_leaves(node, monkey
     (["unzip", PUSH, "copy to=a/"], [0, 1, 1], "publishes the private result"),
     (["unzip", "delete file=source"], [0, 0], "no step uses the private result of step 1"),
     (["unzip", f"{PUSH} to=one"], [0, 1], "the same name")])
-async def test_default_inputs_and_warnings(node, actions, inputs, warning):
+async def test_private_results_give_each_action_the_expected_input_and_warning(node, actions, inputs, warning):
     await node.rule(*actions, results="private")
     assert specs.inputs_of(node.machine.rules.all["r"].spec) == inputs
     assert [warning in line for line in (await node.api.do("GET", f"{RULES}/r"))["warnings"]] == [True] * bool(warning)

@@ -126,7 +126,7 @@ async def test_a_resumed_upload_gets_the_digest_of_its_stored_version_and_never_
 
 @pytest.mark.parametrize("name", [b"<script>&'\"\xff\n$(id)", f"{receipts.BEGIN}{receipts.END}".encode(),
                                   f"{receipts.BEGIN}{base64.b64encode(b'{}').decode()}{receipts.END}".encode()])
-async def test_a_name_stays_text(w, name):
+async def test_a_file_name_is_escaped_in_the_receipt(w, name):
     answer, page, key = await issued(w, w.upload(w.acme, name))
     assert page.isascii() and "<script" not in page and re.fullmatch(r"[\w.-]+\.html", answer["filename"])
     assert receipts.verified(page.encode(), key) == answer["receipt"]

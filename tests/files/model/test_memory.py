@@ -46,7 +46,8 @@ class Watch:
 
 @pytest.mark.parametrize("what", [pytest.param("writes", marks=pytest.mark.soak),
                                   pytest.param("cuts", marks=pytest.mark.soak), "both"])
-def test_a_random_writer_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str) -> None:
+def test_random_writes_and_truncations_use_bounded_memory(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str) -> None:
     watch, rng = Watch(monkeypatch), random.Random(what)
 
     async def main() -> None:

@@ -104,7 +104,7 @@ def run(tmp_path):
 
 @pytest.mark.parametrize("quota_bytes", [0, 1 << 30])
 @pytest.mark.parametrize("protocol", ["sftp", "scp", "ftps", "https"])
-def test_round_trips_on_a_follower(run, protocol, quota_bytes):
+def test_an_upload_through_a_follower_takes_the_expected_number_of_round_trips(run, protocol, quota_bytes):
     async def scenario(follower):
         follower.cluster.apply(c.UserSet("ann", quota_bytes=quota_bytes))
         for size, trips in (4000, 3), (MAX_INLINE_BYTES, 3), (MAX_INLINE_BYTES + 1, 4), (MAX_STAGED_BYTES, 4):

@@ -360,7 +360,7 @@ GARBAGE = (
 
 
 @pytest.mark.parametrize("end", ["fin", "reset"])
-async def test_garbage_at_the_port_is_survived(token: str, end: str) -> None:
+async def test_the_server_survives_malformed_input(token: str, end: str) -> None:
     async with serving() as port:
         for payload in GARBAGE:
             stream = await trio.open_tcp_stream("127.0.0.1", port)
@@ -394,7 +394,7 @@ async def test_a_connection_that_closes_during_the_response_logs_no_error(
     assert not [record for record in caplog.records if record.name == "hypercorn.error"]
 
 
-async def test_garbage_at_the_tls_port_is_survived(host: Host, token: str) -> None:
+async def test_the_tls_server_survives_malformed_input(host: Host, token: str) -> None:
     async with serving(host.tls()) as port:
         for payload in (*GARBAGE[:6], b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + b"\x07" * 600):
             stream = await trio.open_tcp_stream("127.0.0.1", port)

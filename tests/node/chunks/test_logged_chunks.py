@@ -219,7 +219,7 @@ async def test_an_unconfirmed_chunk_is_read_from_the_log(witness):
         assert await witness.readable(files) == files and all(map(witness.logged.is_here, files))
 
 
-async def test_markers_confirm_only_what_a_write_quorum_of_its_owners_has(witness):
+async def test_repair_markers_confirm_only_chunks_stored_by_a_write_quorum_of_their_owners(witness):
     async with witness.running():
         files = await witness.put_many()
         witness.markers = {"a": witness.state.applied, "b": witness.state.applied, "c": 0}

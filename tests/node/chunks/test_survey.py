@@ -205,7 +205,7 @@ async def test_a_page_may_end_between_manifests_at_one_position(cluster: Cluster
     assert [[row["kind"] for row in page["lacking"]] for page in pages] == [["file", "source"], ["source"], ["source"]]
 
 
-async def test_the_survey_yields_between_owed_files_that_were_deleted(cluster: Cluster, monkeypatch) -> None:
+async def test_the_survey_yields_while_it_skips_deleted_files_with_known_gaps(cluster: Cluster, monkeypatch) -> None:
     meter, state = StepMeter(), cluster.world.state
     monkeypatch.setattr(state, "manifests_since", meter.counting(state.manifests_since))
     cluster.repairer.owes = list(range(1, 201))

@@ -121,7 +121,7 @@ async def test_refused_credentials_are_replaced_once(clock: Clock) -> None:
 @pytest.mark.parametrize(("expiration", "until_s"), [
     ("2033-05-18T03:33:20Z", 2e9), ("2033-05-18t05:33:20.000000000+02:00", 2e9), ("2033-05-18 03:33:20", 2e9),
     ("2033-05-18T03:33:20UTC", 2e9), (None, math.inf)])
-def test_the_spellings_of_an_expiration(expiration: str | None, until_s: float) -> None:
+def test_the_expiration_is_parsed_in_each_format(expiration: str | None, until_s: float) -> None:
     output = json.dumps(KEYS | {"Expiration": expiration, "AccountId": "1"}, indent=2).encode("utf-8-sig")
     assert astuple(credentials.parse(output)) == ("id", "sesame", "sesame-token", until_s)
 

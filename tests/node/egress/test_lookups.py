@@ -65,7 +65,7 @@ def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Dns]:
     dns.ended.set()
 
 
-def test_a_name_is_awaited_once_and_does_not_shorten_the_wait_for_another(dns: Dns) -> None:
+def test_an_unanswered_lookup_is_awaited_once_and_does_not_shorten_the_wait_for_another_name(dns: Dns) -> None:
     assert [dns.wait_s(host) for host in ("a.test", "A.test", "a.test", "b.test")] == [MAX_WAIT_S, 0, 0, MAX_WAIT_S]
 
 

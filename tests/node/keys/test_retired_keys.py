@@ -44,7 +44,7 @@ def member(tmp_path):
     return Member(tmp_path)
 
 
-async def test_the_key_outlasts_a_full_disk_and_a_crash(member, caplog, autojump_clock):
+async def test_a_retired_key_is_kept_through_a_full_disk_and_a_crash(member, caplog, autojump_clock):
     member.save.side_effect = OSError("full")
     member.rotate(K2)
     assert await member.kept_after(40) == [K1] and FIRST not in member.ring

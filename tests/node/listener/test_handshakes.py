@@ -28,7 +28,7 @@ def test_the_number_of_dropped_connections_doubles_up_to_a_limit_while_none_prog
     assert counts == [0, 0, 0, 1, 2, 4, 8, 9]
 
 
-def test_the_oldest_of_the_address_with_the_most_is_dropped_first():
+def test_the_oldest_connection_of_the_busiest_address_is_dropped_first():
     admitted = clients(28) | {"[2001:db8::1]:1": 2.0, "[2001:db8::2]:1": 1.0}
     assert Handshakes().decide(admitted, (), 1, LIMITS, 9) == (1, ["[2001:db8::2]:1"])
 

@@ -70,7 +70,7 @@ def test_all_members_compute_one_certificate_that_is_valid_for_each_of_them(tmp_
     assert "PRIVATE" not in repr(one.current)
 
 
-def test_the_clusters_certificate_is_worthless_to_members_and_to_other_clusters(tmp_path: Path) -> None:
+def test_the_https_certificate_is_not_trusted_by_the_member_ca_or_other_clusters(tmp_path: Path) -> None:
     source = source_in(tmp_path)
     source.refresh(HOSTS, CLUSTER)
     for trusted in (CLUSTER, https_authority(make_authority("files"))):

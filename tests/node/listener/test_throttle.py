@@ -39,7 +39,7 @@ def test_admitted_connections_never_exceed_the_burst_and_rate(gaps, rate):
             assert j - i + 1 <= rate * (throttle.BURST_S + gone[j] - first) + 1.001
 
 
-def test_defaults_never_hinder_ordinary_use():
+def test_the_default_rate_admits_ordinary_bursts_and_sequential_connections():
     rate = OPTIONS["login.rate_per_address"].parse(OPTIONS["login.rate_per_address"].default)
     rates, now = AddressRates(), 0.0
     assert all(rates.take(ONE, rate, now) == 0.0 for _ in range(50)), "fifty at once"

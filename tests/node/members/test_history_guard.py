@@ -183,7 +183,7 @@ def test_history_messages_are_decoded_strictly_but_may_have_extra_fields() -> No
                 decode_account([*value[:at], wrong, *value[at + 1:]])
 
 
-def test_the_file_applies_only_if_it_is_intact_and_of_this_member(tmp_path: Path) -> None:
+def test_a_damaged_or_foreign_history_file_is_ignored(tmp_path: Path) -> None:
     (data_dir := DataDir(tmp_path)).history.parent.mkdir()
     file, record = HistoryFile(data_dir, Mock(cluster_id="c", me="a")), new_history(new_replica()).record
     record.sightings["b"] = Sighting(record.runs[0], Position(3, 4))

@@ -117,7 +117,7 @@ def test_the_folder_of_damaged_files_is_bounded(tmp_path: Path, monkeypatch: pyt
     assert (tmp_path / "large").exists() and sorted(os.listdir(folder)) == left
 
 
-def test_the_copy_includes_a_new_member_at_once(member: DataDir) -> None:
+def test_the_spare_copy_includes_a_new_member_immediately(member: DataDir) -> None:
     others = []
     keeper = SpareUpdater(member, lambda: tuple(others), look_every_s=3600)
 

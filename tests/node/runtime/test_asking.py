@@ -6,7 +6,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.runtime.asking import contained
 
 
-async def test_a_bug_becomes_an_error_that_the_links_send_back(caplog):
+async def test_a_bug_in_a_handler_is_logged_and_returned_as_an_internal_error(caplog):
     async def answer(member, args):
         raise AssertionError("secret")
 

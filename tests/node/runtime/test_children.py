@@ -133,7 +133,7 @@ async def test_forks_share_one_import_and_leave_no_descriptors(imports):
         await trio.sleep(0.01)
 
 
-async def test_a_fork_has_nothing_of_other_forks():
+async def test_a_fork_inherits_no_sockets_or_memory_from_other_forks():
     sockets = "sum(os.path.exists(p := f'/proc/self/fd/{n}') and 'socket' in os.readlink(p) for n in range(3, 99))"
     here, there = socket.socketpair()
     with here, there:

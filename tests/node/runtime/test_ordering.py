@@ -95,7 +95,7 @@ async def test_a_change_that_arrives_before_its_predecessor_is_not_proposed():
     assert (node.results, node.proposals) == ({2: Code.OUT_OF_ORDER}, [])
 
 
-async def test_a_failure_reaches_a_long_line_of_waiting_changes():
+async def test_a_failure_propagates_through_a_long_queue_of_dependent_changes():
     node = await Node().start(RELEASE_0_4)
     for number in range(1, 501):
         node.mkdir(number, "a" * 300)

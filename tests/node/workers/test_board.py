@@ -91,7 +91,7 @@ def test_other_commands_block_all_reads_until_they_are_applied(
     assert reader.look() is not None
 
 
-def test_generations_change_before_the_configuration_or_the_file_can(
+def test_configuration_changes_and_snapshots_invalidate_earlier_reads_of_the_board(
         state: ReplicatedState, board: Board, reader: BoardReader) -> None:
     board.show(math.inf, 5)
     first = reader.look()
@@ -110,7 +110,7 @@ def test_generations_change_before_the_configuration_or_the_file_can(
     assert reader.look().file_generation != second.file_generation == first.file_generation
 
 
-def test_a_copy_that_mixes_two_records_is_discarded(board: Board, reader: BoardReader) -> None:
+def test_a_torn_record_is_discarded(board: Board, reader: BoardReader) -> None:
     board.show(1e9, 5)
     old = os.pread(board.descriptor, RECORD_BYTES, 0)
     board.note(6, put(b"a"))

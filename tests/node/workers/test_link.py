@@ -56,7 +56,7 @@ async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
         (OverflowError("cannot convert float infinity to integer"), "failed", None),
     ],
 )
-async def test_errors_become_statuses(error: Exception, status: str, value: Any) -> None:
+async def test_handler_errors_are_mapped_to_reply_statuses(error: Exception, status: str, value: Any) -> None:
     link, worker = pair()
 
     async def handler(message: Any, call: wire.Call) -> Any:
@@ -95,7 +95,7 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
     "garbage", [b"\xff" * 8, frames.encode([9, 9]), frames.encode({"a": 1}), frames.encode([0, "x", 1, {}]),
                 (wire.MAX_WORKER_FRAME + 1).to_bytes(4, "big")]
 )
-async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
+async def test_malformed_input_closes_the_link_without_reaching_a_handler(garbage: bytes) -> None:
     link, worker = pair()
 
     async def handler(message: Any, call: wire.Call) -> Any:

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.slow
 
 
 @ONE_NODE
-def test_everyone_gets_a_second_factor_and_a_trash(page, cluster, tmp_path):
+def test_the_defaults_page_requires_a_second_factor_and_enables_the_trash_for_everyone(page, cluster, tmp_path):
     cluster.run("group", "add", "staff")
     inputs, dialog = Inputs(page), page.get_by_role("dialog")
     inputs.search("Defaults")

@@ -242,7 +242,7 @@ def test_similar_files_are_neither_skipped_nor_confused_when_uploads_resume(tab,
         "scan.bin": b.read_bytes(), "scan (2).bin": c.read_bytes()}
 
 
-def test_names_stay_text_and_keep_their_bytes(tab, api, tmp_path):
+def test_unusual_file_names_are_escaped_and_keep_their_bytes(tab, api, tmp_path):
     long_names = {f"{number:02}{'%C3%A9' * 100}": b"" for number in range(12)}
     page = open_folder(tab, api, "/caf%E9", {"a%E2%80%AEtxt.exe": b"bidi", "b%FF": b"latin", "c%0Ad": b"lines",
                                              "z": b"not selected", **long_names})

@@ -36,7 +36,7 @@ def test_nothing_is_accepted_without_tls_and_a_login(node, stranger):
     assert stranger.codes("EPSV", "STOR a", "USER bert") == [229, 521, 530]
 
 
-def test_a_command_behind_auth_is_never_executed(stranger):
+def test_a_command_pipelined_after_auth_is_never_executed(stranger):
     stranger.tell("AUTH TLS", "USER anna")
     assert stranger.rest() == ["421 Nothing may be sent between AUTH and its reply"]
 
@@ -73,7 +73,7 @@ def test_a_data_connection_must_resume_the_session_of_its_own_login(node, set_ft
     assert not node.has("unproven")
 
 
-def test_active_mode_is_an_option_and_never_bounces(node, ftp, set_ftp):
+def test_active_mode_is_opt_in_and_refuses_third_party_addresses(node, ftp, set_ftp):
     assert ftp.codes("PORT 127,0,0,1,200,0", "LIST") == [500, 425]
     set_ftp(allows_active=True)
     with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as active, \

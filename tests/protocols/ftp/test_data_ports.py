@@ -53,7 +53,7 @@ def version_2(source):
 
 
 @in_loop
-async def test_a_stranger_is_closed_and_counted_and_the_client_is_still_accepted():
+async def test_a_connection_from_another_address_is_closed_and_the_client_is_still_accepted():
     counted = []
     with closing(await listen(FtpSettings(count=counted.append), CLIENT, needs_address=False)) as port:
         with dial(port, "127.0.0.3", version_1("127.0.0.2")) as stranger:  # its header is not trusted

@@ -198,7 +198,7 @@ def test_a_large_directory_is_listed_page_by_page(node, ftp):
     assert [name for name, _ in ftp.mlsd("large")] == names
 
 
-def test_directories_and_unique_names(node, ftp):
+def test_directory_commands_and_stou_work(node, ftp):
     assert ftp.ask('XMKD say "hi"') == '257 "/say ""hi""" was created'
     assert ftp.codes('CWD say "hi"', "CWD missing", "RNTO a") == [250, 550, 503] and ftp.pwd() == '/say "hi"'
     with ftp.data_socket() as data:

@@ -116,7 +116,7 @@ def test_a_path_is_decoded_exactly_once(site, target, rest):
     (request("POST /form", "X-Raftmft-Client: 1", f"Content-Length: {limits.MAX_JSON_BYTES + 1}"), 413),
     (request("GET /header?name=a%0d%0aset-cookie:%20b"), 500),
 ], ids=lambda value: str(value)[:60])
-def test_a_bad_request_gets_one_line(site, data, status):
+def test_a_bad_request_gets_a_json_error_and_no_cookie(site, data, status):
     response = ask(site, data)
     assert (response.status, response.getheader("set-cookie")) == (status, None)
     assert json.loads(response.body).keys() == {"error", "code"}
@@ -133,7 +133,7 @@ def test_plain_http_is_told_to_use_https(site):
     ("{}", "name is required"), ('{"name": 1}', "must be text"), ('{"name": "\\ud800"}', "must be text"),
     ('{"name": "a", "count": true}', "whole number"), ('{"name": "a", "tags": [1]}', "list of texts"),
     ('{"name": "a", "\\ud800": 1}', "no field")], ids=lambda value: value[:40])
-def test_a_json_body_is_typed(site, body, problem):
+def test_the_types_in_a_json_body_are_validated(site, body, problem):
     response = ask(site, request("POST /form", "X-Raftmft-Client: 1", f"Content-Length: {len(body)}") + body.encode())
     assert response.status == (400 if problem else 200) and problem in response.body.decode()
 

@@ -35,7 +35,7 @@ CTR = {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openss
 PASSWORD = (String("anna"), String("ssh-connection"), String("password"), Boolean(False), String("anna-secret"))
 
 
-def test_terrapin_strict_key_exchange_is_offered_and_nothing_that_needs_it(node: FakeNode) -> None:
+def test_terrapin_strict_key_exchange_is_offered_and_vulnerable_ciphers_are_not(node: FakeNode) -> None:
     kex, _, *others = offer(node.port)
     assert STRICT in kex
     assert not [name for names in others for name in names if b"chacha20" in name or b"-cbc" in name]

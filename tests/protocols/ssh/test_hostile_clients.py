@@ -238,7 +238,7 @@ def test_unread_downloads_do_not_exhaust_the_worker(node: FakeNode) -> None:
 
 
 @pytest.mark.timed
-def test_a_flood_of_requests_whose_replies_are_never_read_is_withstood(node: FakeNode) -> None:
+def test_the_worker_survives_a_flood_of_requests_whose_replies_are_never_read(node: FakeNode) -> None:
     async def attack(node: FakeNode) -> None:
         sftp = await RawSftp.open(node)
         sftp.connection._transport.pause_reading()

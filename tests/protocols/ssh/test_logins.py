@@ -32,7 +32,7 @@ def test_the_overridden_asyncssh_attributes_exist(monkeypatch: pytest.MonkeyPatc
         assert_patched_names()
 
 
-def test_password_and_key(node: FakeNode) -> None:
+def test_password_and_key_logins_succeed(node: FakeNode) -> None:
     async def main() -> None:
         for options in ({"password": "anna-secret", "client_keys": None}, {}):
             sftp = await RawSftp.open(node, **options)

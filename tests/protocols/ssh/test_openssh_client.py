@@ -60,7 +60,7 @@ def test_paths_cannot_climb_out_of_the_home(node: FakeNode, tmp_path: Path) -> N
         assert node.sftp(f"get {path} {tmp_path}/x\n", user="bert", check=False).returncode == 1
 
 
-def test_a_replacing_rename_and_an_overwrite(node: FakeNode, tmp_path: Path) -> None:
+def test_put_and_rename_replace_an_existing_file(node: FakeNode, tmp_path: Path) -> None:
     one, two = random_file(tmp_path / "1", 100), random_file(tmp_path / "2", 50)
     node.sftp(f"put {tmp_path}/1 over\nput {tmp_path}/2 other\n")
     assert node.content("over") == one
@@ -100,13 +100,13 @@ def test_a_transfer_survives_rekeying(node: FakeNode, tmp_path: Path) -> None:
     assert node.content("rekey") == data == (tmp_path / "back").read_bytes()
 
 
-def test_small_buffers_and_many_requests(node: FakeNode, tmp_path: Path) -> None:
+def test_a_transfer_works_with_small_buffers_and_many_pipelined_requests(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 3_000_000)
     node.sftp(f"put {tmp_path}/s small\nget small {tmp_path}/back\n", "-B", "1000", "-R", "200")
     assert node.content("small") == data == (tmp_path / "back").read_bytes()
 
 
-def test_ctr_with_mac(node: FakeNode, tmp_path: Path) -> None:
+def test_a_transfer_works_with_aes_ctr_and_hmac(node: FakeNode, tmp_path: Path) -> None:
     data = random_file(tmp_path / "s", 3_000_000)
     node.sftp(f"put {tmp_path}/s ctr\nget ctr {tmp_path}/back\n", "-c", "aes256-ctr", "-o", "MACs=hmac-sha2-256")
     assert node.content("ctr") == data == (tmp_path / "back").read_bytes()
@@ -121,7 +121,7 @@ def test_an_algorithm_that_is_not_offered_fails_the_negotiation(node: FakeNode, 
     assert done.returncode != 0 and b"no matching" in done.stderr
 
 
-def test_no_shell_no_exec_no_forwarding(node: FakeNode) -> None:
+def test_an_exec_request_is_refused(node: FakeNode) -> None:
     words = node.sftp_command()
     command = ["ssh", "-p", *words[words.index("-P") + 1:], "id"]
     done = subprocess.run(command, capture_output=True, timeout=60, stdin=subprocess.DEVNULL)

@@ -194,7 +194,7 @@ def test_damaged_bytes_are_never_sent(own_node: FakeNode, tmp_path: Path) -> Non
     assert (tmp_path / "back").stat().st_size < 3 << 20
 
 
-def test_a_large_file_passes_through(measured_node: FakeNode, tmp_path: Path) -> None:
+def test_a_large_file_is_transferred_in_bounded_memory(measured_node: FakeNode, tmp_path: Path) -> None:
     """In memory that does not grow by its size."""
     with open(tmp_path / "large", "wb") as file:
         for number in range(64):

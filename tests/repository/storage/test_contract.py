@@ -50,7 +50,7 @@ def test_objects_and_ranges_are_read_back(storage: Storage) -> None:
     assert type(storage.get("small")) is bytes
 
 
-def test_listing_and_deleting(storage: Storage) -> None:
+def test_objects_are_listed_by_prefix_and_deleted_idempotently(storage: Storage) -> None:
     assert list(storage.list("")) == list(storage.list("packs/")) == []
     sizes = {"config": 1, "packs/ab/one": 2, "packs/cd/two": 3, "packs-old/three": 4, "snapshots/2027-01-01T10:00Z": 5}
     for name, size in sizes.items():

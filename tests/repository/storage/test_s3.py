@@ -184,7 +184,7 @@ def test_a_bucket_over_its_quota_is_reported_as_full(minio: Minio, opened: Open)
     assert list(storage.list("")) == []
 
 
-def test_object_lock(s3_proxy: FaultyProxy, opened: Open) -> None:
+def test_uploads_work_in_a_bucket_with_object_lock(s3_proxy: FaultyProxy, opened: Open) -> None:
     """MinIO accepts an upload without Content-MD5, so the proxy refuses it as AWS does."""
     location = s3_proxy.target(locked=True).location
     opened(location).put("config", b"x")
@@ -234,8 +234,8 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
     assert (encrypting.get("config", 5, 9), list(plain.list(""))) == (DATA[5:14], [("config", len(DATA))])
 
 
-def test_tls_with_a_virtual_host_and_an_unusual_prefix(minio: Minio, opened: Open,
-                                                       monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tls_works_with_virtual_host_addressing_and_an_unusual_prefix(
+        minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     authority, context, bucket = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), minio.bucket()
     authority.issue_cert(f"{bucket}.s3.test").configure_cert(context)
     with FaultyProxy(minio, context) as front, FaultyProxy(minio) as bypassed:

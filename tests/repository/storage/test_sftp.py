@@ -122,7 +122,7 @@ def test_the_directory_is_never_created_and_old_temporary_files_are_deleted(back
     assert not list(root.iterdir())
 
 
-def test_a_server_without_extensions(tmp_path: Path) -> None:
+def test_a_server_without_sftp_extensions_is_usable(tmp_path: Path) -> None:
     with Sshd(tmp_path, "-P posix-rename,fsync,limits") as sshd:
         target = sshd.target()
         with closing(open_storage(target.location)) as storage:
@@ -135,7 +135,7 @@ def test_a_server_without_extensions(tmp_path: Path) -> None:
     assert files_in(target.directory) == {"pack", "config"}
 
 
-def test_a_raftmft_node_with_a_password_and_a_quota(lone: Cluster) -> None:
+def test_a_raftmft_node_is_usable_as_storage_and_its_quota_is_reported(lone: Cluster) -> None:
     lone.run("user", "add", "vault", "--password-stdin", "--quota", "6MiB", input=b"a long password 1\n")
     location = Location(f"sftp://vault@{lone.node(lone.names[0])['sftp']}/", {"host_key": lone.about["host_key"]},
                         {"password": "a long password 1"})

@@ -9,7 +9,7 @@ from raftmft.server.admin.metrics import COUNTERS, GAUGES, Metrics
 from tests.support.node.api_world import Client
 
 
-async def test_every_number_is_current_and_needs_no_token() -> None:
+async def test_metrics_are_current_and_need_no_token() -> None:
     values = {name: float(number) for number, name in enumerate((*GAUGES, *COUNTERS))}
 
     async def nobody(_: bytes) -> None:

@@ -44,7 +44,8 @@ def facts(members: str, **changes: Any) -> Facts:
     ("ok ok full", 3, 0, "stored on 2 members"), ("ok draining draining", 3, 0, "served by 1 member"),
     ("ok cut cut", 3, 0, "links of n-1, n-2"), ("ok ok ok cut cut", 3, 1, "links"),
     ("lost lost lost", 3, 0, "on no member"), ("unreported unreported ok", 3, 1, "")])
-def test_the_lowest_limit_applies(members: str, replicas: int, tolerated: int, note: str) -> None:
+def test_the_failure_tolerance_is_the_lowest_of_its_limits(
+        members: str, replicas: int, tolerated: int, note: str) -> None:
     status = describe(facts(members, replicas=replicas))
     assert status["can_lose"]["members"] == tolerated
     assert note in status["can_lose_note"] and bool(note) == bool(status["can_lose_note"])

@@ -30,7 +30,7 @@ def test_only_pod_0_creates_a_cluster_and_only_if_all_founders_report_none(me, a
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-async def test_only_the_same_secret_gets_an_answer_however_it_was_saved(nursery, tmp_path, encoding):
+async def test_discovery_needs_the_same_join_secret_in_any_file_encoding(nursery, tmp_path, encoding):
     (tmp_path / "secret").write_text(SECRET + "\r\n", encoding)
     door, asked = read(GIVEN | {"RAFTMFT_JOIN_SECRET_FILE": str(tmp_path / "secret")}).discovery, []
 

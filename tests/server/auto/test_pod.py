@@ -41,7 +41,7 @@ def test_a_zone_label_needs_the_name_of_the_machine():
 
 @pytest.mark.parametrize(("user_id", "given", "used"), [
     (1000680000, "raftmft", "1000680000"), (0, "raftmft", "raftmft"), (1234, "raftmft-command", "raftmft-command")])
-def test_the_user_of_the_image_stands_for_any_id_except_root(monkeypatch, user_id, given, used):
+def test_the_image_user_as_command_user_maps_to_any_non_root_uid(monkeypatch, user_id, given, used):
     monkeypatch.setattr(os, "geteuid", lambda: user_id)
     assert pod.adapt_settings(replace(SETTINGS, command_user=given), {}).command_user == used
 

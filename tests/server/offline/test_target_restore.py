@@ -164,7 +164,7 @@ def test_the_differences_for_clients_are_named(target: Target) -> None:
             if words not in text] == []
 
 
-def test_a_backup_file_gets_the_warnings_in_general_words(target: Target) -> None:
+def test_restoring_a_backup_file_gives_generic_warnings_about_client_access(target: Target) -> None:
     target.world.rise()
     target.world.ok(c.ConfigSet("login.protocols", "sftp,https"))
     target.world.user("eve")

@@ -287,7 +287,7 @@ async def test_below_level_13_names_and_addresses_are_refused_but_imports_and_di
     assert not (await world.apply_file(await world.export()))["changes"]
 
 
-async def test_a_dump_is_imported_and_other_files_get_their_reasons(world: Panel) -> None:
+async def test_a_dump_is_imported_and_invalid_files_are_refused_with_their_reasons(world: Panel) -> None:
     content = dump(world.files, user("moved")).read_bytes()
     assert (await world.panel.do("POST", "/panel/import", upload(content)))["added"] == ["moved"]
     mistakes = await world.unchanged_by("/panel/import", upload(b"user,quota\na,lots\nb,1GB\nc,few\n"))

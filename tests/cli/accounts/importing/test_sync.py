@@ -80,7 +80,7 @@ def site(tmp_path: Path) -> Site:
     return Site(tmp_path)
 
 
-def test_every_difference_is_reported_and_a_sync_gives_what_a_first_import_would(site: Site, tmp_path: Path) -> None:
+def test_every_difference_is_reported_and_a_sync_matches_a_fresh_import(site: Site, tmp_path: Path) -> None:
     site.sync(user(password=HASH, public_keys=[KEY], max_sessions=2))
     before, file = site.shown(), dump(tmp_path, user(
         password=HASHES["bcrypt"], public_keys=[OTHER_KEY], expiration_date=10**12, groups=[{"name": "g", "type": 3}],

@@ -22,7 +22,7 @@ from tests.support.rules.archives import Item, archive, unicode_path, unpacked
     ([Item(b"?", extra=unicode_path(b"?", "€")), Item(b"new", extra=unicode_path(b"old", "€"))], "cp437", ["€", "new"]),
     ([b"/", b"./", b"./d//a", b"d/", b"d/", Item(b"e", b"", mode=0o40755)], "cp437", ["d", "e", "d/a"]),
     ([Item(b"-", mode=0o10600)], "cp437", ["-"])])  # Info-ZIP has read a pipe
-async def test_names_are_understood(items, encoding, paths):
+async def test_entry_names_are_decoded_into_paths(items, encoding, paths):
     assert list(await unpacked(archive(*items), encoding)) == paths
 
 

@@ -98,7 +98,8 @@ def test_algorithms_are_announced_and_a_winscp_request_is_answered(node: FakeNod
     (0, 0, 0), (0, 0, LEAST_BLOCK * 4), (1, 0, 65536), (0, 1, 0), (MIB, MIB, MIB), (MIB - 1, 2, 256), (5, 1000, 257),
     (0, len(DATA), len(DATA)), (0, 1 << 60, 0), (len(DATA) - 1, 0, 0), (len(DATA), 0, 0), (len(DATA), 5, 256),
     (2 * MIB, 0, 2 * MIB), (0, 0, (1 << 32) - 1), (0, 512, 256), (0, 0, 256)])
-def test_ranges_and_blocks(node: FakeNode, offset: int, length: int, block: int) -> None:
+def test_digests_are_correct_for_each_range_and_block_size(
+        node: FakeNode, offset: int, length: int, block: int) -> None:
     part = DATA[offset : offset + length] if length else DATA[offset:]
     blocks = [part[at : at + block] for at in range(0, len(part), block)] if block else [part]
 

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 MIB = 1 << 20
 
 
-def test_the_extensions_that_are_announced(node: FakeNode) -> None:
+def test_supported_extensions_are_announced_and_others_are_refused(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         for name, version in OFFERED:
             assert s(name) + s(version) in sftp.extensions
@@ -145,7 +145,7 @@ def test_a_space_in_the_owner_name_shifts_no_column(node: FakeNode) -> None:
     assert b"anna_maria" in node.sftp("ls -l\n", user="anna maria").stdout
 
 
-def test_a_reply_holds_a_hundred_names_and_34000_bytes(node: FakeNode) -> None:
+def test_a_listing_reply_is_limited_to_100_names_and_34000_bytes(node: FakeNode) -> None:
     """Longer ones end ssh2 1.2 and 1.3 of node.js. Names of files that are being written are told in the same way."""
     async def test(sftp: RawSftp) -> None:
         await sftp.call(p.MKDIR, s("names"), encode_attrs(FileAttrs()))

@@ -94,7 +94,7 @@ def test_appended_lines_of_two_sessions_are_all_kept(node: FakeNode) -> None:
     run(node, test)
 
 
-def test_a_base_that_changed_fails_the_fsync_and_the_handle(node: FakeNode) -> None:
+def test_a_concurrent_overwrite_fails_the_fsync_later_writes_and_the_close(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("contested", b"base")
         handle = await sftp.open_file("contested", RW)

@@ -59,7 +59,7 @@ STEPS = st.one_of(
     st.builds(lambda path, mtime: [a.setstat(path, atime=1, mtime=mtime)], PATHS, st.integers(0, 99)))
 
 
-def test_random_sequences(tmp_path: Path) -> None:
+def test_random_request_sequences_behave_as_in_openssh(tmp_path: Path) -> None:
     count = 0
 
     @settings(max_examples=EXAMPLES, deadline=None, derandomize=True, database=None,

@@ -420,7 +420,7 @@ def test_bytes_that_a_failed_upload_lost_are_not_read_as_zeros(own_node: FakeNod
     run(own_node, test)
 
 
-def test_sizes_are_set(node: FakeNode) -> None:
+def test_setstat_truncates_and_extends_files(node: FakeNode) -> None:
     data = os.urandom(2 * MIB + 100)
 
     async def test(sftp: RawSftp) -> None:

@@ -100,7 +100,7 @@ async def test_every_byte_of_an_ebcdic_page_is_converted_as_by_iconv(page):
     "cp037,IBM-037,37,CCSID 37,ebcdic-cp-us,EBCDIC-037", "cp1141,IBM01141,Cp1141", "cp1252,Windows-1252,win1252",
     "iso8859-1,ISO-8859-1,Latin 1,ISO_8859-1,819", "iso8859-15,Latin-9,ISO885915", "ascii,US-ASCII", "koi8-r,KOI8R",
     "utf-8,UTF8,1208,UTF-8 with BOM,utf-8-sig", "utf-16-le,UTF-16LE,utf16le,UCS-2LE", "mac-roman,macintosh"])
-def test_usual_names_are_understood(names):
+def test_common_charset_aliases_are_recognized(names):
     assert {charset_of(name).name for name in names.split(",")} == {names.split(",")[0]}
 
 
