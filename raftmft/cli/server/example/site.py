@@ -15,6 +15,7 @@ from cryptography import x509
 
 from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.writer import Protection
+from raftmft.cli.cluster.apply import LIMIT_S
 from raftmft.cli.common.client import Client, Conflict, NotFound
 from raftmft.cli.server.example.clients import Clients
 from raftmft.cli.server.example.document import FILE, local_parts
@@ -125,7 +126,7 @@ class ExampleSite:
         return self._api.get("/api/v1/misses")["misses"]
 
     def _apply(self, document: dict[str, Any]) -> None:
-        self._api.call("POST", "/api/v1/apply", {"document": document})
+        self._api.call("POST", "/api/v1/apply", {"document": document}, timeout_s=LIMIT_S)
 
 
 def _table(rows: int) -> bytes:
