@@ -126,9 +126,9 @@ class DevCluster:
             raise ConfigError(f"{self.folder} is not a directory; give another --dir") from None
         plan, about = self.folder / PLAN, self.folder / "cluster.json"
         if not plan.exists():
-            about.unlink(missing_ok=True)
-            if any(self.folder.iterdir()):
+            if any(path != about for path in self.folder.iterdir()):
                 raise ConfigError(f"{self.folder} is not empty and contains no {PLAN}; give an empty or new --dir")
+            about.unlink(missing_ok=True)
             self._make(nodes, workers, replicas, example)
         try:
             self._plan = jsonfile.read(plan, PLAN_KIND, PLAN_FORMAT)
@@ -208,9 +208,7 @@ class DevCluster:
     def _set_up_example(self, about: dict[str, Any], stop: _Stop) -> list[str]:
         """Runs only the unfinished steps, so that a restart keeps the user's changes. Returns the lines to print."""
         warnings.filterwarnings("ignore", "DSA is deprecated")  # asyncssh imports it
-        from raftmft.cli.server.example.site import (
-            ExampleSite,  # its clients are slow to import
-        )
+        from raftmft.cli.server.example.site import ExampleSite  # its clients are slow to import
 
         site = ExampleSite(self.folder, about, self._wait)
         if steps := site.steps()[self._plan[EXAMPLE_STEPS]:]:
@@ -361,8 +359,9 @@ def _drain_timeout_s(data_dir: Path) -> int:
 
 
 def _all_alive(client: Client) -> bool:
+    """Ignores problems such as an overdue backup or a broken rule, which can only be fixed in a running cluster."""
     status = client.get("/api/v1/status")
-    return status["verdict"] == "ok" and all(m["state"] == "alive" for m in status["members"])
+    return status["availability"] == "ok" and all(m["state"] == "alive" for m in status["members"])
 
 
 def _running(data_dir: Path) -> int | None:

@@ -14,7 +14,7 @@ from raftmft.node.host import jsonfile
 
 
 class ReadyNode:
-    """An admin API on which every request succeeds."""
+    """An admin API on which every request succeeds. The members are healthy, but a backup is overdue."""
 
     def __init__(self, *_: object) -> None: ...
 
@@ -22,8 +22,8 @@ class ReadyNode:
         return True
 
     def get(self, *_: object) -> dict[str, object]:
-        return {"verdict": "ok", "members": [], "host_keys": [{"line": "ssh-ed25519 A", "state": "current"}],
-                "ca": "a certificate"}
+        return {"verdict": "degraded", "availability": "ok", "members": [], "ca": "a certificate",
+                "host_keys": [{"line": "ssh-ed25519 A", "state": "current"}]}
 
 
 def test_settings_may_be_edited_once_cluster_json_exists(
@@ -44,6 +44,18 @@ def test_settings_may_be_edited_once_cluster_json_exists(
     assert "2 nodes ready" in capsys.readouterr().out
     cluster.stop()  # nor does it keep nodes from being stopped
     assert not (tmp_path / "d" / "cluster.json").exists()
+
+
+def test_a_problem_of_the_configuration_does_not_prevent_a_restart() -> None:
+    assert dev._all_alive(ReadyNode())
+
+
+def test_a_refused_directory_keeps_its_own_cluster_json(tmp_path: Path) -> None:
+    for name in ("cluster.json", "notes.txt"):
+        (tmp_path / name).touch()
+    with pytest.raises(ConfigError, match="is not empty"):
+        DevCluster(tmp_path).prepare(1, 1, 1)
+    assert (tmp_path / "cluster.json").exists()
 
 
 def test_example_is_refused_for_another_cluster_and_changes_nothing(tmp_path: Path) -> None:
