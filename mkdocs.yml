@@ -63,6 +63,7 @@ nav:
       - automation/actions.md
       - automation/failures.md
       - automation/inspection.md
+      - automation/pgp.md
       - automation/transform.md
       - automation/batches.md
       - automation/connections.md
@@ -118,6 +119,9 @@ nav:
       - reference/accounts.md
       - reference/links.md
       - reference/imports.md
+      - reference/rules.md
+      - reference/pull-jobs.md
+      - reference/tracking.md
       - reference/feature-levels.md
       - reference/status.md
       - reference/nodes.md

@@ -21,7 +21,7 @@ class Origin(NamedTuple):
     is_unwrapped: bool = False
 
 
-UPLOAD = Origin("Upload by a user, a link's visitor or a pull job; a user's copy or restore")
+UPLOAD = Origin("Upload by a user, a link's visitor, an AS2 partner or a pull job; a user's copy or restore")
 MOVE = Origin("A user's move to another folder")
 RELEASE = Origin("Release of an upload that was pending inspection", (ALLOWED_NAMES, EXCLUDED_NAMES))
 UNZIP = Origin("Action `unzip`", (RIGHTS,), is_unwrapped=True)
