@@ -1,0 +1,90 @@
+"""The lists in the pages on automation and recovery name everything that the code declares."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+import pytest
+from pydantic import BaseModel
+
+from raftmft.core.as2 import messages, terms
+from raftmft.core.audit.kinds import FAILURE_KINDS, REASONS
+from raftmft.core.fs import content_registry
+from raftmft.core.fs.opens import _OUTCOMES
+from raftmft.core.protocols import SESSION_PROTOCOLS, SFTP
+from raftmft.core.pulls import files
+from raftmft.core.retention.restore.plan import CHANGES
+from raftmft.core.rules.triggers import TRIGGERS
+from raftmft.features.as2.model import IdentityCertificate, IdentityInFile, PartnerCertificate, PartnerInFile
+from raftmft.features.connections.model import ConnectionInFile
+from raftmft.features.expectations.model import Expectation
+from raftmft.features.pulls.model import PullJob
+from raftmft.features.pulls.planning import Action
+from raftmft.features.rules.model import ACTIONS, INSPECTORS
+from raftmft.features.rules.schema import PLACEHOLDER_HELP
+from raftmft.features.transfers.indexing.steps import STEP_KINDS
+from raftmft.outbound.remote.base import Step
+from tests.support.manual.fences import CHECKOUT
+
+
+def section(page: str, title: str) -> str:
+    """Returns the text from a heading to the next one, without its examples."""
+    text = re.sub(r"(?s)```.*?```", "", (CHECKOUT / "docs" / page).read_text())
+    return text.split(f"# {title}\n")[1].split("\n#")[0]
+
+
+def fields(*models: type[BaseModel]) -> set[str]:
+    return {field.alias or name for model in models for name, field in model.model_fields.items()}
+
+
+def options(*actions: str) -> set[str]:
+    """Omits the options that the manual describes once for all actions."""
+    return {name for action in actions for name in ACTIONS[action].options} - {"ca", "overwrite", "name"}
+
+
+LISTS: dict[tuple[str, str], Collection[str]] = {
+    ("automation/rules.md", "Triggers"): TRIGGERS,
+    ("automation/rules.md", "Conditions"): SESSION_PROTOCOLS,
+    ("automation/rules.md", "Actions"): ACTIONS,
+    ("automation/rules.md", "Placeholders"): ["{{" + name + "}}" for name in PLACEHOLDER_HELP],
+    ("automation/actions.md", "Test an action"): ACTIONS.keys() - {"delete"},
+    **{("automation/actions.md", name): options(name) for name in ("push", "mail", "webhook")},
+    ("automation/actions.md", "amqp and kafka"): options("amqp", "kafka"),
+    **{("automation/transform.md", name): options(name) for name in ("unzip", "zip", "convert")},
+    ("automation/pgp.md", "Options"): options("encrypt", "decrypt"),
+    ("automation/receipts.md", "Mail a report"): options("report"),
+    ("automation/inspection.md", "Inspectors"): INSPECTORS,
+    ("automation/connections.md", "Test a connection"): set(Step) - {Step.TRANSFER},
+    ("automation/connections.md", "Connections in a configuration file"): fields(ConnectionInFile),
+    ("automation/pull-jobs.md", "Check a job with a dry run"): list(Action),
+    ("automation/pull-jobs.md", "Settings"): fields(PullJob),
+    ("automation/pull-jobs.md", "Each file is taken once"): files.STATES,
+    ("automation/expected-files.md", "Expect a file"): fields(Expectation),
+    ("automation/transfers.md", "Follow a file"): {kind.step for kind in STEP_KINDS.values()},
+    ("automation/transfers.md", "Find the reason"): REASONS,
+    ("recovery/recover-cluster.md", "Missing content"): [kind.name for kind in content_registry.KINDS],
+    ("recovery/restore-files.md", "Restore to a point in time"): CHANGES,
+    ("reference/rules.md", "When a download is complete"): _OUTCOMES.values(),
+    ("reference/rules.md", "Attempts in the audit log"): ACTIONS.keys() - {"delete"},
+    ("reference/tracking.md", "Audit records of failures"): FAILURE_KINDS,
+    ("reference/tracking.md", "The protocol of a record"): set(SESSION_PROTOCOLS) - {SFTP},
+    ("reference/as2.md", "Algorithms"): {*terms.SIGNING, *terms.ENCRYPTION} - {"none"},
+    ("reference/as2.md", "Options of a connection"):
+        ["--" + name.removesuffix("_s").replace("_", "-") for name in terms.FIELDS if name != "as2_partner"],
+    ("reference/as2.md", "States of a message"): messages.STATES,
+    ("reference/as2.md", "Export and apply"):
+        fields(IdentityInFile, PartnerInFile, IdentityCertificate, PartnerCertificate),
+}
+
+
+@pytest.mark.parametrize(("page", "title"), LISTS)
+def test_a_section_lists_every_declared_name(page: str, title: str) -> None:
+    text, names = section(page, title), LISTS[page, title]
+    assert names
+    assert not [name for name in names if not re.search(rf"`{re.escape(name)}[`=: ]", text)]
+
+
+def test_the_description_of_a_receipt_lists_every_protocol() -> None:
+    (line,) = re.findall(r"- the protocol: .*", section("automation/receipts.md", "Give a partner a receipt"))
+    assert not [name for name in SESSION_PROTOCOLS if name.upper() not in line]
