@@ -211,6 +211,7 @@ def test_partners(hosts: Hosts) -> None:
 
 def test_support_tasks(hosts: Hosts) -> None:
     run_all(hosts.terminal("a"), "docs/accounts/support.md")
+    run_all(hosts.terminal("a"), "docs/accounts/login-problems.md")
 
 
 def test_wrong_partner(hosts: Hosts) -> None:
@@ -222,6 +223,7 @@ def test_evidence(hosts: Hosts) -> None:
     run_all(hosts.terminal("a"), "docs/automation/audit.md")
     run_all(hosts.terminal("a"), "docs/automation/expected-files.md")
     run_all(hosts.terminal("a"), "docs/automation/failures.md")
+    run_all(hosts.terminal("a"), "docs/automation/batches.md")
 
 
 def test_pull_jobs(hosts: Hosts, sftp_partner: Partner) -> None:
