@@ -8,6 +8,7 @@ import re
 import signal
 import subprocess
 import threading
+import time
 import uuid
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -24,7 +25,7 @@ from tests.support.as2.peers import Entity, Peer, post
 from tests.support.cluster.gateways import HOST
 
 TIMEOUT_S = 90
-INTERRUPTION_S = 1.5
+INTERRUPTED_AT_BYTES = 1_500_000
 SLOW_KBIT_PER_S = 8000
 
 
@@ -112,7 +113,6 @@ class Sftp(Client):
     protocol = "sftp"
     _process: subprocess.Popen[bytes] | None = None
     _options: tuple[str, ...] = ()
-    _put_limit_s: float = TIMEOUT_S
 
     def __exit__(self, *_: object) -> None:
         self.log_out()
@@ -120,14 +120,13 @@ class Sftp(Client):
 
     def log_out(self) -> None:
         if self._process:
-            with self._killed_after(TIMEOUT_S):
+            with self._watchdog():
                 self._process.communicate()
             self._process = None
 
     def _put(self, upload) -> None:
-        self._run("pwd")
         verb = "reput" if upload.is_resumed else "put"
-        self._run(f'{verb} {self.file} "{upload.temporary_path or upload.path}"', self._put_limit_s)
+        self._run(f'{verb} {self.file} "{upload.temporary_path or upload.path}"')
         if upload.temporary_path:
             self._run(f'rename "{upload.temporary_path}" "{upload.path}"')
 
@@ -140,13 +139,13 @@ class Sftp(Client):
     def _delete(self, path: str) -> None:
         self._run(f'rm "{path}"')
 
-    def _run(self, command: str, limit_s: float = TIMEOUT_S) -> str:
+    def _run(self, command: str) -> str:
         self._process = self._process or subprocess.Popen(
             self.access.hosts.front.sftp_command("n1", *self._options, "-o", "LogLevel=ERROR", user=self.last.user,
                                                  key=str(self.access.key(self.account))),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True)
         output = ""
-        with self._killed_after(limit_s):
+        with self._watchdog():
             with suppress(BrokenPipeError):
                 os.write(self._process.stdin.fileno(), f"@{command}\n@lpwd\n".encode())
             for line in self._process.stdout:
@@ -157,8 +156,8 @@ class Sftp(Client):
         raise Failure(output, is_refusal=bool(re.search("Permission denied|No such file|not found", output)))
 
     @contextmanager
-    def _killed_after(self, limit_s: float) -> Iterator[None]:
-        timer = threading.Timer(limit_s, os.killpg, (self._process.pid, signal.SIGKILL))
+    def _watchdog(self) -> Iterator[None]:
+        timer = threading.Timer(TIMEOUT_S, os.killpg, (self._process.pid, signal.SIGKILL))
         timer.daemon = True
         timer.start()
         try:
@@ -170,8 +169,19 @@ class Sftp(Client):
 class InterruptedSftp(Sftp):
     """Sends slowly, and is killed during a large upload."""
 
-    _options = ("-l", str(SLOW_KBIT_PER_S))
-    _put_limit_s = INTERRUPTION_S
+    _options = ("-l", str(SLOW_KBIT_PER_S), "-R", "2")  # it reads at most two requests ahead of the server
+
+    def _put(self, upload) -> None:
+        self._run("pwd")
+        threading.Thread(target=self._interrupt, args=(self._process.pid,), daemon=True).start()
+        super()._put(upload)
+
+    @staticmethod
+    def _interrupt(pid: int) -> None:
+        with suppress(FileNotFoundError, ProcessLookupError):  # the upload has failed earlier
+            while int(re.search(r"rchar: (\d+)", Path(f"/proc/{pid}/io").read_text())[1]) < INTERRUPTED_AT_BYTES:
+                time.sleep(0.05)
+            os.killpg(pid, signal.SIGKILL)
 
 
 class _Curl(Client):

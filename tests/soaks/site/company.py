@@ -24,7 +24,7 @@ from tests.soaks.site.clients import Access, Sftp
 from tests.soaks.site.configuration import adapted_example, reduce_to_released
 from tests.soaks.site.hosts import Hosts
 from tests.soaks.site.ledger import REFUSED, Ledger
-from tests.soaks.site.roles import ROLES, Role
+from tests.soaks.site.roles import DAYS_WITHOUT_STOCK, ROLES, Role
 from tests.soaks.site.servers import Servers
 
 SERVERS = ("bank", "retailer", "scanner", "mail", "backup")
@@ -158,7 +158,10 @@ class Company:
     def settle(self) -> None:
         """Stops the days, and waits until every file has been sent, processed and collected."""
         self.stop_days()
+        last_day = max(role.day for role in self.roles.values())
         for role in self.roles.values():
+            if role.day < last_day:
+                role.work()
             self._finish_sending(role)
         try:
             self._wait("the end of all events and pulls", self._is_idle)
@@ -168,6 +171,10 @@ class Company:
         for role in self.roles.values():
             with role.client() as client:
                 role.collect(client)
+        if self.day > DAYS_WITHOUT_STOCK.stop:
+            self._wait("the mail about the missed stock list", lambda: any(
+                "stock-list" in mail.subject and "did not arrive" in mail.subject
+                for mail in self.servers.mail.received))
 
     def _finish_sending(self, role: Role) -> None:
         with role.client() as client:

@@ -16,6 +16,7 @@ from tests.soaks.site.servers import VIRUS, Servers
 
 INLINE, ONE_CHUNK, SEVERAL_CHUNKS = 600, 70_000, 2_600_000
 ATTEMPTS, RETRY_PAUSE_S = 3, 1
+DAYS_WITHOUT_STOCK = range(3, 7)
 NOT_ASCII = "€".encode()
 PRIVATE_FILES = (("warehouse", "inbox/{user}/stock.csv"), ("supplier", "inbox/{user}/terms.txt"),
                  ("supplier", "outbox/{user}/purchase.csv"), ("shop", "errors/{user}/sales.zip"),
@@ -140,7 +141,7 @@ class Warehouse(Partner):
 
     def prepare(self, client: Client) -> None:
         self.sometimes_send_virus(client, "stock.csv")
-        if self.day % 12 not in range(3, 7):
+        if self.day % 12 not in DAYS_WITHOUT_STOCK:
             for _ in range(self.random.randint(1, 2)):
                 self.queue(self.own_file, self.content(INLINE, ONE_CHUNK, 1_200_000), **self.for_office("stock.csv"))
 
