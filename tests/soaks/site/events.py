@@ -18,7 +18,7 @@ OUTAGE_SYMPTOMS = {
     "bank": "^retrying-events: .*(bank|payments)",
     "retailer": "^retrying-events: .*(retailer|invoices)",
     "scanner": "^failing-inspectors: .*virus-scan",
-    "mail": "^mail-server: ",
+    "mail": "^retrying-events: .*mail server",
     "backup": "backup.* failed",
 }
 MEMBER_SYMPTOMS = {
