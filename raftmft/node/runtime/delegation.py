@@ -56,8 +56,10 @@ class Delegated:
                 if not _may_be_local(failure):
                     raise
                 failures.append(failure)
-        raise failures[0] if failures else Failed(
-            f"this member cannot use {service.name}, and no other one has answered in time; see raftmft status")
+        if failures:
+            raise failures[0]
+        cause = f"; last error: {own.error}" if (own := failover.own(service)) else ""
+        raise Failed(f"no member that was asked to use {service.name} has answered in time{cause}")
 
     async def run_here(self, service: Service, request: Callable[[], Awaitable[Any]]) -> Any:
         """Makes a request on this member only, and records its outcome."""
