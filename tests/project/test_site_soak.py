@@ -85,7 +85,7 @@ def test_a_correct_history_has_no_violations():
     ("delivery", "nobody sent", lambda day: day.change("b arrives", digest="damaged")),
     ("delivery", "2 times", lambda day: day.add("again", Arrival, server="bank", path="a", digest="a")),
     ("delivery", "arrived after", lambda day: day.change("a arrives", began=4.5)),
-    ("delivery", "before all of its files", lambda day: day.change("b arrives", began=9)),
+    ("delivery", "that it announces", lambda day: day.change("b arrives", began=9)),
     ("delivery", "no longer exists", lambda day: day.files.pop("/:errors/bad")),
     ("delivery", "is reported as", lambda day: day.transfers["bad"].update(delivery="done")),
     ("delivery", "not in the archive", lambda day: day.files.pop("/:archive/a")),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import compileall
 import shutil
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +30,7 @@ class Defect:
         """Copies the product with this defect into `folder`, and returns that for use as PYTHONPATH."""
         shutil.copytree(SOURCE, folder / "raftmft", ignore=shutil.ignore_patterns("__pycache__"))
         (folder / "raftmft" / self.file).write_text(self.patched())
+        compileall.compile_dir(folder, quiet=1)  # PYTHONDONTWRITEBYTECODE would make each process do this
         return folder
 
     def is_found(self, violations: list[str]) -> bool:

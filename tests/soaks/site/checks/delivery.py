@@ -144,7 +144,7 @@ class _Deliveries:
             upload = file.upload
             if upload.announces:
                 self.expect("markers", max(map(self._arrived, upload.announces)) < self._arrived(upload.digest),
-                            f"the marker {file} arrived before all of its files")
+                            f"{file} has arrived before the files that it announces")
             if upload.sequence:
                 ahead = newest.get(upload.sequence, file)
                 # A failed event does not block later ones.

@@ -86,15 +86,16 @@ def collect(hosts: Hosts, folder: Path) -> Evidence:
 
 
 def _download(hosts: Hosts, shared: list[str], folder: Path) -> dict[str, str]:
-    hosts.admin("user", "add", AUDITOR, "--key", f"{hosts.about['users'][0]['key']}.pub")
+    api, key = hosts.api(), Path(f"{hosts.about['users'][0]['key']}.pub").read_text().strip()
+    api.call("POST", "/api/v1/users", {"name": AUDITOR, "keys": [key]})
     for name in shared:
-        hosts.admin("folder", "grant", name, "--user", AUDITOR, "--rights", "read-only")
+        api.call("POST", f"/api/v1/folders/{name}/grants", {"user": AUDITOR, "rights": "read-only"})
     with tempfile.TemporaryDirectory(dir=folder) as copy:
         batch = "".join(f"get -R /{name} {copy}/\n" for name in shared)
         hosts.sftp(hosts.working()[0], batch, user=AUDITOR, timeout_s=LIMIT_S)
         files = {f"/:{file.relative_to(copy)}": digest_of(file.read_bytes())
                  for file in Path(copy).rglob("*") if file.is_file()}
-    hosts.admin("user", "remove", AUDITOR, "--yes")
+    api.call("DELETE", f"/api/v1/users/{AUDITOR}")
     return files
 
 
