@@ -248,7 +248,7 @@ class HomeIndex:
                     await trio.to_thread.run_sync(home.add, entries[:], limiter=self._limit)
                     entries.clear()
                     if len(home) > self._home_chunks:
-                        break
+                        return
 
 
 def _cut(data: bytes, step: int, length: int) -> list[bytes]:

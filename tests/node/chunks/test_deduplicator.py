@@ -279,6 +279,21 @@ async def test_the_home_index_is_bounded_and_keeps_the_newest_files(
     assert not homes.refers(uid(state, "ann"), ids_of(4 * MIB, 20)[0]), "the home that was used last has the room"
 
 
+async def test_indexing_of_a_huge_file_stops_at_the_limit_of_its_home(
+        state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
+    rows = [i.to_bytes(32, "little") for i in range(1, IDS_PER_INDEX + SLICE + 1)]
+    contents = {b"i" * 32: b"".join(rows[:IDS_PER_INDEX]), b"j" * 32: b"".join(rows[IDS_PER_INDEX:])}
+    cluster.indexes |= contents
+    session = state.login("ann")
+    upload = state.begin(session, "huge")["upload"]
+    state.ok(c.Publish(session, upload, Manifest(len(rows) * MIB, 1, b"".join(contents)), state.placement))
+    homes = homes_of(state, nursery, cluster, home_chunks=SLICE - 1)
+    await nursery.start(homes.run)
+    await homes.refresh(uid(state, "ann"))
+    assert homes.chunks == SLICE
+    assert homes.refers(uid(state, "ann"), rows[0]) and not homes.refers(uid(state, "ann"), rows[-1])
+
+
 async def test_at_least_one_slice_of_a_file_is_indexed_even_beyond_the_limit(
         state: World, cluster: Cluster, nursery: trio.Nursery) -> None:
     state.put(state.login("ann"), "file", 60 * MIB)
