@@ -17,7 +17,7 @@ from raftmft.errors import RaftmftError
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
 from tests.support.peers.peer_nodes import cluster_of, make_self, until
-from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
+from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock  # noqa: F401
 
 pytestmark = pytest.mark.slow
 
@@ -385,6 +385,21 @@ async def test_a_superseded_link_closes_without_a_link_down_event(tmp_path, monk
         await until(lambda: first.down and len(n1.listener._members["n2"]) == 1)
         assert n2.links._links["n1"].older is None
         assert n1.events == [("up", "n2")] and n2.events == [("up", "n1")]
+
+
+async def test_a_request_that_is_pending_when_its_superseded_link_closes_is_lost(tmp_path, monkeypatch):
+    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1, "look_at_keys_s": 0.01}) as cluster:
+        n1, n2 = cluster.nodes.values()
+        first = n2.links._links["n1"]
+
+        async def rekey_without_answering(member, args):
+            monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
+            await trio.sleep_forever()
+
+        n1.links.handle("hang", rekey_without_answering)
+        with trio.fail_after(GUARD_S), pytest.raises(RequestLost, match="broke during the request"):
+            await n2.links.request("n1", "hang", {}, timeout_s=NEVER_S)
+        assert first.heir and n2.events == [("up", "n1")]
 
 
 async def test_messages_that_arrive_with_the_hello_are_handled_without_further_data(tmp_path, monkeypatch):

@@ -187,6 +187,20 @@ def test_the_hash_chain_continues_across_a_restart(tmp_path: Path) -> None:
     assert seen + seen_by(open_machine(tmp_path / "cut"), [log[15:]]) == whole
 
 
+def test_the_hash_chain_depends_on_the_outcome_and_the_time() -> None:
+    def chain_after_rejection(user: str, time_ms: int) -> bytes:
+        """A rejection has no audit record, which would change the chain by itself."""
+        machine = open_machine(":memory:")
+        (outcome,) = machine.apply_batch([Entry(2, time_ms, c.Envelope(c.UserRemove(user)))])
+        assert outcome.rejection is not None
+        return machine.chain
+
+    chain = chain_after_rejection("ann", 1000)
+    assert chain_after_rejection("ann", 1000) == chain
+    assert chain_after_rejection("bob", 1000) != chain
+    assert chain_after_rejection("ann", 2000) != chain
+
+
 def test_the_hash_chain_advances_for_accepted_and_rejected_commands(world: World) -> None:
     def chain_after(world: World, command: c.Command) -> bytes:
         world.apply(command)

@@ -195,7 +195,7 @@ def slow_upload(cluster: Cluster, name: str, source: Path, target: str,
 
 
 @pytest.mark.timed
-def test_an_upload_completes_or_can_be_resumed_after_sigterm_to_the_leader(cluster: Cluster, tmp_path: Path) -> None:
+def test_sigterm_transfers_leadership_and_an_upload_completes_or_resumes(cluster: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "big"
     source.write_bytes(os.urandom(tiers.scaled(24, 60) << 20))
     settings = [Path(n["data_dir"]) / "raftmft.toml" for n in cluster.about["nodes"]]
@@ -204,8 +204,11 @@ def test_an_upload_completes_or_can_be_resumed_after_sigterm_to_the_leader(clust
     with slow_upload(cluster, member, source, "drained", tiers.scaled(4, 10)) as client:
         pid = cluster.pid(member)
         others = [name for name in cluster.names if name != member]
+        client.send_signal(signal.SIGSTOP)  # the open upload keeps the node draining
         os.kill(pid, signal.SIGTERM)
         begun = time.monotonic()
+        wait_for("the stopping node to follow another leader", lambda: cluster.status(member).get("leader") in others)
+        client.send_signal(signal.SIGCONT)
         wait_for("the node to stop", lambda: not process_is_alive(pid))
         client.wait(60)
     if client.returncode != 0:  # it did not fit into the drain's 20 s; a whole file would make reput fail

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+import trio.testing
 from blake3 import blake3
 
 from raftmft.node.chunks import reclaimer as module
@@ -93,6 +94,21 @@ async def test_preallocated_space_is_released_without_closing_the_segment(world,
         world.reclaimer.stored()
         await until(lambda: len(worker.asked) == 2 and store.usage().on_disk < 64 << 10)
         nursery.cancel_scope.cancel()
+
+
+async def test_no_timer_remains_after_preallocated_space_is_released(world, monkeypatch, nursery):
+    released = trio.Event()
+
+    def end_round():
+        if world.store.usage().on_disk < 64 << 10:
+            released.set()
+
+    monkeypatch.setattr(module, "note_run", end_round)
+    world.store.append(*content(1, 1000))
+    nursery.start_soon(world.reclaimer.run)
+    await until(released.is_set)
+    await trio.testing.wait_all_tasks_blocked()
+    assert trio.lowlevel.current_statistics().seconds_to_next_deadline == float("inf")
 
 
 async def test_unreported_chunks_are_deleted_after_their_upload_ends(world):

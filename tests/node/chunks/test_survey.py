@@ -149,6 +149,16 @@ async def test_a_copy_that_is_repaired_during_the_survey_is_not_reported(cluster
     assert told(await cluster.check()) == [] and not cluster.missing
 
 
+async def test_a_file_that_is_removed_during_the_survey_is_not_reported(cluster: Cluster) -> None:
+    for number, name in enumerate(("removed", "kept")):
+        cluster.put(name, number)
+    cluster.lose(0, "id-n1")
+    cluster.lose(1, "id-n2")
+    cluster.repairer.lacks = lambda _: cluster.world.ok(c.Remove(cluster.session, (b"removed",)))
+    (page,) = await cluster.check()
+    assert page["files"] == 2 and told([page]) == [("/kept", "degraded", 1, ["n2"])]
+
+
 async def test_a_page_may_end_anywhere_even_within_a_file(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "READ_AT_ONCE", 2)
     cluster.put("a", 1)
