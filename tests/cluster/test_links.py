@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import socket
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 import trio
 import trio.testing
 
 from raftmft.cluster import hello, links
+from raftmft.cluster.dialling import MAX_BACKOFF_S
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable
 from raftmft.cluster.links import RequestFailed, RequestLost
 from raftmft.cluster.succession import WAS_REMOVED
@@ -141,7 +143,7 @@ async def test_each_pair_keeps_one_link_when_all_members_dial_simultaneously(tmp
         assert len(downs) <= 20, "a link out of turn was replaced by one in turn, at most once at either end"
 
 
-async def test_an_unlisted_member_dials_with_backoff_and_logs_each_refusal_once(tmp_path, caplog):
+async def test_an_unlisted_member_dials_its_peers_and_logs_each_refusal_once(tmp_path, caplog):
     async with cluster_of(tmp_path, "n1", "n2", "n3", links={"alone_s": 0.3}) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         known, listed = n1.others(), dict(cluster.directory)
@@ -388,12 +390,14 @@ async def test_a_superseded_link_closes_without_a_link_down_event(tmp_path, monk
 
 
 async def test_a_request_that_is_pending_when_its_superseded_link_closes_is_lost(tmp_path, monkeypatch):
-    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1, "look_at_keys_s": 0.01}) as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1}) as cluster:
         n1, n2 = cluster.nodes.values()
         first = n2.links._links["n1"]
 
         async def rekey_without_answering(member, args):
             monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
+            await until(lambda: first.heir)
+            monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)
             await trio.sleep_forever()
 
         n1.links.handle("hang", rekey_without_answering)
@@ -499,3 +503,21 @@ async def test_dialling_a_port_of_another_service_fails_and_is_counted(tmp_path,
             sock.close()
             await until(lambda: n2.links.counts["dial_failed"] >= 1)
             assert n2.links.connected() == frozenset()
+
+
+async def test_the_pause_between_failed_dials_doubles_up_to_a_limit(tmp_path, monkeypatch, autojump_clock):
+    times = []
+
+    async def unreachable(*args):
+        times.append(trio.current_time())
+        raise PeerUnreachable("n1 is down")
+
+    monkeypatch.setattr(links, "dial", unreachable)
+    async with cluster_of(tmp_path, "n2") as cluster:
+        n2 = cluster.nodes["n2"]
+        n2.links._addresses = lambda: {"n1": n2.address}
+        n2.links.refresh()
+        await until(lambda: len(times) >= 8)
+    for number, (earlier, later) in enumerate(pairwise(times)):
+        backoff_s = min(links.BACKOFF_MIN_S * 2**number, MAX_BACKOFF_S)
+        assert backoff_s / 2 <= later - earlier <= backoff_s
