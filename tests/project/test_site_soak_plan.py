@@ -15,7 +15,7 @@ def test_five_seeds_contain_every_event():
 
 @pytest.mark.parametrize(("samples", "is_leak"), [
     pytest.param([10, 12, 14, 16, 18, 20], True, id="steady-rise"),
-    pytest.param([90, 12, 14, 50, 18, 20], True, id="rise-below-peaks"),
+    pytest.param([90, 10, 14, 50, 18, 20], True, id="rise-below-peaks"),
     pytest.param([10, 10, 10, 40, 40, 40], False, id="one-allocation"),
     pytest.param([10, 20, 10, 40, 10, 60], False, id="only-peaks-rise"),
 ])
