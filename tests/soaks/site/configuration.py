@@ -15,6 +15,8 @@ from tests.support.rules.action_world import CA_PEM
 
 EXAMPLE = CHECKOUT / "deploy/example/site.yaml"
 TRASH_S = 30
+MAX_KEPT_MIB = 8
+"""Limits the inbox's trash instead, because a folder with versions keeps it for at least an hour."""
 Document = dict[str, Any]
 
 
@@ -43,6 +45,7 @@ def _shorten_periods(site: Document) -> None:
     for policy in site["retention"].values():
         if "trash_s" in policy:
             policy["trash_s"] = TRASH_S
+    site["retention"]["/:inbox"]["max_kept_bytes"] = MAX_KEPT_MIB << 20
     site["retention"]["/:quarantine"]["expire_s"] = TRASH_S
     for expectation in site["expectations"].values():
         if "collect_s" in expectation:

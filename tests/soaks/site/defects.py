@@ -52,6 +52,6 @@ DEFECTS: dict[str, Defect] = {
     "hidden-outage": Defect("status", "features/rules/attention.py", "*_failing_inspectors(machine, outages), ", ""),
     "endless-outage": Defect("status", "node/api/outages.py", "self.works((INSPECTOR, rule))", "pass"),
     "leaked-scans": Defect("growth", "features/rules/actions/icap.py", "plain.socket.close()",
-                           "globals()[repr(plain)] = plain, b'x' * 300_000"),
-    "endless-trash": Defect("growth", "features/retention/expiry.py", "if self._settings.is_paused:", "if True:"),
+                           "globals()[repr(plain)] = plain, b'x' * 1_000_000"),
+    "unreclaimed-space": Defect("growth", "node/chunks/reclaimer.py", "await self._reclaim()", "pass"),
 }

@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from tests.soaks.site.configuration import MAX_KEPT_MIB
 from tests.soaks.site.hosts import Hosts
 from tests.soaks.site.ledger import Ledger, Upload
 from tests.support.cluster.memory import anonymous_mib, processes
@@ -27,8 +28,8 @@ TOLERANCES = {"memory, MiB": 4.0, "descriptors": 2.0, "threads": 2.0, "other fil
 """By how much a figure may rise from one third to the next."""
 HISTORY = ("state", "raft")
 """The directories with the audit log, the transfers and the events."""
-CURRENT_MIB = 8
-"""The files that every day overwrites, with their versions."""
+CURRENT_MIB = MAX_KEPT_MIB + 2
+"""The files that every day overwrites, with their versions and trash."""
 OVERHEAD_FACTOR, OVERHEAD_MIB = 1.25, 4
 """The limit for an idle node in docs/operations/storage.md."""
 FREED_WITHIN_S = 300
@@ -78,7 +79,7 @@ class GrowthCheck:
         self.days += 1
         for pid, name in self._processes.items():
             self._samples["memory, MiB", name].append(anonymous_mib(pid))
-            self._samples["descriptors", name].append(len(open_files(pid)))
+            self._samples["descriptors", name].append(_descriptors(pid))
             self._samples["threads", name].append(len(os.listdir(f"/proc/{pid}/task")))
         for name in self._hosts.names:
             data_dir = self._hosts.folder / name
@@ -104,6 +105,12 @@ class GrowthCheck:
 
     def _find_processes(self) -> dict[int, str]:
         return processes(self._hosts) | {self._hosts.gateway.process.pid: "gateway"}
+
+
+def _descriptors(pid: int) -> int:
+    """Omits one for each existing segment, because readers keep more of those open than a run creates."""
+    files = open_files(pid)
+    return len(files) - len({file for file in files if file.endswith(".seg")})
 
 
 def _allocated_mib(paths: Iterable[Path]) -> float:
