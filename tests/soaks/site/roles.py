@@ -16,6 +16,8 @@ from tests.soaks.site.servers import VIRUS, Servers
 
 INLINE, ONE_CHUNK, SEVERAL_CHUNKS = 600, 70_000, 2_600_000
 ATTEMPTS, RETRY_PAUSE_S = 3, 1
+SLOW_FAILURE_S = 20
+"""An upload that takes this long to fail is repeated only on the next day."""
 DAYS_WITHOUT_STOCK = range(3, 7)
 NOT_ASCII = "€".encode()
 PRIVATE_FILES = (("warehouse", "inbox/{user}/stock.csv"), ("supplier", "inbox/{user}/terms.txt"),
@@ -70,6 +72,8 @@ class Role:
                 self.unsent.popleft()
             else:
                 return True
+            if client.last.ended - client.last.began > SLOW_FAILURE_S:
+                break
             time.sleep(RETRY_PAUSE_S)
         return False
 
