@@ -240,7 +240,7 @@ class Company:
         old = self.ledger.user_of(role.account)
         new, newcomer = f"{old}-ltd", f"successor-of-{old}"
         self.hosts.report(f"renaming {old} to {new}")
-        self.hosts.admin("user", "rename", old, new, "--yes")
+        self._wait(f"the rename of {old}", lambda: self._try_rename(old, new))
         self.ledger.named(role.account, new)
         with self.roles["office"].busy:  # the office may have been about to leave a file under the old name
             self.hosts.admin("user", "add", old, "--group", "partners", "--key", str(self.access.new_key(newcomer)))
@@ -251,6 +251,12 @@ class Company:
                     client.get(f"{directory}/{name}")
             client.get(role.own_file)
         self._wait_for_access(role)
+
+    def _try_rename(self, old: str, new: str) -> bool:
+        """As the manual says, a rename is refused while one of the user's archives is being unpacked."""
+        done = self.hosts.admin("user", "rename", old, new, "--yes", check=False)
+        assert done.returncode == 0 or b"has unpacked only a part" in done.stderr, done.stderr.decode()
+        return done.returncode == 0
 
     @contextmanager
     def revoke_user(self) -> Iterator[None]:
