@@ -135,6 +135,12 @@ def test_a_file_may_be_overtaken_after_its_event_was_reported_as_failed():
     assert day.violations() == []
 
 
+def test_a_download_is_recorded_under_its_normalized_path():
+    day = Day()
+    day.change("read", path=f"/..{STOCK}")
+    assert day.violations() == []
+
+
 def test_a_repeated_push_must_not_replace_a_correction():
     day = Day()
     for digest in ("wrong", "right"):

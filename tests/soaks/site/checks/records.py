@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from posixpath import normpath
 
 from tests.soaks.site.checks.delivery import SERVERS
 from tests.soaks.site.checks.evidence import Evidence, Row
@@ -78,11 +79,12 @@ def _check_failed_uploads(ledger: Ledger, transfers: list[Row], findings: Findin
 def _check_downloads(ledger: Ledger, files: Files, transfers: list[Row], audit: dict[Hashable, list[Row]],
                      findings: Findings) -> None:
     reads = ledger.all(Read)
-    _reconcile(findings, "audited opens", reads, lambda one: (one.user, one.path),
+    _reconcile(findings, "audited opens", reads, lambda one: (one.user, normpath(one.path)),
                [(one["user"], one["path"]) for one in audit["open"] if one["outcome"] != "ok, to write"])
     rows = grouped((row for row in transfers if row["kind"] == "download"),
                    lambda row: (row["user"], row["protocol"], row["path"]))
-    requests = grouped((one for one in reads if one.outcome != REFUSED), lambda one: (one.user, one.protocol, one.path))
+    requests = grouped((one for one in reads if one.outcome != REFUSED),
+                       lambda one: (one.user, one.protocol, normpath(one.path)))
     for key in dict.fromkeys((*requests, *rows)):
         received = Counter(one.digest for one in requests[key] if one.outcome == ACKNOWLEDGED)
         listed = Counter(files.digest_in(row) for row in rows[key] if row["result"] == "ok")
