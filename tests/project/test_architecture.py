@@ -60,7 +60,8 @@ FEATURE_USES = {
     "user_overview": {"expectations", "pulls", "rules"},
     "accounts": {"audit", "mail"}, "transfers": {"audit"}, "retention": {"audit"},
     "backup": {"accounts", "audit", "retention"}, "recalls": {"retention", "transfers"},
-    "rules": {"audit", "backup", "connections", "mail", "transfers"}, "pulls": {"accounts", "connections", "rules"},
+    "rules": {"audit", "backup", "connections", "expiring", "mail", "transfers"},
+    "pulls": {"accounts", "connections", "rules"},
     "share_links": {"accounts", "mail"}, "expiring": {"accounts"}, "as2": {"accounts"}}
 """The other features that a feature may import."""
 KNOWN_TO_SERVER = {"accounts", "audit", "backup", "retention", "rules"}

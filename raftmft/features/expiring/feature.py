@@ -68,6 +68,10 @@ class ExpiringFeature(Feature):
     async def find_expiries(self, search: ExpirySearch) -> None:
         await self._cluster.find(search)
 
+    def urgent(self) -> list[Expiry]:
+        """Returns the items of which the status warns."""
+        return self._urgent
+
     def attention(self, now_ms: int) -> Iterator[Entry]:
         if self._urgent:
             first, others = self._urgent[0], len(self._urgent) - 1

@@ -9,6 +9,7 @@ from typing import Any
 from raftmft.features.audit.feature import AuditFeature
 from raftmft.features.base import Feature, Node
 from raftmft.features.connections.feature import ConnectionsFeature
+from raftmft.features.expiring.feature import ExpiringFeature
 from raftmft.features.mail.attention import DELAYED as DELAYED_MAIL
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.rules import attention, batches, document, impact, mail_servers
@@ -94,7 +95,7 @@ class RulesFeature(Feature):
             available=partial(available_members, view, node.driver, omits_draining=True), failover=node.failover)
         node.failover.checks[ACTION] = ActionChecks(node, mail.mailer).check
         self._scheduler = RuleScheduler(self._machine, node.epoch, node.driver, view.lost, node.certificate_expiries,
-                                        view.is_distant)
+                                        view.is_distant, node.features.get(ExpiringFeature).urgent)
 
     def tasks(self) -> list[Task]:
         return [Task("rule-events", self._delivery.run), *self._scheduler.tasks(),

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from itertools import product
 
 import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.identity.access.fields import USER, moment_ms
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
@@ -27,6 +28,7 @@ from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWO
 from raftmft.core.validity import SOON_MS, Validity
 from raftmft.features.backup.health import PROBLEMS, health_of
 from raftmft.features.rules.batches import BatchScheduler
+from raftmft.node.api.expiries import Expiry
 from raftmft.node.members.paused import time_text
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -34,6 +36,7 @@ from raftmft.node.runtime.jobs import dead_members, lost_members
 from raftmft.node.runtime.tasks import Task, every
 from raftmft.node.runtime.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
+from raftmft.text.display import clipped
 from raftmft.wakeups import beat
 
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
@@ -41,6 +44,8 @@ TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
 MAX_SWEEPS_PER_LOOK = 50
 ON_TIME_MS = 60_000
+MAX_ITEM_CHARS = 120
+"""Leaves space for the owner and the time in the detail of an event."""
 _EXPIRIES = """SELECT name, (SELECT json_extract(fields, '$.expires') FROM terms WHERE kind = 'user' AND name = u.name),
     (SELECT json_group_object(fingerprint, expires_ms) FROM user_keys WHERE uid = u.uid AND expires_ms BETWEEN 1 AND ?2)
     FROM users u WHERE name > ?1 ORDER BY name"""
@@ -50,14 +55,16 @@ class RuleScheduler:
     """The leader creates the events, except that each member checks its own certificates.
 
     `dead` returns the members that gossip reports dead, with the seconds since their last Raft acknowledgment.
-    `validities` returns the periods of this host's other certificates, by description.
+    `validities` returns the periods of this host's other certificates, by description. `urgent` returns the
+    expiries of which the status warns.
     """
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
                  validities: Callable[[], Mapping[str, Validity]],
-                 is_distant: Callable[[str], bool] = lambda _: False) -> None:
+                 is_distant: Callable[[str], bool] = lambda _: False,
+                 urgent: Callable[[], Iterable[Expiry]] = tuple) -> None:
         self._machine, self._epoch, self._driver, self._dead = machine, epoch, driver, dead
-        self._validities = validities
+        self._validities, self._urgent = validities, urgent
         self._ends_at = float("-inf")
         self._is_distant = is_distant
         self._batches = BatchScheduler(machine, epoch)
@@ -152,6 +159,15 @@ class RuleScheduler:
             ends |= {f"the key {key} of {user}": end for key, end in json.loads(keys).items()}
             if ends:
                 await self._report(self._expiries(ends, user, now), walk)
+        async for item in walk.over(self._urgent() if leads else (), QUERY_COST):
+            if item.owner != "member" and item.kind not in ("account", "ssh-key"):  # those are reported above
+                await self._report(self._of_item(item, now), walk)
+
+    def _of_item(self, item: Expiry, now: int) -> Iterator[Happened]:
+        """The subject includes the time, or two certificates of one name would overwrite each other's mark forever."""
+        what = f"the {clipped(item.what, MAX_ITEM_CHARS)} of {item.owner} {item.name}".strip()
+        for one in self._expiries({what: item.end_ms}, item.name if item.owner == USER else "", now):
+            yield replace(one, subject=f"{what} {item.end_ms}")
 
     def _expiries(self, ends: Mapping[str, int], user: str, now: int) -> Iterator[Happened]:
         rules = self._machine.rules

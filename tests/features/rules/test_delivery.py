@@ -23,6 +23,7 @@ from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.inputs import input_steps
 from raftmft.features.rules.model import ACTIONS, KINDS
 from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.node.api.expiries import Expiry
 from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
@@ -275,6 +276,24 @@ async def test_a_six_day_certificate_creates_an_event_only_when_its_renewal_is_o
     for days, events in ((0, 0), (4, 0), (5, 1)):
         await scheduler.report_expiries(NOW_MS + days * DAY_MS)
         assert len(w.machine.events.page()) == events
+
+
+async def test_each_expiry_in_the_status_creates_one_event(w):
+    await rule(w, on=["expiry"])
+    await rule(w, name="own", on=["expiry"], users=["ann"])
+    items = [Expiry(*names, NOW_MS + days * DAY_MS, "", "") for *names, days in (
+        ("certificate", "AS2 partner", "ann", "certificate CN=a", 1),
+        ("certificate", "AS2 partner", "ann", "certificate CN=a", 2), ("api-key", "user", "ann", "API key k", 3),
+        ("api-key", "user", "removed", "API key k", 4), ("account", "user", "ann", "account", 1),
+        ("ssh-key", "user", "ann", "SSH key", 1), ("certificate", "member", "n1", "member certificate", 1))]
+    leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader"))
+    for _ in range(2):
+        await RuleScheduler(w.machine, w, leader, dict, dict, urgent=items.copy).report_expiries(NOW_MS)
+    assert sorted((event.rule, event.facts["detail"].rpartition("T")[0]) for event in w.machine.events.page()) == [
+        ("own", "the API key k of user ann ends at 2023-11-17"), ("r", "the API key k of user ann ends at 2023-11-17"),
+        ("r", "the API key k of user removed ends at 2023-11-18"),
+        ("r", "the certificate CN=a of AS2 partner ann ends at 2023-11-15"),
+        ("r", "the certificate CN=a of AS2 partner ann ends at 2023-11-16")]
 
 
 async def test_the_leader_deletes_expired_tombstones_on_an_idle_cluster(w):
