@@ -65,7 +65,7 @@ if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see 
                    "secrets.")
 @click.option("--new-host-key", is_flag=True,
               help="With FILE: generate a new SSH host key, if you have no key export. Clients will warn that the key "
-                   "has changed.")
+                   "has changed, and all other stored secrets are lost.")
 @click.option("--incomplete-audit", is_flag=True, help="Continue even if FILE lacks old audit records.")
 @click.option("--replace", is_flag=True,
               help="Replace the stopped member in the data directory. Its content is kept, and its state and keys are "
@@ -214,7 +214,7 @@ def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | N
 
 
 def _losses(restored: Backup) -> list[str]:
-    """Describes what a restore without a key export has lost."""
+    """Describes what a restore without a key export has lost, apart from `Differences.secrets`."""
     notes = []
     if restored.totp_users:
         notes.append(f"{counted(restored.totp_users, 'user')} with one-time codes cannot log in, because the seeds can "

@@ -72,7 +72,8 @@ def difference_lines(differences: Differences) -> list[str]:
     revocations = [str(one) for one in differences.revocations[:MAX_LISTED]]
     if more := len(differences.revocations) - len(revocations):
         revocations.append(f"{more} more; --dry-run -o json lists all")
-    sections = {"How clients reach the cluster:": differences.clients, "Who can log in:": differences.logins,
+    sections = {"Secrets that only a key export can restore:": differences.secrets,
+                "How clients reach the cluster:": differences.clients, "Who can log in:": differences.logins,
                 f"Access that was revoked by the time of snapshot {differences.compared}:": revocations}
     lines = [line for title, items in sections.items() if items
              for line in (title, *(f"  - {one_line(item)}" for item in items))]
@@ -85,6 +86,7 @@ def difference_lines(differences: Differences) -> list[str]:
 def describe(differences: Differences, apply: bool | None) -> dict[str, Any]:
     """Returns the differences for `-o json`."""
     return {"differences": {"clients": differences.clients, "logins": differences.logins},
+            "lost_secrets": differences.secrets,
             "newer_snapshots": differences.newer, "revocations_from": differences.compared or None,
             "revocations": [{"kind": one.kind, "name": one.name, "change": one.change, "action": one.action,
                              "manual": not one.commands, "applied": bool(apply and one.commands)}

@@ -31,7 +31,7 @@ from raftmft.repository.snapshots import (
     snapshot_ids,
     time_of,
 )
-from raftmft.server.offline.comparison import authorities, reach
+from raftmft.server.offline.comparison import authorities, lost_secrets, reach
 from raftmft.server.offline.comparison.accounts import AccountComparison
 from raftmft.text.display import clipped, counted
 
@@ -44,7 +44,7 @@ _UNUSABLE = (RaftmftError, OSError, Refuse, sqlite3.DatabaseError, ValueError, L
 
 @dataclass(slots=True)
 class Differences:
-    """How a restored cluster differs from the lost one. `clients` and `logins` are sentences.
+    """How a restored cluster differs from the lost one. `clients`, `logins` and `secrets` are sentences.
 
     `newer` counts the snapshots after the restored one. `compared` is the one that `revocations` come from, or "".
     """
@@ -54,6 +54,7 @@ class Differences:
     newer: int = 0
     compared: str = ""
     revocations: list[Revocation] = field(default_factory=list)
+    secrets: list[str] = field(default_factory=list)
 
     @property
     def applicable(self) -> int:
@@ -73,14 +74,15 @@ class Differences:
         left = [f"Not revoked: {one}." for one in self.revocations if not (apply and one.commands)]
         if len(left) > MAX_REMEMBERED:
             left[MAX_REMEMBERED:] = [f"Not revoked: {len(left) - MAX_REMEMBERED} more."]
-        return (*self.clients, *self.logins, *left)
+        return (*self.secrets, *self.clients, *self.logins, *left)
 
 
 def of_file(state: Path, settings: Settings, *, has_new_host_key: bool) -> Differences:
     """Describes the restore of a backup file whose state is unpacked at `state`."""
     with _opened(state) as restored:
         clients = reach.differences(restored, restored, {}, settings, has_new_host_key=has_new_host_key)
-        return Differences(list(clients), [*_ended_invitations(restored), _unknown_changes("this backup")])
+        return Differences(list(clients), [*_ended_invitations(restored), _unknown_changes("this backup")],
+                           secrets=list(lost_secrets.describe(restored)) if has_new_host_key else [])
 
 
 def of_snapshot(repository: Repository, snapshot: Snapshot, state: Path, settings: Settings,
