@@ -37,7 +37,7 @@ def resolve(document: dict[str, Any], directory: Path) -> dict[str, str]:
     file that cannot be read.
     """
     values = {}
-    for option, reference in _references(document):
+    for option, reference in dict.fromkeys(_references(document)):  # aliases can repeat one many times
         if reference.source == ENV:
             if reference.name in os.environ:
                 values[reference.key] = os.environ[reference.name]

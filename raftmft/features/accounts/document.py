@@ -129,6 +129,10 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
                   f"{shlex.quote(name)}, and apply again")
 
     fields, words = _changed(before, wanted), differences(before, wanted, is_new=present is None)
+    if fields.get("enabled") and "enabled" not in given and stored_seed != MISSING_SEED:
+        plan.lose(f"change user {name}", ["this enables a disabled user; to keep it disabled, add enabled: false"])
+    if "keys" in fields and "keys" not in given:
+        plan.lose(f"change user {name}", ["its SSH keys are removed; to keep them, list them under keys"])
     if before.get(EMAIL) and EMAIL in fields:
         for line in former_address_warnings(name, fields[EMAIL]):
             plan.warn(line)

@@ -6,7 +6,7 @@ from typing import Any
 
 from raftmft.core.identity.access.fields import FOLDER, SECTIONS, USER, Fields, told
 from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
+from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF, period_text
 from raftmft.core.retention.forecast import forecast
 from raftmft.features.retention.model import RetentionPolicy, tree_of
 from raftmft.node.config.plan import Phase, Plan, about, differences
@@ -44,7 +44,7 @@ def plan_all(plan: Plan, listed: dict[str, Fields]) -> None:
 def _plan_policy(plan: Plan, path: str, before: Fields, terms: Fields) -> None:
     if terms["write_once_s"] < before["write_once_s"]:
         raise ValueError(f"only two keepers can shorten or end write-once; have both run raftmft retention set {path} "
-                         "--write-once PERIOD first")
+                         f"--write-once {period_text(terms['write_once_s'])} first")
     if terms["write_once_s"] > before["write_once_s"] and sum(plan.stored.keepers.values()) < LEAST_KEEPERS:
         raise ValueError("write-once needs two keepers on this cluster, so nothing was applied; name them with raftmft "
                          "retention keepers NAME NAME, and apply again")

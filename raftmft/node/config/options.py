@@ -11,27 +11,21 @@ from pydantic import Field, PlainValidator, WithJsonSchema, create_model
 from raftmft.core.options import (
     AS2_KEEP_CONTENT_KEY,
     DELETE_AFTER_KEY,
-    ENCRYPTION_KEY,
-    FTP_ACTIVE_KEY,
     FTP_CAS_KEY,
-    FTP_CERTIFICATES_KEY,
-    FTP_NUL_KEY,
-    FTP_REUSE_KEY,
     OFF,
     ON,
     OPTIONS,
-    TOTP_KEY,
     TRASH_KEY,
     Option,
 )
 from raftmft.node.config.common import spelling, values
-from raftmft.node.config.common.model import Fields, Resource
+from raftmft.node.config.common.model import Fields, Resource, reference_hint
 from raftmft.node.listener.client_cas import check_client_cas
 from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 
-_SWITCHES = (ENCRYPTION_KEY, FTP_ACTIVE_KEY, FTP_CERTIFICATES_KEY, FTP_NUL_KEY, FTP_REUSE_KEY, TOTP_KEY)
+_SWITCHES = {key for key, option in OPTIONS.items() if option.allowed == f"{ON} or {OFF}"}
 _VALUE = {"anyOf": [values.SCALAR, values.SCALARS, {"type": "null"}]}
 
 
@@ -53,7 +47,11 @@ def respelt(key: str, text: str) -> str:
 
 def _canonical(option: Option, value: Any) -> str:
     """Returns "" for the default."""
-    text = ",".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
+    parts = value if isinstance(value, list) else [] if value is None else [value]
+    if any(part is None or isinstance(part, dict | list) for part in parts):
+        hint = reference_hint(value) or "; put quotes around text that contains brackets or a colon"
+        raise ValueError(f"it must be {option.allowed}{hint}")
+    text = ",".join(map(str, parts))
     if option.key == FTP_CAS_KEY:
         check_client_cas(text)
     try:

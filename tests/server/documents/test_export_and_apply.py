@@ -22,6 +22,7 @@ from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH, SMALL_FILES, TABLES
+from raftmft.core.options import OPTIONS
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.features.retention.model import RetentionPolicy
@@ -29,6 +30,7 @@ from raftmft.features.rules import specs
 from raftmft.features.rules.model import Rule
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.common.references import ENV, FILE
+from raftmft.node.config.options import OptionValues
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.documents.left_out import ALWAYS_LEFT_OUT, EXPORTED, LEFT_OUT
 from raftmft.server.documents.model import schema
@@ -134,6 +136,38 @@ def test_the_command_line_resolves_every_secret_field_of_the_models(tmp_path: Pa
     for document in documents:
         assert references.resolve(document, tmp_path) == {"file:secret": "value"}, document
     assert references.resolve({"users": {FILE: "secret"}, "groups": {FILE: {}}}, tmp_path) == {}
+
+
+def test_a_repeated_reference_is_read_once(tmp_path: Path, monkeypatch) -> None:
+    reads: list[str] = []
+    (tmp_path / "secret").touch()
+    monkeypatch.setattr(references, "read_text", lambda path, **_: reads.append(path) or "")
+    references.resolve({"connections": {name: {"key": {FILE: "secret"}} for name in "abc"}}, tmp_path)
+    assert len(reads) == 1
+
+
+@pytest.mark.slow
+async def test_a_reference_is_refused_where_no_secret_belongs(cluster: Cluster) -> None:
+    cluster.provide("s", "HUSH")
+    for text in ("options: {https.site_name: {file: s}}", "users: {ann: {keys: [{file: s}]}}",
+                 "connections: {bank: {url: {file: s}}}", "folders: {file: {quota_bytes: {file: s}}}"):
+        line = await cluster.refusal(text)
+        assert "only secrets take" in line and "HUSH" not in line
+    assert "put quotes" in await cluster.refusal("options: {https.site_name: [Files: test]}")
+
+
+def test_every_option_that_is_on_or_off_accepts_booleans() -> None:
+    switches = [key for key, option in OPTIONS.items() if option.default in ("on", "off")]
+    for given, value in ((True, "on"), ("true", "on"), ("No", "off")):
+        assert OptionValues.read(dict.fromkeys(switches, given)) == dict.fromkeys(switches, value)
+
+
+@pytest.mark.slow
+async def test_apply_warns_if_an_omitted_field_enables_a_user_or_removes_keys(cluster: Cluster) -> None:
+    assert (await cluster.apply_file(f"users: {{ann: {{enabled: no, keys: ['{key_line(1)}']}}}}"))["losses"] == []
+    enabled, keys = (await cluster.apply_file("users: {ann: }", dry_run=True))["losses"]
+    assert "enables a disabled user" in enabled and "SSH keys are removed" in keys
+    assert (await cluster.apply_file("users: {ann: {enabled: yes, keys: []}}"))["losses"] == []
 
 
 async def test_a_user_without_its_seed_stays_locked_out_until_the_seed_is_given(cluster: Cluster) -> None:
@@ -315,7 +349,7 @@ async def test_write_once_is_neither_dropped_nor_shortened(cluster: Cluster) -> 
     cluster.name_keepers()
     await cluster.apply_file(file)
     assert "only two keepers can shorten" in await cluster.refusal(file.replace("7y", "1d"))
-    assert "only two keepers can shorten" in await cluster.refusal("retention: {}", prune=True)
+    assert "set /:worm --write-once off first" in await cluster.refusal("retention: {}", prune=True)
 
 
 async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None:

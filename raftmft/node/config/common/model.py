@@ -10,6 +10,7 @@ from typing import Annotated, Any, ClassVar, Literal, NamedTuple, get_args, get_
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationError, create_model
 from pydantic.fields import FieldInfo
 
+from raftmft.node.config.common.references import in_field
 from raftmft.text.display import clipped
 
 Fields = dict[str, Any]
@@ -110,6 +111,11 @@ def model_of(value_class: Any, base: type[Resource] = Resource) -> type[Resource
     return create_model(value_class.__name__, __base__=base, **fields)
 
 
+def reference_hint(value: Any) -> str:
+    """Returns the end of the error for a field that takes no reference, or "" if the value is not a reference."""
+    return "; write the value itself, because only secrets take {file: PATH} or {env: NAME}" if in_field(value) else ""
+
+
 def _plain(value: Any) -> Any:
     if isinstance(value, Resource):
         return value.canonical()
@@ -148,4 +154,5 @@ def _line(model: type[Resource], error: ValidationError) -> str:
             return f"{where}: each entry must have fields, like {{name: value}}"
     given = problem["input"]
     is_shown = isinstance(given, str | int | float)
-    return f"{where} must be {asked}" + (f", not '{clipped(str(given), MAX_SHOWN_CHARS)}'" if is_shown else "")
+    ending = f", not '{clipped(str(given), MAX_SHOWN_CHARS)}'" if is_shown else reference_hint(given)
+    return f"{where} must be {asked}{ending}"
