@@ -80,9 +80,15 @@ def list_policies(client: Client, output: str) -> None:
     exit_if_json(output, found)
     print_table(("path", "expiry", "versions", "trash", "write-once", "holds", "kept", "overdue"), [
         (one["path"], period_text(one["expire_s"]) + (one["archive"] and f" to {one['archive']}"), one["versions"],
-         period_text(one["trash_s"]), period_text(one["write_once_s"]), one["holds"],
+         _trash_text(one), period_text(one["write_once_s"]), one["holds"],
          size_text(one["kept_bytes"]) + (f" of {size_text(one['max_kept_bytes'])}" if one["max_kept_bytes"] else ""),
          one["overdue"]) for one in found])
+
+
+def _trash_text(policy: dict[str, Any]) -> str:
+    if not policy["trash_s"] and (default_s := policy.get("default_trash_s")):  # an older node reports none
+        return f"{period_text(default_s)} (default)"
+    return period_text(policy["trash_s"])
 
 
 @retention.command(cls=PreviewedCommand, epilog="Example: raftmft retention remove /:inbox")

@@ -29,7 +29,7 @@ from raftmft.node.runtime.state import ReplicatedState
 MAX_LISTED = 1000
 DONE = {"done": bool}
 POLICY = {"path": str, **{term: type(off) for term, off in OFF.items()},
-          **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue"), int)}
+          **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue", "default_trash_s"), int)}
 HOLD = dict.fromkeys(("name", "path", "reason", "by", "since"), str)
 REQUEST = {"id": int, "what": str, "by": str, "since": str}
 KEPT = {"version": int, "path": str, "state": str, "index": int, "since": str, "size": int, "digest": str,
@@ -164,7 +164,7 @@ def _policies(paths: list[str], view: StateView) -> list[dict[str, Any]]:
     policies = {one.path: one for one in (Policy(*row) for row in rows)}
     overdue = view.retention.overdue()
     return [{"path": one.path, **one.terms, "holds": one.holds, "kept_files": one.kept_files,
-             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0)}
+             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0), "default_trash_s": one.default_trash_s}
             for one in filter(None, map(policies.get, paths))]
 
 

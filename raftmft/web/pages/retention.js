@@ -17,6 +17,9 @@ export function period(seconds) {
   return seconds ? `${seconds / unit}${word}` : T.unknown;
 }
 
+const trashPeriod = (own, { default_trash_s }) =>
+  (!own && default_trash_s ? `${period(default_trash_s)} (${T.labels.default.toLowerCase()})` : period(own));
+
 export const HISTORY_OPTION = "audit.delete_after_s";
 
 function History() {
@@ -32,7 +35,7 @@ export const Retention = ({ query: { path } }) => html`
     words="retention list" open=${({ path }) => href("files", { path, view: "trash" })}
     select=${{ key: ({ path }) => path, actions: ["retentionRemove"] }}
     empty=${emptyState(...T.empty.policies, buttons(["retentionKeep"]))} columns=${{
-      path: null, expire_s: period, archive: null, versions: null, trash_s: period, write_once_s: period,
+      path: null, expire_s: period, archive: null, versions: null, trash_s: trashPeriod, write_once_s: period,
       kept_bytes: size, overdue: null, actions: (_, row) => buttons(["retentionRemove"], row, row.path),
     }} />
   ${section(T.kept, buttons(["restoreAsOf"], { path, all: true }))}

@@ -39,6 +39,8 @@ async def test_effective_settings_have_their_origin_and_defaults_are_not_exporte
         limits = (await cluster.do("GET", f"/users/{user}/effective"))["limits"]
         assert [tuple(one.values()) for one in limits if one["limit"] != "protocols"] == expected
     assert "must enroll" in (await cluster.do("POST", "/users", name="new"))["warnings"][0]
+    (policy,) = (await cluster.do("GET", "/retention"))["policies"]
+    assert (policy["trash_s"], policy["default_trash_s"]) == (0, 60)
     exported = await cluster.export()
     assert "trash.default_s" in str(exported) and "/ann" not in str(exported)
     assert (await cluster.apply_file(exported, prune=True))["changes"] == []
