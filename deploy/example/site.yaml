@@ -12,7 +12,12 @@
 #
 # 1. Turn on the HTTPS and FTPS ports of each host (the settings https_port and ftp_port).
 # 2. Edit the lines marked CHANGE, and delete what you do not need.
-# 3. Create secrets/bank.key and secrets/mail.password beside this file. Keep them out of version control.
+# 3. Create these files beside this one, with mode 600. Keep them out of version control.
+#
+#      secrets/bank.key        your private SSH key for the bank's server
+#      secrets/mail.password   the password for the mail server
+#      secrets/backup.pass     a new passphrase for the backups; a restore needs it, so keep a copy elsewhere
+#
 # 4. Invite the administrators. When they have signed in, name the keepers, which the write-once archive requires.
 #
 #      raftmft admin invite helpdesk --role manager
@@ -21,8 +26,9 @@
 #      raftmft admin invite management --role admin
 #      raftmft retention keepers operations compliance management
 #
-# 5. Apply the file. Repeat this step after each change.
+# 5. Save the current configuration, and apply the file. Repeat this step after each change.
 #
+#      raftmft export > before.yaml
 #      raftmft apply -f site.yaml --dry-run
 #      raftmft apply -f site.yaml
 #
@@ -35,6 +41,13 @@
 #      raftmft as2 partner certificate add retailer --certificate-file retailer.crt
 #      raftmft backup target add nas /mnt/backup --passphrase-file secrets/backup.pass
 #      raftmft backup target set nas --schedule '0 * * * *' --keep-hourly 24 --keep-daily 14 --keep-monthly 12
+#
+# Each `apply` resets the entries below to what this file says. If someone disables, renames or removes one of these
+# users, or adds an SSH key to one, make the same change here. Partners that the helpdesk adds are kept, unless you use
+# --prune.
+#
+# To undo step 5, run `raftmft apply -f before.yaml --prune`, which removes no user or folder that has files. If this
+# removes the archive, two keepers must first run `raftmft retention set /:archive --write-once off`.
 
 options:
   https.site_name: Example Trading
