@@ -90,8 +90,6 @@ def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
          _SELECT, (no,)).fetchone()
     if result == FAILED:
         delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
-        if reason == "name not allowed" and detail == f"the name {path.rpartition('/')[2]} is not allowed":
-            detail = ""  # it only repeats the reason and the path
     session = session if session and session > 0 else None
     if session and not has_login:
         client = link = email = name = None

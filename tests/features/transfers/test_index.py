@@ -115,11 +115,6 @@ async def test_bad_requests_get_a_one_line_error(node):
 
 
 # --- the command line ------------------------------------------------------------------------------------------------
-def test_a_detail_that_repeats_the_reason_is_omitted(node):
-    node.upload("/a.exe", kind="upload_failed", outcome="name not allowed: the name a.exe is not allowed")
-    assert run("list --failed").stdout.count("not allowed") == 1
-
-
 def test_list_shows_the_reason_and_says_how_to_continue(node):
     node.grow(3)
     node.upload("/a.exe", kind="upload_failed", outcome="name not allowed (2 times): *.exe is refused")
