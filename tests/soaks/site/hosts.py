@@ -7,7 +7,7 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
@@ -16,7 +16,7 @@ from unittest.mock import patch
 
 from raftmft.cli.common.client import Client
 from tests.soaks.health.plan import Plan
-from tests.soaks.health.site import LIMIT_S, Site
+from tests.soaks.health.site import LIMIT_S, Site, T
 from tests.support.clients import https
 from tests.support.cluster import host_faults
 from tests.support.cluster.gateways import HOST, Gateway
@@ -29,6 +29,7 @@ from tests.support.suite.forked import RAFTMFT
 MEMBERS = 3
 PASSIVE_PORTS = 200
 COMMAND_LIMIT_S = 600
+"""Only guards against a hang. A new member replays the whole log, which takes longer with each day."""
 SETTINGS = {"workers": 1, "segment_mib": 8}
 """With small segments, space is reclaimed within a run."""
 ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(128 << 10)}
@@ -101,6 +102,13 @@ class Hosts(Site):
         return done
 
     admin = run
+
+    def wait(self, what: str, condition: Callable[[], T], limit_s: float = COMMAND_LIMIT_S) -> T:
+        return super().wait(what, condition, limit_s)
+
+    def wait_ready(self, *names: str) -> None:
+        for name in names or self.names:
+            self.run("status", "--wait", "ready", "--timeout", str(COMMAND_LIMIT_S - 30), node=name)
 
     @contextmanager
     def probed(self, affected: str) -> Iterator[None]:
