@@ -53,6 +53,7 @@ class WorkerSettings:
         self._version = 0
         self._changed = trio.Event()
         self._sending = trio.Lock()
+        self._logged: dict[int, str] = {}  # the last error of each worker that is behind
         state.subscribe(self._applied, _CHANGES)
         state.on_installed(self._change)
 
@@ -136,7 +137,11 @@ class WorkerSettings:
             with trio.fail_after(ANSWER_LIMIT_S):
                 await worker.link.request(settings)
             worker.worker_settings = version
+            self._logged.pop(worker.number, None)
         except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             # The worker is starting or exiting. If it stays alive, `settled` tries again.
+            if self._logged.get(worker.number) == str(error):  # its start lasts until this node has caught up
+                return
+            self._logged[worker.number] = str(error)
             log.info("worker %d has not applied the new settings yet: %s", worker.number, error,
                      extra=fields(worker=worker.number))

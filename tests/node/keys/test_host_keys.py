@@ -223,3 +223,10 @@ async def test_every_worker_receives_each_change_of_host_keys_and_algorithms(
         await ssh.settled()
         assert [worker.told[-1] for worker in workers.live.values()] == 3 * [("compat", 1, 1)]
         nursery.cancel_scope.cancel()
+
+
+async def test_a_worker_that_waits_for_its_node_is_logged_once(cluster: Cluster, autojump_clock: Any, caplog) -> None:
+    caplog.set_level("INFO", "raftmft.node.workers.settings")
+    worker = Worker(trouble=100)
+    await WorkerSettings(cluster.state, cluster.host_keys, list, SimpleNamespace(live={1: worker})).settled()
+    assert worker.told and caplog.text.count("has not applied the new settings") == 1
