@@ -42,6 +42,7 @@ def adapted_example(servers: Servers, public_url: str, keys: dict[str, str]) -> 
 def _shorten_periods(site: Document) -> None:
     site["options"]["trash.default_s"] = TRASH_S
     site["jobs"]["statements"] |= {"schedule": "every 10s", "stable_for_s": 1}
+    site["connections"]["retailer"]["as2_mdn_timeout_s"] = 40  # by default, a hang is reported after 15 minutes
     for policy in site["retention"].values():
         if "trash_s" in policy:
             policy["trash_s"] = TRASH_S
