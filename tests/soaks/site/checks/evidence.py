@@ -23,7 +23,8 @@ AUDITOR = "auditor"
 HARNESS_USERS = (AUDITOR, "demo")
 """Their transfers are not in the ledger."""
 ARCHIVE, ERRORS, QUARANTINE = "/:archive/", "/:errors/", "/:quarantine/"
-RECEIPTS_PER_KIND = 20
+RECEIPTS_PER_KIND = 5
+"""Each receipt hashes up to two audit packs, and a run has about 25 kinds and three verifications."""
 LIMIT_S = 600
 
 
