@@ -56,7 +56,7 @@ class Run:
             self._events.perform(step)
             self._verify()
         self._hosts.report(f"status: {self._status.faults} lasting faults were shown")
-        if not self._violations:
+        if all(one.startswith("growth:") for one in self._violations):  # others are analyzed in the original state
             self._restore()
             self._verify()
             self._company.start_days()
