@@ -44,14 +44,19 @@ def status(client: Client, output: str, wait: str | None, timeout: float | None,
     unreachable.
     """
     began = time.monotonic()
+    limit_s = READY_LIMIT_S if timeout is None else timeout
     if wait:
-        wait_for(client, "/readyz", READY_LIMIT_S if timeout is None else timeout)
+        wait_for(client, "/readyz", limit_s)
     if wait == "restored":
         wait_until_restored(client, began, math.inf if timeout is None else timeout)
     if watch and output == "table" and terminal_width():
         _watch(client)
     while True:
         document = client.get("/api/v1/status")
+        if wait and not watch and document["verdict"] == "no-quorum" and time.monotonic() < began + limit_s:
+            time.sleep(POLL_S)  # A leader passes the probe until it notices that it has lost its majority.
+            wait_for(client, "/readyz", limit_s, began)
+            continue
         print_json(document) if output == "json" else click.echo("\n".join(_lines(document)))
         if not watch:
             availability = document.get("availability", document["verdict"])  # earlier versions have only the verdict
@@ -76,9 +81,9 @@ def _watch(client: Client) -> None:
             time.sleep(WATCH_EVERY_S)
 
 
-def wait_for(client: Client, probe: str, timeout_s: float) -> None:
-    """Returns when the health probe at this path succeeds."""
-    deadline = time.monotonic() + timeout_s
+def wait_for(client: Client, probe: str, timeout_s: float, began: float | None = None) -> None:
+    """Returns when the health probe at this path succeeds. The timeout counts from `began`, or from now."""
+    deadline = (time.monotonic() if began is None else began) + timeout_s
     while True:
         try:
             client.call("GET", probe)
