@@ -255,6 +255,6 @@ def test_the_rehearsal_of_a_plan_copies_no_records_of_events(w):
 
     assert filled(w.machine._db) >= {"deliveries", "superseded", "batches", "batch_names"}
     with closing(sqlite3.connect(":memory:")) as source, closing(sqlite3.connect(":memory:")) as copy:
-        source.deserialize(w.machine._db.serialize())
+        w.machine._db.backup(source)
         copy_configuration(source, copy)
         assert filled(copy) == set()
