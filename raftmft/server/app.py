@@ -20,6 +20,7 @@ from raftmft.node.auth.session_policy import enforce_session_policy
 from raftmft.node.chunks.index_keeper import keep_index
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.config.plans import PlanFinisher
+from raftmft.node.host.allocator import TRIM_INTERVAL_S, trim_heap
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.host.systemd import report_start, report_stop
@@ -119,6 +120,7 @@ class Node(Components):
             essential("drill-faults", faults.run),
             Task("log-scrub", self.log_scrubber.run),
             Task("disk-reserve", self.reserve.run),
+            Task("heap-trim", partial(trio.to_thread.run_sync, trim_heap), partial(trio.sleep, TRIM_INTERVAL_S)),
             Task("spare-identity", self.spare.run),
             Task("broken-links", self.broken_links.run),
             Task("distance", self.distance_monitor.run),

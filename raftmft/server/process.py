@@ -16,6 +16,7 @@ import trio
 from raftmft import traces
 from raftmft.cluster.discovery import Discovery
 from raftmft.errors import CorruptFile, MemberRemoved, PromisesLost, RaftmftError, first_exception
+from raftmft.node.host.allocator import share_heap
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.first_process import continue_under_init
 from raftmft.node.host.full_disk import FullDiskWait, explained
@@ -50,6 +51,7 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     os.environ.pop(environment.SECRET, None)
     set_up(auto.settings.log_level, auto.settings.log_format, None)
     _supervise(in_container=True)
+    share_heap()
     prepare_volume(data_dir.path)
     auto = replace(auto, settings=adapt_settings(auto.settings, os.environ))
     start_other_pods(auto.settings.name, data_dir.seed.exists())
@@ -74,6 +76,7 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     """
     if secret is None:  # run_auto has done this.
         _supervise(in_container=False)
+        share_heap()
     data_dir = DataDir(data_dir_path)
     data_dir.check_owner()
     settings = load(data_dir.path)

@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 from raftmft.cli.common.client import Client
 from tests.soaks.health.plan import Plan
@@ -32,8 +31,6 @@ COMMAND_LIMIT_S = 600
 """Only guards against a hang. A new member replays the whole log, which takes longer with each day."""
 SETTINGS = {"workers": 1, "segment_mib": 8}
 """With small segments, space is reclaimed within a run."""
-ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(128 << 10)}
-"""Otherwise glibc keeps each thread's freed buffers, which looks like a leak for longer than a run lasts."""
 
 
 class Hosts(Site):
@@ -196,7 +193,7 @@ class Hosts(Site):
 @contextmanager
 def running_hosts(folder: Path, seed: int, *, released: bool, program: Path = CHECKOUT) -> Iterator[Hosts]:
     """Started hosts below an existing folder."""
-    with host_faults.preloaded(), patch.dict(os.environ, ALLOCATOR):
+    with host_faults.preloaded():
         hosts = Hosts(folder / "c", seed, released=released, program=program)
         try:
             yield hosts.start()
