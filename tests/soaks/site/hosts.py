@@ -115,6 +115,7 @@ class Hosts(Site):
         self.wait_for_uploads()
         yield
         self.stop_clients()
+        self.wait_ready(affected)  # a restarted member counts toward "ok" before it accepts clients
         compare(self, affected, self.load.acknowledged, LIMIT_S)
         self.sftp(affected, "rm upload-*\n")
         self.load.acknowledged.clear()
