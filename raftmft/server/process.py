@@ -50,8 +50,8 @@ def run_auto(data_dir_path: str, drain_timeout_s: int | None) -> int:
     # Workers handle unauthenticated clients, so they must not inherit the secret.
     os.environ.pop(environment.SECRET, None)
     set_up(auto.settings.log_level, auto.settings.log_format, None)
-    _supervise(in_container=True)
     share_heap()
+    _supervise(in_container=True)
     prepare_volume(data_dir.path)
     auto = replace(auto, settings=adapt_settings(auto.settings, os.environ))
     start_other_pods(auto.settings.name, data_dir.seed.exists())
@@ -75,8 +75,8 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     Raises RaftmftError for a problem that an administrator must fix.
     """
     if secret is None:  # run_auto has done this.
-        _supervise(in_container=False)
         share_heap()
+        _supervise(in_container=False)
     data_dir = DataDir(data_dir_path)
     data_dir.check_owner()
     settings = load(data_dir.path)
