@@ -64,7 +64,7 @@ class FileRecords:
         key = file.key(job.settings.connection)
         self._store.rows("DELETE FROM pull_files WHERE job = ? AND key = ?", job.id, key)  # REPLACE fires no trigger
         # The time of an outstanding file determines pauses and limits. Others are compared with that of a restore.
-        time_ms = self._settings.schedule_ms if state in OUTSTANDING else self._state.now_ms
+        time_ms = self._settings.schedule_ms if state in OUTSTANDING else self._after_restore_ms(job)
         record = FileRecord(job.id, key, self._state.index, file.path, size, file.mtime, file.marker, state,
                             clipped(detail, MAX_LINE_CHARS), target, digest, time_ms, 0, 0, file.ctime_ns)
         row = record if self._settings.level >= RELEASE_0_5 else record[:-1]
@@ -110,6 +110,12 @@ class FileRecords:
         if deleted < DELETE_AT_ONCE:
             self._store.lookup.put(str(job))
         return True
+
+    def _after_restore_ms(self, job: Job) -> int:
+        """Returns the state's time, or the moment after the job's last restore if that time has stood still since."""
+        if self._settings.level < RELEASE_0_5:
+            return self._state.now_ms
+        return max(self._state.now_ms, job.restored_ms + 1)
 
     def _note(self, command: PullNote) -> dict[str, Any]:
         job, _ = self._store.current(command.run, command.attempt)

@@ -219,7 +219,9 @@ class PullJobs:
         for name, in self._store.rows("SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs WHERE "
                                       "ended_ms = 0) ORDER BY name"):
             self._cancel_run(self._store.require(name), "the cluster was restored")
-        self._store.rows("UPDATE pull_jobs SET restored_ms = ?, retry_ms = 0", self._state.now_ms)
+        # While the state's time stands still, records are 1 ms later than the previous restore (records.py).
+        restored = "max(?, restored_ms + 1)" if self._settings.level >= RELEASE_0_5 else "?"
+        self._store.rows(f"UPDATE pull_jobs SET restored_ms = {restored}, retry_ms = 0", self._state.now_ms)
 
     def _begin(self, command: PullBegin) -> Value:
         state, job = self._state, self._store.require(command.job)

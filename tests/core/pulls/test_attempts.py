@@ -182,6 +182,24 @@ def test_a_restored_cluster_does_not_delete_what_it_may_have_lost(w, server):
     assert (w.poll().problems, server.names()) == ([("out/a", planning.BEFORE_RESTORE)], ["a"])
 
 
+def test_each_restore_protects_only_earlier_files_while_the_recorded_time_is_ahead(w, server):
+    ahead_ms = 86_400_000
+    w.now_ms += ahead_ms
+    w.ok(c.ClusterPause("a backup", "snapshot", 1, 1))
+    w.now_ms -= ahead_ms
+    w.ok(c.ClusterResume(False, False, "root"))
+    w.edit(after="delete")
+    server.put("a")
+    assert (w.poll().problems, server.names()) == ([], [])
+
+    server.put("b")
+    w.poll_until_killed("remove")
+    w.ok(c.ClusterPause("a backup", "snapshot", 1, 1))
+    w.ok(c.ClusterResume(False, False, "root"))
+    server.put("c")
+    assert (w.poll().problems, server.names()) == ([("out/b", planning.BEFORE_RESTORE)], ["b"])
+
+
 def test_a_file_is_removed_only_when_every_job_that_wants_it_has_it(w, server):
     other = replace(SETTINGS, source="./out/", target="/g", patterns="*.csv", stable_for_s=0)
     w.ok(c.PullJobSet("other", 0, other.encode()))
