@@ -22,6 +22,7 @@ from raftmft.features.pulls.listing import Listing
 from raftmft.features.pulls.selection import Selection
 from raftmft.features.pulls.survey import Survey, Surveyor, has_same_metadata
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.schedules import is_ahead
 from raftmft.text.amounts import duration_text
 
 EXISTS = "a file with its name exists in the target directory"
@@ -150,7 +151,7 @@ class Planner:
         if not file.ctime_ns or self.level < RELEASE_0_5:
             return False
         if not record.ctime_ns:  # an upgrade must not have all files read again
-            return file.ctime_ns // 10**6 > record.time_ms
+            return file.ctime_ns // 10**6 > record.time_ms or is_ahead(record.time_ms, now_ms())
         return file.ctime_ns != record.ctime_ns
 
     def inspection_problem(self, record: FileRecord) -> str:

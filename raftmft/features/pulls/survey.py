@@ -68,8 +68,9 @@ def has_same_metadata(record: FileRecord, file: RemoteFile) -> bool:
     if record.size != file.size or record.mtime is None or file.mtime is None:
         return record.size == file.size
     shift_s = abs(file.mtime - record.mtime)
+    recorded_s = min(record.time_ms, now_ms()) // 1000  # the state's time stays ahead after a wrong clock
     return not shift_s or (shift_s <= MAX_ZONE_SHIFT_S and not shift_s % ZONE_STEP_S
-                           and file.mtime < record.time_ms // 1000 - MAX_ZONE_SHIFT_S)
+                           and file.mtime < recorded_s - MAX_ZONE_SHIFT_S)
 
 
 class Surveyor:

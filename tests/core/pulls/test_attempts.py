@@ -183,10 +183,8 @@ def test_a_restored_cluster_does_not_delete_what_it_may_have_lost(w, server):
 
 
 def test_each_restore_protects_only_earlier_files_while_the_recorded_time_is_ahead(w, server):
-    ahead_ms = 86_400_000
-    w.now_ms += ahead_ms
+    w.advance_recorded_time()
     w.ok(c.ClusterPause("a backup", "snapshot", 1, 1))
-    w.now_ms -= ahead_ms
     w.ok(c.ClusterResume(False, False, "root"))
     w.edit(after="delete")
     server.put("a")

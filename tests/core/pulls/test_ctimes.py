@@ -48,6 +48,16 @@ def test_a_file_is_rehashed_once_per_ctime_change_but_not_for_its_first_ctime(w)
         assert (w.server.count("digest"), w.stored_names()) == (readings, ["a"])
 
 
+def test_a_file_is_rehashed_for_its_first_ctime_if_the_time_of_its_record_is_ahead(w):
+    w.advance_recorded_time()
+    w.server.put("a")
+    w.poll()
+    w.server.ctime_ns = (w.now_ms + 1000) * 10**6
+    w.poll()
+    w.poll()
+    assert (w.server.count("digest"), w.stored_names()) == (1, ["a"])
+
+
 @pytest.mark.parametrize(("ctime_ns", "offset"), [(1, 1 << 20), (2, 0)])
 def test_a_file_is_resumed_only_with_the_same_ctime(w, ctime_ns, offset):
     w.connect()

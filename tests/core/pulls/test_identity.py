@@ -114,6 +114,16 @@ def test_existing_files_are_skipped_through_a_shift_of_their_times_until_they_ch
     assert (w.stored_names(), w.server.names()) == (["hourly", "new", "wanted"], ["old"])
 
 
+def test_a_rewritten_skipped_file_is_taken_while_the_recorded_time_is_ahead(w):
+    w.advance_recorded_time()
+    w.server.put("old", mtime=1000)
+    w.server.put("hourly", mtime=w.now_ms // 1000)
+    w.skip_existing()
+    shift(w, 3600)
+    w.poll()
+    assert w.stored_names() == ["hourly"]
+
+
 def test_the_actions_of_a_rule_get_the_name_that_the_partner_used(w):
     w.rule(names="orders.csv")
     for day in range(2):

@@ -183,6 +183,12 @@ class Running(Pulling):
     def plan(self, limit=100):
         return trio.run(dry_run, self.machine, self.job, self.listing(), self.directories(), limit)
 
+    def advance_recorded_time(self, by_ms=30 * 86_400_000):
+        """Applies one entry with clocks that are ahead, and corrects them."""
+        self.now_ms += by_ms
+        self.edit()
+        self.now_ms -= by_ms
+
     def skip_existing(self):
         return trio.run(skip_listed, self.machine, self, self.job, self.listing(), "root")
 
