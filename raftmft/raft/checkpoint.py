@@ -4,22 +4,26 @@
     sums      head, BLAKE3-256 of each block
     record    head, crc32, index (u64), size (u64), BLAKE3-256 of all sums, (block number (u32), new sum)*
     changes   head, crc32, block number (u32)*: the only blocks in which the state file may differ from the copy
+    redo      head, (block number (u32), offset in the block (u16), 4 KiB)*: what an update in progress writes
     head    = MAGIC(16) version(u32);  integers are little-endian
 
-`record` and `changes` are replaced atomically, and the other two are updated in place. An update takes effect when its
+`record` and `changes` are replaced atomically, and the first two are updated in place. An update takes effect when its
 record is written. At any moment, each block therefore matches its sum in the copy, in the state file, or in both, and
-`reconcile` recovers from crashes and from damage in the same way. Everything here blocks, and may raise OSError.
+`reconcile` recovers from crashes and from damage in the same way. `redo` lets it complete an interrupted update even if
+the state file is damaged too. Everything here blocks, and may raise OSError.
 """
 
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import shutil
 import struct
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
+from itertools import groupby
 from pathlib import Path
 
 from blake3 import blake3
@@ -29,6 +33,8 @@ from raftmft.errors import CorruptFile, RaftmftError
 from raftmft.raft.disk import OsDisk
 from raftmft.raft.journal import NO_ROOM
 from raftmft.raft.snapshots import SYNC_BYTES
+
+logger = logging.getLogger(__name__)
 
 MAGIC, VERSION = b"raftmft-checkpnt", 1
 BLOCK_BYTES = 64 << 10
@@ -40,6 +46,9 @@ _HEAD = MAGIC + struct.pack("<I", VERSION)
 SUMS_OFFSET = len(_HEAD)
 _RECORD = struct.Struct("<QQ32s")
 _NEW_SUM = struct.Struct("<I32s")
+_REDO_PART = struct.Struct(f"<IH{WRITE_BYTES}s")
+_REDO_SPARE_BYTES = 16 << 20
+"""The redo file must leave this much space for the Raft log and the WAL."""
 
 
 class StateFailed(RaftmftError):
@@ -115,9 +124,10 @@ class Checkpoint:
     def reconcile(self, state: Path, blocks: Iterable[int]) -> bool:
         """Durably makes these blocks, and unfinished ones, match their sums in the copy and in the closed file `state`.
 
-        Returns False, with both unchanged, if a block is intact in neither.
+        Returns False if a block is intact in neither. Only the redo file has been applied then.
         """
         with opened(state) as live, opened(self.path) as copy:
+            self._apply_redo(copy)
             to_live, to_copy = [], []
             for block in sorted({*blocks, *self.unfinished}):
                 if block not in self.blocks:
@@ -133,6 +143,18 @@ class Checkpoint:
             self.transfer(live, copy, to_copy)
         self._finish()
         return True
+
+    def _apply_redo(self, copy: int) -> None:
+        """Writes only blocks that match their sums, so a stale, incomplete or damaged redo file is harmless."""
+        for block, parts in groupby(_redo_parts(self.folder / "redo"), key=lambda part: part[0]):
+            if block in self.unfinished:
+                old = self.read(copy, block)
+                patched = bytearray(old.ljust(BLOCK_BYTES, b"\0"))
+                for _, at, data in parts:
+                    patched[at : at + WRITE_BYTES] = data
+                new = bytes(patched[: self.size_bytes - block * BLOCK_BYTES])
+                if self.matches(block, new):
+                    _patch(copy, block * BLOCK_BYTES, old, new)
 
     def changes(self) -> list[int] | None:
         """Returns the blocks in which the state file may differ, or None if it may differ anywhere."""
@@ -168,11 +190,15 @@ class Checkpoint:
         with opened(self.path) as copy:
             if size_bytes > self.size_bytes:
                 os.posix_fallocate(copy, self.size_bytes, size_bytes - self.size_bytes)
+            if not after._write_redo(live, copy):
+                logger.warning("%s has no space for a redo file, so it depends on the state file while it is updated; "
+                               "free some space on this disk", self.folder)
             record = content_of(self.folder / "record")
             try:
                 after._write_record(new_sums)
             except OSError as error:
                 if error.errno in NO_ROOM and content_of(self.folder / "record") == record:
+                    self._discard_redo()
                     raise
                 raise disk_failure(self.folder, error) from error
             self.index = index
@@ -265,6 +291,7 @@ class Checkpoint:
 
     def _finish(self) -> None:
         """Completes an update whose blocks are durable in the copy."""
+        self._discard_redo()
         if self.unfinished:
             with opened(self.sums_path) as fd:
                 _patch(fd, 0, content_of(self.sums_path), _HEAD + self.sums)
@@ -275,6 +302,38 @@ class Checkpoint:
             except OSError as error:
                 if error.errno not in NO_ROOM:  # the longer record is valid too
                     raise
+
+    def _write_redo(self, live: int, copy: int) -> bool:
+        """Durably saves the parts of the unfinished blocks that the copy lacks. Returns False if there is no space.
+
+        The update then proceeds without the file, because only a checkpoint frees the space of the Raft log.
+        """
+        path = self.folder / "redo"
+        if shutil.disk_usage(self.folder).free < len(self.unfinished) * BLOCK_BYTES + _REDO_SPARE_BYTES:
+            return False
+        try:
+            OsDisk().create(str(path), _HEAD).close()
+            with opened(path) as redo:
+                end = synced_end = len(_HEAD)
+                for block in sorted(self.unfinished):
+                    new = self.read(live, block)
+                    parts = b"".join(_REDO_PART.pack(block, at, new[at : at + WRITE_BYTES])
+                                     for at in _differing_parts(self.read(copy, block), new))
+                    write_at(redo, end, parts)
+                    end += len(parts)
+                    if end - synced_end >= SYNC_BYTES:
+                        os.fsync(redo)
+                        synced_end = end
+                os.fsync(redo)
+        except OSError as error:
+            if error.errno not in NO_ROOM:
+                raise
+            self._discard_redo()
+            return False
+        return True
+
+    def _discard_redo(self) -> None:
+        (self.folder / "redo").unlink(missing_ok=True)
 
     def _write_record(self, new_sums: dict[int, bytes]) -> None:
         listed = b"".join(_NEW_SUM.pack(*pair) for pair in new_sums.items())
@@ -336,11 +395,27 @@ def _sum_of(fd: int, block: int) -> bytes:
     return blake3(os.pread(fd, BLOCK_BYTES, block * BLOCK_BYTES)).digest()
 
 
+def _redo_parts(path: Path) -> Iterator[tuple[int, int, bytes]]:
+    """Yields the block number, offset and data of each part, as far as the file exists and is readable."""
+    try:
+        with path.open("rb") as file:
+            file.seek(len(_HEAD))
+            while len(part := file.read(_REDO_PART.size)) == _REDO_PART.size:
+                yield _REDO_PART.unpack(part)
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.EIO):
+            raise
+
+
+def _differing_parts(old: bytes, new: bytes) -> list[int]:
+    """Returns the offsets of the parts of `new` that differ from `old`."""
+    return [at for at in range(0, len(new), WRITE_BYTES) if not old.startswith(new[at : at + WRITE_BYTES], at)]
+
+
 def _patch(fd: int, offset: int, old: bytes, new: bytes) -> int:
     """Writes the parts of `new` that differ from `old`, and returns their size."""
-    parts = range(0, len(new), WRITE_BYTES)
-    differing = [at for at in parts if not old.startswith(new[at : at + WRITE_BYTES], at)]
-    if len(differing) == len(parts):
+    differing = _differing_parts(old, new)
+    if len(differing) * WRITE_BYTES >= len(new):
         write_at(fd, offset, new)
     else:
         for at in differing:

@@ -3,6 +3,7 @@
 tests/sim/mutants has patches that these tests must catch.
 """
 
+import errno
 import os
 import shutil
 import sqlite3
@@ -28,7 +29,7 @@ from tests.support.raft.cluster import data_dir_in, quick_disk  # noqa: F401
 pytestmark = pytest.mark.slow
 
 PAGE = 4096
-COPY, STATE = "raft/checkpoint/state.db", "state/state.db"
+COPY, REDO, STATE = "raft/checkpoint/state.db", "raft/checkpoint/redo", "state/state.db"
 
 
 @pytest.fixture(autouse=True)
@@ -107,8 +108,9 @@ class Member:
 class Power:
     """Replaces fsync. Before each, it tries a start from what a power failure could leave of the member's files."""
 
-    def __init__(self, member, seed):
+    def __init__(self, member, seed, after_cut=lambda folder: None):
         self.member, self.rng, self.cuts = member, Random(seed), 0
+        self.after_cut = after_cut
         self.synced = {path.stat().st_ino: path.read_bytes() for path in self.files()}
 
     def files(self):
@@ -130,6 +132,7 @@ class Power:
             target = left / path.relative_to(self.member.folder)
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(b"".join(pages)[:size])
+        self.after_cut(left)
         self.member.assert_recovers(left)
         shutil.rmtree(left)
         self.cuts += 1
@@ -163,6 +166,39 @@ def test_power_may_fail_at_any_step_of_a_migration_a_flush_a_checkpoint_or_a_rec
     with member:
         power.cut()
     assert power.cuts > 40
+
+
+@pytest.mark.parametrize("name", [STATE, REDO])
+def test_a_power_failure_during_a_checkpoint_may_also_damage_a_file(member, monkeypatch, name):
+    def spoil(folder):
+        if name == STATE:
+            (folder / name).write_bytes(b"damaged")
+        elif (folder / name).exists():
+            damage(folder / name)
+
+    power = Power(member, 0, spoil)
+    monkeypatch.setattr(os, "fsync", power.fsync)
+    for rows in ([5, 50], range(90, 130)):
+        member.write(*rows)
+        member.save()
+    assert power.cuts > 10 and not (member.folder / REDO).exists()
+
+
+@pytest.mark.parametrize("is_foreseen", [False, True])
+def test_a_checkpoint_is_saved_with_a_warning_if_the_redo_file_does_not_fit(member, monkeypatch, caplog, is_foreseen):
+    def fsync(fd):
+        if os.readlink(f"/proc/self/fd/{fd}").endswith(REDO):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    member.write(5, 50)
+    with monkeypatch.context() as patch:
+        if is_foreseen:
+            patch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=1 << 20))
+        else:
+            patch.setattr(os, "fsync", fsync)
+        member.save()
+    assert "no space for a redo file" in caplog.text and not (member.folder / REDO).exists()
+    member.assert_recovers(member.killed())
 
 
 @pytest.mark.parametrize("event", ["written", "exchanged", "decayed", "copied", "no checkpoint", "no copy", "no stamp"])
