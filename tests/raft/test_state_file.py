@@ -185,11 +185,13 @@ def test_a_power_failure_during_a_checkpoint_may_also_damage_a_file(member, monk
 
 
 @pytest.mark.parametrize("is_foreseen", [False, True])
-def test_a_checkpoint_is_saved_with_a_warning_if_the_redo_file_does_not_fit(member, monkeypatch, caplog, is_foreseen):
+def test_a_checkpoint_is_saved_with_a_warning_if_the_redo_file_does_not_fit(member, monkeypatch, is_foreseen):
     def fsync(fd):
         if os.readlink(f"/proc/self/fd/{fd}").endswith(REDO):
             raise OSError(errno.ENOSPC, "No space left on device")
 
+    warnings = []
+    monkeypatch.setattr("raftmft.raft.checkpoint.logger.warning", lambda text, *_: warnings.append(text))
     member.write(5, 50)
     with monkeypatch.context() as patch:
         if is_foreseen:
@@ -197,7 +199,7 @@ def test_a_checkpoint_is_saved_with_a_warning_if_the_redo_file_does_not_fit(memb
         else:
             patch.setattr(os, "fsync", fsync)
         member.save()
-    assert "no space for a redo file" in caplog.text and not (member.folder / REDO).exists()
+    assert "no space for a redo file" in warnings[0] and not (member.folder / REDO).exists()
     member.assert_recovers(member.killed())
 
 
